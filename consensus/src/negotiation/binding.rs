@@ -112,13 +112,17 @@ impl Origin {
             fetches_failed: 0,
             repeat_at: now.mono.plus_ms(self.config.resend_every_ms),
         };
-        let label = task.wishes.spread.clone();
+        task.counts_at(Some(from), &mut self.directory);
         out.persist(task.take_records());
         task.phase = Phase::Binding(Box::new(bound), task.custody.revision);
         self.by_provider.entry(from).or_default().insert(id);
         if let Some(region) = self.directory.get_mut(from) {
             region.keeps();
-            region.label(label.as_ref(), true);
+        }
+        for (member, asked) in round.asked.iter().filter(|(_, asked)| asked.standing == Standing::Waiting) {
+            if let Some(region) = self.directory.get_mut(*member) {
+                region.passed_over(id, asked.at, now.mono, self.config.ask_deadline_ms_max);
+            }
         }
         self.stats.placed += 1;
         if from != self.me {

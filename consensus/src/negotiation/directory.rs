@@ -14,7 +14,7 @@ use crate::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, IdentifierSource, StatusSource};
 use cpi::identifier::Cpi;
-use cpi::ids::{MemberId, StableKey};
+use cpi::ids::{MemberId, StableKey, TaskId};
 use cpi::resource::{Quantity, RegionPlace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,6 +59,8 @@ pub struct Region {
     pub learned: Learned,
     /// Which contents it was seen to have.
     pub(super) contents: Contents,
+    /// One ask whose round ended before its answer came, and when it was sent.
+    unanswered: Option<(TaskId, Monotonic)>,
     kept: u32,
     broken: u32,
     identifiers: BTreeMap<StableKey, Cpi>,
@@ -77,6 +79,7 @@ impl Region {
             breaker: Breaker::default(),
             learned: Learned::default(),
             contents: Contents::default(),
+            unanswered: None,
             kept: 0,
             broken: 0,
             identifiers: BTreeMap::new(),
@@ -163,6 +166,23 @@ impl Region {
         self.breaker.hear();
     }
 
+    /// A round ended without its answer to an ask of `at`. One such ask at a time is followed up, and missed after
+    /// `deadline_ms`: otherwise only quick answers were ever measured, and a dead region never left alone.
+    pub fn passed_over(&mut self, task: TaskId, at: Monotonic, now: Monotonic, deadline_ms: u64) {
+        if self.unanswered.take_if(|(_, asked)| now.since_ms(*asked) > deadline_ms).is_some() {
+            self.breaker.miss(now);
+        }
+        self.unanswered.get_or_insert((task, at));
+    }
+
+    /// It answered about a task: that counts here if it was passed over for it.
+    pub fn answered_afterwards(&mut self, task: TaskId, now: Monotonic, deadline_ms: u64) {
+        let in_time = |(of, at): &mut (TaskId, Monotonic)| *of == task && now.since_ms(*at) <= deadline_ms;
+        if let Some((_, at)) = self.unanswered.take_if(in_time) {
+            self.answered(now.since_ms(at));
+        }
+    }
+
     /// Bytes of a task's inputs that would have to move there.
     pub fn missing_bytes(&self, need: &Need, wishes: &Wishes, now: Monotonic) -> u64 {
         need.input_bytes.saturating_sub(self.contents.bytes_of(&wishes.inputs, now))
@@ -204,8 +224,8 @@ impl Region {
         if let Some((label, value)) = &wishes.spread {
             let same = self.labels.get(&format!("{label}={value}")).copied().unwrap_or(0);
             if same > 0 {
-                // The first counts most, so that a region without any is clearly better and not drawn among equals.
-                term += 150 + i64::from(same.min(35)) * 10;
+                // The first counts most, so that a region without any is clearly better, also where it is somewhat fuller.
+                term += 350 + i64::from(same.min(15)) * 10;
             }
         }
         term.clamp(0, 1000) as u32
@@ -265,9 +285,8 @@ impl Region {
         }
     }
 
-    /// Counts a running task with this label.
-    pub fn label(&mut self, label: Option<&(String, String)>, add: bool) {
-        let Some((name, value)) = label else { return };
+    /// Counts a task with this label in, or out.
+    pub fn label(&mut self, (name, value): &(String, String), add: bool) {
         let key = format!("{name}={value}");
         if add {
             *self.labels.entry(key).or_default() += 1;

@@ -104,13 +104,13 @@ impl Origin {
         if let Some((to, attempt)) = ack {
             out.send_after(persist, to, Message::EndAck(attempt));
         }
-        self.forget(id);
+        self.forget(now, id);
     }
 
     /// Another custodian decides for the task from here on: everything that this origin had under way is let go.
     pub fn give_up_task(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         self.leave_phase(now, id, out);
-        self.forget(id);
+        self.forget(now, id);
     }
 
     /// Lets go of everything that the present phase holds: queue places, asked regions, the provider's index.
@@ -126,6 +126,7 @@ impl Origin {
             }
             Phase::Placing(mut round) => {
                 self.placing -= 1;
+                task.counts_at(None, &mut self.directory);
                 task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
                 self.let_go(id, &round, None, out);
             }
@@ -141,19 +142,18 @@ impl Origin {
         if let Some(tasks) = self.by_provider.get_mut(&bound.provider) {
             tasks.remove(&id);
         }
-        let label = self.tasks.get(&id).and_then(|t| t.wishes.spread.clone());
-        if let Some(region) = self.directory.get_mut(bound.provider) {
-            region.label(label.as_ref(), false);
-            if let Some((target, quantity)) = &bound.taken {
-                region.give_back(target, quantity);
-            }
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.counts_at(None, &mut self.directory);
+        }
+        if let (Some(region), Some((target, quantity))) = (self.directory.get_mut(bound.provider), &bound.taken) {
+            region.give_back(target, quantity);
         }
         self.wake_some(2);
     }
 
-    pub(super) fn forget(&mut self, id: TaskId) {
+    pub(super) fn forget(&mut self, now: Now, id: TaskId) {
         self.tasks.remove(&id);
-        self.hindsight.forget(id);
+        self.hindsight.left(now.mono, id);
         self.timers.disarm(Due::Task(id));
     }
 }

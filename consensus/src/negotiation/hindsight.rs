@@ -45,8 +45,8 @@ fn middle(low_ms: u64, high_ms: u64) -> u64 {
 /// What became of the last tasks that were told something.
 #[derive(Debug, Clone, Default)]
 pub struct Hindsight {
-    /// Waits as permille of what was told, oldest first.
-    outcomes: VecDeque<u64>,
+    /// Waits as permille of what was told, oldest first, with whether the task would have had to wait on.
+    outcomes: VecDeque<(u64, bool)>,
     waiting: BTreeMap<TaskId, Told>,
 }
 
@@ -63,20 +63,24 @@ impl Hindsight {
 
     /// A task has its place now.
     pub fn placed(&mut self, now: Monotonic, task: TaskId) {
+        self.learn(now, task, false);
+    }
+
+    /// A task is gone. If it waited, its place would have taken at least so long.
+    pub fn left(&mut self, now: Monotonic, task: TaskId) {
+        self.learn(now, task, true);
+    }
+
+    fn learn(&mut self, now: Monotonic, task: TaskId, in_vain: bool) {
         let Some(told) = self.waiting.remove(&task) else { return };
         if self.outcomes.len() == OUTCOMES_MAX {
             self.outcomes.pop_front();
         }
-        self.outcomes.push_back(told.waited_permille(now));
-    }
-
-    /// A task waits for nothing any more.
-    pub fn forget(&mut self, task: TaskId) {
-        self.waiting.remove(&task);
+        self.outcomes.push_back((told.waited_permille(now), in_vain));
     }
 
     fn corrected(&self, now: Monotonic, low_ms: u64, high_ms: u64) -> (u64, u64) {
-        if self.outcomes.len() < OUTCOMES_MIN {
+        if self.outcomes.iter().filter(|(_, in_vain)| !in_vain).count() < OUTCOMES_MIN {
             return (low_ms, high_ms.max(low_ms));
         }
         let at = |permille: u64| {
@@ -90,9 +94,8 @@ impl Hindsight {
     /// Between what most waits are, as permille of what was told.
     fn most(&self, now: Monotonic) -> (u64, u64) {
         // with whether the task waits still: at the same length those that have started come first
-        let started = self.outcomes.iter().map(|waited| (*waited, false));
         let waiting = self.waiting.values().map(|told| (told.waited_permille(now), true));
-        let mut waits: Vec<(u64, bool)> = started.chain(waiting).collect();
+        let mut waits: Vec<(u64, bool)> = self.outcomes.iter().copied().chain(waiting).collect();
         waits.sort_unstable();
         let (mut low, mut longer_ppm) = (None, ALL_PPM);
         for (shorter, (waited, _)) in waits.iter().enumerate().filter(|(_, (_, still))| !still) {
@@ -164,8 +167,8 @@ mod tests {
         }
         let minutes = Monotonic(600_000);
         assert_eq!(hindsight.tell(minutes, task(21), 100_000, 100_000), (100_000, 600_000));
-        (1..=20).for_each(|n| hindsight.forget(task(n)));
-        assert_eq!(hindsight.tell(minutes, task(22), 100_000, 100_000), (100_000, 100_000));
+        (1..=20).for_each(|n| hindsight.left(minutes, task(n)));
+        assert_eq!(hindsight.tell(minutes, task(22), 100_000, 100_000), (100_000, 600_000), "and those that gave up");
     }
 
     #[test]

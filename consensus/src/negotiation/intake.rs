@@ -60,6 +60,7 @@ impl Origin {
             sought: false,
             reseated: false,
             expected: None,
+            counted_at: None,
             inquired: None,
             promised: None,
             scores: submission.scores,
@@ -141,6 +142,7 @@ impl Origin {
             sought: false,
             reseated: false,
             expected: None,
+            counted_at: None,
             inquired: None,
             promised: None,
             scores: Scores::NotAsked,
@@ -167,6 +169,7 @@ impl Origin {
                 fetches_failed: 0,
                 repeat_at: now.mono.plus_ms(self.config.resend_every_ms),
             };
+            task.counts_at(Some(binding.provider), &mut self.directory);
             self.by_provider.entry(binding.provider).or_default().insert(id);
             self.timers.arm(Due::Task(id), bound.repeat_at);
             task.phase = Phase::Bound(Box::new(bound));

@@ -18,7 +18,7 @@ impl Origin {
     /// An offer came.
     pub(super) fn offered(&mut self, now: Now, from: MemberId, offer: Offer, out: &mut Outbox) {
         let id = offer.task;
-        self.heard(from);
+        self.heard(now, from, id);
         let Some(task) = self.tasks.get_mut(&id) else {
             if !self.plan_offered(now, from, offer.clone(), out) {
                 out.send(from, Message::Release(Attempt { task: id, fence: offer.fence }));
@@ -73,10 +73,10 @@ impl Origin {
         }
     }
 
-    /// A region is there, even where its answer comes too late to count.
-    fn heard(&mut self, from: MemberId) {
+    /// An answer that comes after its round still says how long the region takes.
+    fn heard(&mut self, now: Now, from: MemberId, id: TaskId) {
         if let Some(region) = self.directory.get_mut(from) {
-            region.breaker.hear();
+            region.answered_afterwards(id, now.mono, self.config.ask_deadline_ms_max);
         }
     }
 
@@ -121,7 +121,7 @@ impl Origin {
     /// A decline came.
     pub(super) fn declined(&mut self, now: Now, from: MemberId, decline: Decline, out: &mut Outbox) {
         let id = decline.task;
-        self.heard(from);
+        self.heard(now, from, id);
         let Some(task) = self.tasks.get_mut(&id) else {
             self.plan_declined(now, from, decline, out);
             return;

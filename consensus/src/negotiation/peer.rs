@@ -11,51 +11,53 @@ const MISSES_MAX: u32 = 3;
 const PAUSE_MS_MIN: u64 = 1_000;
 /// The longest pause.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// What a busy processor may cost an answer from next door, in ms.
-const USUAL_MS_MIN: u64 = 10;
+/// What a busy processor, or a region that gathers asks before it answers them, may add to an answer's time, in ms.
+const USUAL_GRACE_MS: u64 = 25;
 /// Bytes per ms to a region that nothing was moved to yet: 100 Mbit/s.
 const BYTES_PER_MS: u64 = 12_500;
 
 /// Smoothed answer time and its spread, as TCP keeps them for its retransmission timer.
 ///
-/// Source: RFC 6298.
+/// Kept in microseconds: in whole ms the mean would sink to the quickest answer, and the spread to nothing. Source: RFC 6298.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AnswerTimes {
-    mean_ms: u32,
-    spread_ms: u32,
+    mean_us: u32,
+    spread_us: u32,
     measured: u32,
 }
 
 impl AnswerTimes {
     /// Counts one answer.
     pub fn measured(&mut self, ms: u64) {
-        let ms = ms.min(60_000) as u32;
+        let us = ms.min(60_000) as u32 * 1000;
         if self.measured > 0 {
-            let off = self.mean_ms.abs_diff(ms);
-            self.spread_ms = (3 * self.spread_ms + off) / 4;
-            self.mean_ms = (7 * self.mean_ms + ms) / 8;
+            let off = self.mean_us.abs_diff(us);
+            self.spread_us = (3 * self.spread_us + off) / 4;
+            self.mean_us = (7 * self.mean_us + us) / 8;
         } else {
-            (self.mean_ms, self.spread_ms) = (ms, ms / 2);
+            (self.mean_us, self.spread_us) = (us, us / 2);
         }
         self.measured = self.measured.saturating_add(1);
     }
 
     /// The mean, 0 before the first.
     pub fn mean_ms(&self) -> u64 {
-        u64::from(self.mean_ms)
+        self.with_spreads_ms(0)
     }
 
-    /// How long an answer usually takes, if it comes: mean and two spreads cover about 9 of 10.
+    fn with_spreads_ms(&self, spreads: u64) -> u64 {
+        (u64::from(self.mean_us) + spreads * u64::from(self.spread_us)).div_ceil(1000)
+    }
+
+    /// How long an answer usually takes, if it comes: mean and two spreads cover about 9 of 10, and a busy region has some grace.
     pub fn usual_ms(&self, rtt_ms: Option<u32>) -> u64 {
-        let measured = u64::from(self.mean_ms) + 2 * u64::from(self.spread_ms);
         let first = u64::from(rtt_ms.unwrap_or(0)) * 5 / 4;
-        if self.measured > 0 { measured } else { first }.max(USUAL_MS_MIN)
+        USUAL_GRACE_MS + if self.measured > 0 { self.with_spreads_ms(2) } else { first }
     }
 
     /// How long to wait for the next answer: mean and four spreads cover about 99 of 100.
     pub fn patience_ms(&self, rtt_ms: Option<u32>) -> u64 {
-        let measured = u64::from(self.mean_ms) + 4 * u64::from(self.spread_ms);
-        measured.max(2 * u64::from(rtt_ms.unwrap_or(0)))
+        self.with_spreads_ms(4).max(2 * u64::from(rtt_ms.unwrap_or(0)))
     }
 }
 
@@ -264,6 +266,14 @@ mod tests {
             times.measured(ms);
         }
         assert!(times.patience_ms(Some(10)) >= 170);
+    }
+
+    #[test]
+    fn a_few_milliseconds_of_jitter_are_not_rounded_away() {
+        let mut times = AnswerTimes::default();
+        [150, 157, 152, 155, 151, 156].into_iter().cycle().take(600).for_each(|ms| times.measured(ms));
+        assert_eq!(times.mean_ms(), 154);
+        assert!(times.with_spreads_ms(2) >= 157, "{times:?}");
     }
 
     #[test]

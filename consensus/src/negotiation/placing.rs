@@ -200,6 +200,7 @@ impl Origin {
             self.stats.asks += 1;
             out.send(member, Message::Ask(Box::new(ask)));
         }
+        task.counts_at(members.first().copied(), &mut self.directory);
         let detail = if mode == AskMode::CommitIf {
             "may commit at once".to_owned()
         } else {
@@ -223,8 +224,11 @@ impl Origin {
     /// The time of those who have not answered is over.
     pub(super) fn round_due(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id) else { return };
-        // With an offer at hand others had less than their full time: that breaks no promise.
-        let cut_short = round.best_offer(0).is_some();
+        if let Some((member, _)) = round.best_offer(self.config.tie_permille * 10).filter(|_| !round.is_awarding()) {
+            // Others had less than their full time: they are not silent yet.
+            self.award(now, id, member, out);
+            return;
+        }
         let mut silent = Vec::new();
         for (member, asked) in &mut round.asked {
             if matches!(asked.standing, Standing::Waiting | Standing::Awarded(_)) {
@@ -240,9 +244,7 @@ impl Origin {
                 // No answer is no measure of one, but says that it takes at least so long.
                 region.answers.measured(now.mono.since_ms(at));
                 region.breaker.miss(now.mono);
-                if !cut_short {
-                    region.breaks();
-                }
+                region.breaks();
             }
             let me = self.me;
             let Some(task) = self.tasks.get_mut(&id) else { return };
@@ -283,6 +285,7 @@ impl Origin {
             }
         };
         self.placing -= 1;
+        task.counts_at(None, &mut self.directory);
         if task.shown != Some(reason.code) {
             task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
         }

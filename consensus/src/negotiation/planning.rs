@@ -270,6 +270,7 @@ impl Origin {
         round.planned = true;
         round.asked.insert(member, asked);
         task.phase = Phase::Placing(Box::new(round));
+        task.counts_at(Some(member), &mut self.directory);
         self.placing += 1;
         out.send(member, Message::Award(Box::new(award)));
         let patience = self.config.ask_deadline_ms_max + self.config.award_grace_ms;

@@ -43,6 +43,10 @@ impl Task {
         hindsight: &mut Hindsight,
     ) {
         let Some(Counter::Later { position, low_ms, high_ms }) = counter else { return };
+        if !matches!(self.phase, Phase::Ready | Phase::Waiting | Phase::Placing(_)) {
+            // a late answer: the task waits no more
+            return;
+        }
         if *high_ms == 0 {
             // no run has ended there yet: it cannot know
             return;

@@ -1,5 +1,6 @@
 //! One task at its origin: what was asked for, what is on record, and where it stands.
 
+use super::directory::Directory;
 use super::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
 use super::external::Scores;
 use super::message::{Adopt, Attempt};
@@ -119,6 +120,8 @@ pub struct Task {
     pub expected: Option<Expected>,
     /// When a region was last asked about that.
     pub inquired: Option<Monotonic>,
+    /// The region where it counts among the tasks of its spread.
+    pub counted_at: Option<MemberId>,
     /// The placement that a plan promised, in words.
     pub promised: Option<String>,
     /// What a program outside said of the regions when it was handed in.
@@ -126,6 +129,17 @@ pub struct Task {
 }
 
 impl Task {
+    /// From now on it counts among the tasks of its spread at `member`: where it is bound, and before that where it most likely
+    /// will be, so that tasks which come together avoid each other too.
+    pub fn counts_at(&mut self, member: Option<MemberId>, directory: &mut Directory) {
+        let Some(label) = &self.wishes.spread else { return };
+        for (member, add) in [(std::mem::replace(&mut self.counted_at, member), false), (member, true)] {
+            if let Some(region) = member.and_then(|member| directory.get_mut(member)) {
+                region.label(label, add);
+            }
+        }
+    }
+
     /// Its id.
     pub fn id(&self) -> TaskId {
         self.custody.task

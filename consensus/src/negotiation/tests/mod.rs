@@ -10,6 +10,7 @@ mod persisting;
 mod places;
 mod random;
 mod shared;
+mod silence;
 mod stories;
 mod volumes;
 mod wishes;

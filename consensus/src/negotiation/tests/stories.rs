@@ -274,23 +274,6 @@ fn a_silent_region_costs_one_deadline_and_is_left_alone_after_three() {
 }
 
 #[test]
-fn an_offer_at_hand_is_not_held_up_by_a_region_that_is_silent() {
-    let config = NegotiationConfig { commit_if: false, ..NegotiationConfig::default() };
-    let mut net = Net::of(&[(0, 0), (2, 0), (2, 0)], config);
-    submit(&mut net, 1, &task());
-    let asked: Vec<usize> = net.mail.iter().map(|(_, to, _)| *to).collect();
-    assert_eq!(asked.len(), 2, "both are asked");
-    // The better one never answers.
-    net.mail.remove(0);
-    net.settle();
-    assert_eq!(net.holder(0, task_id(1)), None, "a better offer may come");
-    // Longer than answers take over these 10 ms, and far less than the deadline of one who is asked alone.
-    net.wait(30);
-    net.settle();
-    assert_eq!(net.holder(0, task_id(1)), Some(asked[1]));
-}
-
-#[test]
 fn a_provider_whose_process_is_killed_finds_its_runs_and_keeps_their_leases() {
     let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
     submit(&mut net, 1, &task());

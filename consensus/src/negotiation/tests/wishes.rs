@@ -99,14 +99,41 @@ fn a_positive_affinity_draws_tasks_and_a_negative_one_drives_them_away() {
     }
 }
 
+fn shard(n: u64) -> TaskSpec {
+    TaskSpec { env: [("SHARD".to_owned(), n.to_string())].into(), ..wishing(json!({ "spread": "SHARD" })) }
+}
+
 #[test]
 fn the_second_task_of_a_spread_goes_elsewhere() {
     let mut net = two_cities([200_000; 2]);
     for pair in 1..=6_u64 {
-        let env = [("SHARD".to_owned(), pair.to_string())].into();
-        let spec = TaskSpec { env, ..wishing(json!({ "spread": "SHARD" })) };
+        let spec = shard(pair);
         let mut holders = [placed(&mut net, 2 * pair, &spec), placed(&mut net, 2 * pair + 1, &spec)];
         holders.sort_unstable();
         assert_eq!(holders, [Some(1), Some(2)], "pair {pair}");
+    }
+}
+
+#[test]
+fn tasks_of_a_spread_that_come_together_go_apart() {
+    let mut net = two_cities([200_000; 2]);
+    for n in 0..24 {
+        net.feed(0, Input::Submit(Box::new(submission(n, &shard(n % 12)))));
+    }
+    net.settle();
+    for n in 0..12 {
+        assert_ne!(net.holder(0, task_id(n)).unwrap(), net.holder(0, task_id(n + 12)).unwrap(), "shard {n}");
+    }
+}
+
+#[test]
+fn a_spread_outlasts_the_origins_restart() {
+    let mut net = two_cities([200_000; 2]);
+    let first: Vec<usize> = (0..12).map(|n| placed(&mut net, n, &shard(n)).unwrap()).collect();
+    net.crash(0);
+    net.start(0);
+    net.gossip();
+    for (n, first) in (0..).zip(first) {
+        assert_ne!(placed(&mut net, n + 12, &shard(n)).unwrap(), first, "shard {n}");
     }
 }

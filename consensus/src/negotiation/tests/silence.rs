@@ -1,0 +1,109 @@
+//! Regions that answer late or never while others offer: what they cost a task, and what an origin learns of them.
+
+use super::net::Net;
+use super::{pool, submission, task, task_id};
+use crate::negotiation::*;
+use cpi::ids::MemberId;
+
+const CHEAP: usize = 1;
+const DEAR: usize = 2;
+
+/// An origin without servers that always compares the offers of two regions, each 10 ms away.
+fn comparing() -> Net {
+    let config = NegotiationConfig { commit_if: false, ..NegotiationConfig::default() };
+    let mut net = Net::of(&[(0, 0), (8, 0), (8, 0)], config);
+    let mut dear = pool(8, 0);
+    dear.spec.price.cpu_core_hour_micro *= 4;
+    net.feed(DEAR, Input::Pools(vec![dear]));
+    net.gossip();
+    net
+}
+
+fn cheap(net: &Net) -> &Region {
+    net.provider(0).directory().get(MemberId(CHEAP as u64 + 1)).unwrap()
+}
+
+/// Submits a task; all is delivered but the ask to the cheap region, which is returned.
+fn submit_unheard(net: &mut Net, n: u64) -> (usize, usize, Message) {
+    net.feed(0, Input::Submit(Box::new(submission(n, &task()))));
+    let ask = net.mail.remove(net.mail.iter().position(|(_, to, _)| *to == CHEAP).unwrap());
+    net.settle();
+    ask
+}
+
+fn pass(net: &mut Net, ms: u64) {
+    net.wait(ms);
+    net.settle();
+}
+
+#[test]
+fn offers_at_hand_are_not_held_up_by_a_hiccup_nor_is_its_region_shut_out() {
+    let mut net = comparing();
+    for n in 1..=5 {
+        submit_unheard(&mut net, n);
+    }
+    assert_eq!(net.holder(0, task_id(1)), None, "a better offer may come");
+    pass(&mut net, 50);
+    assert!((1..=5).all(|n| net.holder(0, task_id(n)) == Some(DEAR)));
+    assert_eq!((cheap(&net).breaker.misses(), cheap(&net).broken_permille()), (0, 0));
+}
+
+#[test]
+fn a_region_that_has_grown_slower_is_waited_for_the_next_time() {
+    let mut net = comparing();
+    for (n, holder) in [(1, DEAR), (2, CHEAP)] {
+        let ask = submit_unheard(&mut net, n);
+        pass(&mut net, 80);
+        net.mail.push(ask);
+        net.settle();
+        assert_eq!(net.holder(0, task_id(n)), Some(holder), "task {n}");
+    }
+}
+
+#[test]
+fn a_region_that_is_passed_over_and_never_answers_is_left_alone() {
+    let mut net = comparing();
+    let deadline_ms = net.config.ask_deadline_ms_max;
+    for n in 1..=4 {
+        pass(&mut net, deadline_ms);
+        submit_unheard(&mut net, n);
+        pass(&mut net, 50);
+    }
+    assert!(cheap(&net).breaker.left_ms(net.now().mono) > 0);
+}
+
+#[test]
+fn who_bids_low_and_ignores_the_award_breaks_a_promise() {
+    let mut net = comparing();
+    net.feed(0, Input::Submit(Box::new(submission(1, &task()))));
+    while let Some(next) = net.mail.iter().position(|(.., message)| !matches!(message, Message::Award(_))) {
+        net.deliver(next, false);
+    }
+    assert!(matches!(net.mail.pop(), Some((0, CHEAP, Message::Award(_)))));
+    pass(&mut net, 1_000);
+    assert_eq!(net.holder(0, task_id(1)), Some(DEAR));
+    assert!(cheap(&net).broken_permille() > 0);
+}
+
+#[test]
+fn a_start_that_is_told_after_the_binding_is_not_waited_for() {
+    let mut net = comparing();
+    let (.., Message::Ask(ask)) = submit_unheard(&mut net, 1) else { panic!("it is asked first") };
+    pass(&mut net, 50);
+    let decline = message::Decline {
+        task: ask.task,
+        fence: ask.fence,
+        origin: MemberId(1),
+        reason: cpi::reason::ReasonCode::NoCapacityNow.into(),
+        retry_after_ms: 1_000,
+        status: Vec::new(),
+        counter: Some(counter::Counter::Later { position: 1, low_ms: 60_000, high_ms: 90_000 }),
+    };
+    net.mail.push((CHEAP, 0, Message::Decline(Box::new(decline))));
+    net.settle();
+    // Its run is lost, so it waits for the first time.
+    net.crash(DEAR);
+    net.crash(CHEAP);
+    net.wait(net.config.lease_ttl_ms + 1);
+    assert_eq!(net.provider(0).queue_place(task_id(1)).map(|place| place.expected.is_some()), Some(false));
+}
