@@ -41,3 +41,8 @@ impl Distribution {
         }
     }
 }
+
+/// `part` of `whole`; 0 of nothing.
+pub(crate) fn share(part: f64, whole: f64) -> f64 {
+    if whole == 0.0 { 0.0 } else { part / whole }
+}

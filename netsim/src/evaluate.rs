@@ -122,13 +122,12 @@ type Row = (String, &'static str, String, String);
 fn saturated(seed: u64) -> f64 {
     let sites = federation::drawn(seed, SATURATED_SITES);
     let server = ServerRow {
-        site: None,
-        spread: None,
         cpu_milli: 112_000,
         memory_mib: 2 << 20,
         chip_model: "NVH800S80".to_owned(),
         chips: 8,
         count: 4,
+        ..ServerRow::default()
     };
     let chips = SATURATED_SITES as u64 * 4 * 8;
     let mut tasks = federation::tasks(seed, 100_000, 10.0);
@@ -246,6 +245,9 @@ pub fn table(args: &EvaluateArgs) -> anyhow::Result<String> {
         "simulated with seed {}, one region down, 1 % of messages lost; trace {}",
         args.seed,
         &report.trace[..16]
+    );
+    text.push_str(
+        "pooling follows from what is simulated: no server here needs a work order, and one region is down\n",
     );
     Ok(text)
 }

@@ -205,7 +205,7 @@ pub fn chip_kind(model: &str, dictionary: &Dictionary) -> ChipKind {
 /// One pool of a site's servers: a class per kind of server.
 fn pool_of(site: &Site, servers: &[ServerRow], dictionary: &Dictionary) -> OwnPool {
     let mut kinds: BTreeMap<(u64, u64, &str, u32), u32> = BTreeMap::new();
-    for server in servers {
+    for server in servers.iter().filter(|server| server.is_pooled()) {
         let kind = (server.cpu_milli, server.memory_mib, server.chip_model.as_str(), server.chips);
         *kinds.entry(kind).or_default() += server.count;
     }

@@ -269,6 +269,13 @@ Figures of a simulator, not of a measurement.</p>",
     let peaks: Vec<(String, f64)> = c.peak_by_precision.iter().map(|(p, v)| (p.clone(), *v)).collect();
     if !peaks.is_empty() {
         html.push_str(&bars("Dense peak by precision, PFLOPS (INT8: POPS); never added", &peaks));
+        for (title, parts) in [("Chips by class of computing", &c.by_class), ("Chips by access mode", &c.by_access)] {
+            let chips: Vec<(String, f64)> =
+                parts.iter().map(|(name, part)| (name.clone(), part.chips as f64)).collect();
+            if !chips.is_empty() {
+                html.push_str(&bars(title, &chips));
+            }
+        }
     }
     let _ = write!(
         html,

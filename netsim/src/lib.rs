@@ -8,6 +8,7 @@ mod abridged;
 pub mod architectures;
 pub mod bench;
 pub mod bug;
+pub mod capacity;
 pub mod catalogue;
 pub mod cli;
 pub mod convert;

@@ -1,12 +1,13 @@
 //! What an experiment came to, as JSON. Figures of a simulation, not of a measurement.
 
 use crate::architectures::Architectures;
+use crate::capacity::Capacity;
+use crate::distribution::share;
 use crate::experiment::Experiment;
 use crate::metrics::{Sample, TaskFacts};
 use crate::regions::RegionFigures;
 use crate::told_starts::ToldStarts;
 use crate::world::World;
-use cpi::dictionary::Dictionary;
 use cpi::reason::ReasonCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,31 +47,6 @@ pub struct Bar {
     pub ratio: Distribution,
     /// Share within the bar.
     pub within: f64,
-}
-
-/// Accelerators and cores.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct Capacity {
-    /// Chips connected.
-    pub chips: f64,
-    /// Cores connected.
-    pub cores: f64,
-    /// Share of chips leased at the end.
-    pub chips_allocated: f64,
-    /// The most of it at any sample.
-    pub chips_allocated_peak: f64,
-    /// Mean share of chips leased over the whole time.
-    pub chips_utilisation: f64,
-    /// Mean share of cores leased over the whole time.
-    pub cores_utilisation: f64,
-    /// Chips on servers that are up, not cordoned and firm, of all connected: what can be placed on automatically.
-    pub pooling_rate: f64,
-    /// Dense peak by precision in PFLOPS (INT8: POPS), over chips whose peak at that precision is stated.
-    pub peak_by_precision: BTreeMap<String, f64>,
-    /// Chips whose peak at that precision is not stated.
-    pub unstated_by_precision: BTreeMap<String, f64>,
-    /// Chips by model.
-    pub chips_by_model: BTreeMap<String, f64>,
 }
 
 /// What one size of federation costs each of its nodes.
@@ -184,10 +160,6 @@ fn jain(values: &[f64]) -> f64 {
     if squares == 0.0 { 1.0 } else { sum * sum / (values.len() as f64 * squares) }
 }
 
-fn share(part: f64, whole: f64) -> f64 {
-    if whole == 0.0 { 0.0 } else { part / whole }
-}
-
 impl Report {
     /// Sums up what a world lived through.
     pub fn of(experiment: &Experiment, world: &World) -> Self {
@@ -247,7 +219,7 @@ impl Report {
         };
         let waited = |task: &TaskFacts| ms(task.started_us - task.submitted_us);
         let virtual_s = world.now_us as f64 / 1e6;
-        let capacity = capacity(world, virtual_s);
+        let capacity = Capacity::of(experiment, world);
         let regions = world.nodes.len();
         let by_region = RegionFigures::of_all(experiment, world);
         let origins: Vec<&RegionFigures> = by_region.iter().filter(|region| region.submitted > 0).collect();
@@ -304,58 +276,4 @@ impl Report {
             by_region,
         }
     }
-}
-
-fn capacity(world: &World, virtual_s: f64) -> Capacity {
-    let dictionary = Dictionary::first();
-    let metrics = &world.metrics;
-    let (mut chip_milli, mut core_milli, mut placeable) = (0u64, 0u64, 0u64);
-    let mut out = Capacity::default();
-    for node in &world.nodes {
-        for pool in &node.pools {
-            for class in &pool.spec.classes {
-                let chips = class.per_server.chip_milli * u64::from(class.servers);
-                chip_milli += chips;
-                core_milli += class.per_server.cpu_milli * u64::from(class.servers);
-                if node.machine.is_some() && !pool.spec.cordoned {
-                    placeable += chips;
-                }
-                let Some(model) = class.chip.as_ref() else { continue };
-                *out.chips_by_model.entry(model.model.clone()).or_default() += chips as f64 / 1000.0;
-                let known = dictionary.chips.iter().find(|chip| chip.code.code == model.model);
-                let peaks = known.map(|chip| chip.peaks).unwrap_or_default();
-                for (precision, peak) in [
-                    ("FP64", peaks.fp64),
-                    ("FP32", peaks.fp32),
-                    ("TF32", peaks.tf32),
-                    ("FP16", peaks.fp16),
-                    ("BF16", peaks.bf16),
-                    ("FP8", peaks.fp8),
-                    ("INT8", peaks.int8),
-                ] {
-                    match peak {
-                        // Peaks are in GFLOPS.
-                        Some(gflops) => {
-                            let pflops = chips as f64 / 1000.0 * gflops as f64 / 1e6;
-                            *out.peak_by_precision.entry(precision.to_owned()).or_default() += pflops;
-                        }
-                        None => {
-                            *out.unstated_by_precision.entry(precision.to_owned()).or_default() +=
-                                chips as f64 / 1000.0;
-                        }
-                    }
-                }
-            }
-        }
-    }
-    let leased = metrics.leased_sum();
-    let whole_ms = virtual_s * 1000.0;
-    out.chips = chip_milli as f64 / 1000.0;
-    out.cores = core_milli as f64 / 1000.0;
-    out.chips_allocated = share(leased.chip_milli as f64, chip_milli as f64);
-    out.chips_allocated_peak = metrics.samples.iter().map(|s| s.chips).fold(out.chips_allocated, f64::max);
-    out.chips_utilisation = share(metrics.chip_ms.iter().sum::<u128>() as f64, chip_milli as f64 * whole_ms);
-    out.cores_utilisation = share(metrics.core_ms.iter().sum::<u128>() as f64, core_milli as f64 * whole_ms);
-    out.pooling_rate = share(placeable as f64, chip_milli as f64);
-    out
 }

@@ -162,28 +162,9 @@ fn plans_over_thirty_regions_are_told_within_a_second() {
     assert!(world.plans.iter().all(|plan| plan.offers.len() + plan.refusals.len() == 30), "every region has a line");
     let mut took: Vec<u64> = world.plans.iter().map(|plan| plan.took_ms).collect();
     took.sort_unstable();
+    println!("plans: p50 {} ms, p95 {} ms of virtual time", took[99], took[189]);
     assert!(took[189] <= 1_000, "p95 {} ms", took[189]);
     sound(&world);
-}
-
-#[test]
-fn thirty_regions_far_apart_are_planned_over_within_a_second() {
-    let regions = (0..30).map(|i| (place(i), vec![pool("p", 4, 0)])).collect();
-    // Round trips of 150 ms, and a message in a hundred is lost.
-    let mut world = World::new(13, Wan::uniform(30, 75), NegotiationConfig::default(), regions);
-    world.wan.loss_permille = 10;
-    world.run_until(1_000);
-    for n in 1..=100u64 {
-        world.feed((n % 30) as usize, Input::Plan(Box::new(plan_request(n, &task()))));
-        world.run_until(world.now_ms + 200);
-    }
-    world.run_until(world.now_ms + 5_000);
-    let mut took: Vec<u64> = world.plans.iter().map(|plan| plan.took_ms).collect();
-    took.sort_unstable();
-    assert_eq!(took.len(), 100);
-    assert!(took[94] <= 1_000, "{took:?}");
-    // Every region has its offer or its refusal.
-    assert!(world.plans.iter().all(|plan| plan.offers.len() + plan.refusals.len() >= 30));
 }
 
 #[test]

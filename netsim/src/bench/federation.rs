@@ -11,11 +11,11 @@ use std::path::Path;
 pub type Wide = (Vec<Site>, Pairs);
 
 fn read_converted(convert: impl FnOnce(&Path) -> Convert) -> anyhow::Result<Wide> {
-    let folder = std::env::temp_dir().join(format!("netsim-{}", std::process::id()));
+    let converted = tempfile::tempdir().context("making a folder for converted files")?;
+    let folder = converted.path().to_owned();
     convert(&folder).run()?;
     let sites = input::read_sites(&folder.join("sites.csv"))?;
     let rtt = input::read_pairs(&folder.join("rtt.csv"), "rtt_ms", &sites, true)?;
-    std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
     Ok((sites, rtt))
 }
 
@@ -53,7 +53,8 @@ pub fn world(data: &Path) -> anyhow::Result<Wide> {
 /// # Errors
 /// For people.
 pub fn world_lines(data: &Path) -> anyhow::Result<(Wide, Pairs)> {
-    let folder = std::env::temp_dir().join(format!("netsim-lines-{}", std::process::id()));
+    let converted = tempfile::tempdir().context("making a folder for converted files")?;
+    let folder = converted.path().to_owned();
     let convert = Convert::Skyplane {
         latency: data.join("skyplane/latency.csv"),
         throughput: Some(data.join("skyplane/throughput.csv")),
@@ -66,7 +67,6 @@ pub fn world_lines(data: &Path) -> anyhow::Result<(Wide, Pairs)> {
     let sites = input::read_sites(&folder.join("sites.csv"))?;
     let rtt = input::read_pairs(&folder.join("rtt.csv"), "rtt_ms", &sites, true)?;
     let lines = input::read_pairs(&folder.join("throughput.csv"), "bytes_per_s", &sites, false)?;
-    std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
     Ok(((sites, rtt), lines))
 }
 
@@ -90,13 +90,12 @@ pub fn drawn(seed: u64, count: usize) -> Vec<Site> {
 /// FP16 over 43 sites.
 pub fn servers(sites: usize) -> Vec<Vec<ServerRow>> {
     let row = |chip_model: &str, chips, count| ServerRow {
-        site: None,
-        spread: None,
         cpu_milli: 112_000,
         memory_mib: 2 << 20,
         chip_model: chip_model.to_owned(),
         chips,
         count,
+        ..ServerRow::default()
     };
     let at_one = vec![row("NVH800S80", 8, 88), row("HWA910B3", 8, 24), row("XLU280", 8, 4), row("", 0, 8)];
     vec![at_one; sites]

@@ -115,6 +115,9 @@ pub enum Bench {
     },
     /// Whether waiting tasks start when they are told that they may, where more is asked for than there is.
     Queue {
+        /// The folder with alibaba/: replays tasks of that trace instead of drawn ones.
+        #[arg(long)]
+        data: Option<PathBuf>,
         /// Regions, each with 32 chips.
         #[arg(long, default_value_t = 10)]
         regions: usize,
@@ -187,7 +190,9 @@ impl Bench {
             Self::Learned { data, seeds, tasks, weight, minutes } => {
                 learned::run(&data, seeds, tasks, weight, Duration::from_secs(minutes.saturating_mul(60)))
             }
-            Self::Queue { regions, tasks, load, seeds } => queue::run(&queue::Ask { regions, tasks, load, seeds }),
+            Self::Queue { data, regions, tasks, load, seeds } => {
+                queue::run(&queue::Ask { data, regions, tasks, load, seeds })
+            }
             Self::Scale { regions, tasks, peers, digest_s, seed, curve, report } => {
                 scale::run(&scale::Ask { regions, tasks, peers, digest_s, seed, curve, report })
             }

@@ -16,7 +16,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Between arrivals, in seconds.
 const EVERY_S: f64 = 0.5;
@@ -73,17 +73,18 @@ fn packing() -> NegotiationConfig {
     }
 }
 
-fn read(ask: &Ask) -> anyhow::Result<(Vec<ServerRow>, Vec<TaskRow>)> {
-    let folder = std::env::temp_dir().join(format!("netsim-openb-{}", std::process::id()));
+/// The trace's servers and tasks, from the folder with alibaba/.
+pub(super) fn read(data: &Path) -> anyhow::Result<(Vec<ServerRow>, Vec<TaskRow>)> {
+    let converted = tempfile::tempdir().context("making a folder for converted files")?;
+    let folder = converted.path().to_owned();
     let convert = Convert::Openb {
-        nodes: ask.data.join("alibaba/openb_node_list_all_node.csv"),
-        pods: ask.data.join("alibaba/openb_pod_list_default.csv"),
+        nodes: data.join("alibaba/openb_node_list_all_node.csv"),
+        pods: data.join("alibaba/openb_pod_list_default.csv"),
         out: folder.clone(),
     };
     convert.run()?;
     let servers = input::read_servers(&folder.join("servers.csv"), &[])?;
     let tasks = input::read_tasks(&folder.join("tasks.csv"), &[])?;
-    std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
     Ok((servers, tasks))
 }
 
@@ -147,7 +148,7 @@ fn unrealisable(world: &World) -> u64 {
 /// # Errors
 /// For people.
 pub fn run(ask: &Ask) -> anyhow::Result<()> {
-    let (rows, all) = read(ask)?;
+    let (rows, all) = read(&ask.data)?;
     let gpu_milli: u64 = rows.iter().map(|row| u64::from(row.chips) * 1000).sum();
     let servers: Vec<Server> = rows
         .iter()

@@ -1,20 +1,25 @@
 //! Whether tasks that wait start when they are told that they may, in a federation that is asked for more chips than it has.
 
-use super::{federation, in_words};
+use super::{federation, in_words, openb};
 use crate::experiment::Experiment;
-use crate::input::ServerRow;
+use crate::input::{ServerRow, TaskRow};
 use crate::report::Report;
 use crate::trace::Detail;
+use std::path::PathBuf;
 
 /// Servers of a region, with so many chips each.
 const SERVERS: u32 = 4;
 const CHIPS: u32 = 8;
 /// What every task asks for, and every server has.
 const MODEL: &str = "NVH800S80";
+/// Tasks of a trace that ran longer are services, which nobody waits for.
+const DURATION_S_MAX: f64 = 3_600.0;
 
 /// What is asked of it.
 #[derive(Debug)]
 pub struct Ask {
+    /// Where alibaba/ lies, whose trace is replayed; without it tasks are drawn.
+    pub data: Option<PathBuf>,
     /// Regions.
     pub regions: usize,
     /// Tasks per seed.
@@ -25,25 +30,37 @@ pub struct Ask {
     pub seeds: u64,
 }
 
+fn drawn(count: usize, seed: u64) -> Vec<TaskRow> {
+    // Half of those that are drawn ask for this model.
+    let mut tasks = federation::tasks(seed, 3 * count, 1.0);
+    tasks.retain(|task| task.chip_model.as_deref() == Some(MODEL));
+    tasks.truncate(count);
+    tasks
+}
+
+/// A stretch of a trace's tasks with chips, with their shapes, durations and bursts. Each seed's begins later.
+fn replayed(trace: &[TaskRow], ask: &Ask, seed: u64) -> Vec<TaskRow> {
+    let jobs = || trace.iter().filter(|task| task.chip_milli > 0 && task.duration_s <= DURATION_S_MAX);
+    let before = jobs().count().saturating_sub(ask.tasks) * (seed - 1) as usize / ask.seeds as usize;
+    let began_s = jobs().nth(before).map_or(0.0, |task| task.submit_s);
+    let stretch = jobs().skip(before).take(ask.tasks);
+    stretch.map(|task| TaskRow { submit_s: task.submit_s - began_s, ..task.clone() }).collect()
+}
+
 /// One experiment of it.
-fn experiment(ask: &Ask, seed: u64) -> Experiment {
+fn experiment(ask: &Ask, mut tasks: Vec<TaskRow>, seed: u64) -> Experiment {
     let server = ServerRow {
-        site: None,
-        spread: None,
         cpu_milli: 112_000,
         memory_mib: 2 << 20,
         chip_model: MODEL.to_owned(),
         chips: CHIPS,
         count: SERVERS,
+        ..ServerRow::default()
     };
-    // Half of those that are drawn ask for this model.
-    let mut tasks = federation::tasks(seed, 3 * ask.tasks, 1.0);
-    tasks.retain(|task| task.chip_model.as_deref() == Some(MODEL));
-    tasks.truncate(ask.tasks);
     // They come as fast as the load wants it.
     let asked_s: f64 = tasks.iter().map(|task| task.chip_milli as f64 / 1000.0 * task.duration_s).sum();
     let chips = ask.regions as f64 * f64::from(SERVERS * CHIPS);
-    let last_s = tasks.last().map_or(1.0, |task| task.submit_s);
+    let last_s = tasks.last().map_or(1.0, |task| task.submit_s.max(1.0));
     let slower = asked_s / (chips * ask.load) / last_s;
     tasks.iter_mut().for_each(|task| task.submit_s *= slower);
     let sites = federation::drawn(seed, ask.regions);
@@ -62,8 +79,10 @@ pub fn run(ask: &Ask) -> anyhow::Result<()> {
     anyhow::ensure!(ask.regions >= 1 && ask.tasks >= 1 && ask.seeds >= 1, "--regions, --tasks, --seeds are at least 1");
     anyhow::ensure!(ask.load.is_finite() && ask.load > 0.0, "--load is a number above 0, not {}", ask.load);
     let mut reports: Vec<Report> = Vec::new();
+    let trace = ask.data.as_deref().map(openb::read).transpose()?;
     for seed in 1..=ask.seeds {
-        let (report, _) = experiment(ask, seed).live();
+        let tasks = trace.as_ref().map_or_else(|| drawn(ask.tasks, seed), |(_, trace)| replayed(trace, ask, seed));
+        let (report, _) = experiment(ask, tasks, seed).live();
         anyhow::ensure!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
         anyhow::ensure!(report.told_starts.count > 0, "seed {seed}: no task had to wait; --load is too low");
         reports.push(report);
@@ -86,8 +105,8 @@ mod tests {
 
     #[test]
     fn tasks_of_a_full_federation_are_told_when_they_may_start() {
-        let ask = Ask { regions: 3, tasks: 150, load: 1.5, seeds: 1 };
-        let (report, world) = experiment(&ask, 1).live();
+        let ask = Ask { data: None, regions: 3, tasks: 150, load: 1.5, seeds: 1 };
+        let (report, world) = experiment(&ask, drawn(ask.tasks, 1), 1).live();
         assert_eq!((report.tasks.submitted, report.tasks.completed), (150, 150));
         let told = &report.told_starts;
         assert!(told.count > 0, "nobody was told anything");

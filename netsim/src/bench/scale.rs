@@ -110,13 +110,12 @@ fn experiment(ask: &Ask, regions: usize, tasks: usize) -> (Experiment, usize) {
     let mut rng = ChaCha8Rng::seed_from_u64(ask.seed);
     let sites = federation::drawn(ask.seed, regions);
     let server = ServerRow {
-        site: None,
-        spread: None,
         cpu_milli: (CORES * 1000.0) as u64,
         memory_mib: 65_536,
         chip_model: String::new(),
         chips: 0,
         count: 1,
+        ..ServerRow::default()
     };
     // Cores asked: 1, 2 or 3, two in the mean.
     let mean_s = LOAD * CORES * regions as f64 * SPAN_S / (2.0 * tasks as f64);

@@ -7,7 +7,7 @@ mod table;
 mod tasks;
 
 pub use links::{Pairs, read_pairs};
-pub use servers::{ServerRow, Spread, read_servers, spread_servers};
+pub use servers::{Access, ServerRow, Spread, read_servers, spread_servers};
 pub use sites::{Site, read_sites};
 pub use table::{InputError, Row, Table};
 pub use tasks::{TaskRow, read_tasks};

@@ -18,8 +18,34 @@ pub enum Spread {
     Random,
 }
 
+/// Classes of computing: general, intelligent, supercomputing, edge, hybrid.
+const CLASSES: [&str; 5] = ["GC", "IC", "SC", "EC", "HC"];
+
+/// How a region reaches servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Access {
+    /// By their platform's API.
+    #[default]
+    Api,
+    /// By an agent that dials out.
+    Agent,
+    /// By work orders to people: they are connected, and no task is placed on them.
+    WorkOrder,
+}
+
+impl Access {
+    /// Its word in files.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Api => "api",
+            Self::Agent => "agent",
+            Self::WorkOrder => "work_order",
+        }
+    }
+}
+
 /// Equal servers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerRow {
     /// Which site; `None` for the rule.
     pub site: Option<usize>,
@@ -35,9 +61,25 @@ pub struct ServerRow {
     pub chips: u32,
     /// How many such servers.
     pub count: u32,
+    /// What they are sold as, where the file says it.
+    pub class: Option<&'static str>,
+    /// How they are reached.
+    pub access: Access,
 }
 
-/// Reads `site, cpu_milli, memory_mib, chip_model, chips` and, where there is one, `count`. `site` is an id, or one of
+impl ServerRow {
+    /// Their class of computing; unless one is given, intelligent with chips and general without.
+    pub fn class(&self) -> &'static str {
+        self.class.unwrap_or(if self.chips > 0 { "IC" } else { "GC" })
+    }
+
+    /// Whether tasks are placed on them.
+    pub fn is_pooled(&self) -> bool {
+        self.access != Access::WorkOrder
+    }
+}
+
+/// Reads `site, cpu_milli, memory_mib, chip_model, chips` and, where there are any, `count, class, access`. `site` is an id, or one of
 /// `spread:contiguous`, `spread:round_robin`, `spread:random`, or empty for the rule of the command line.
 ///
 /// # Errors
@@ -66,7 +108,19 @@ pub fn read_servers(path: &Path, sites: &[Site]) -> Result<Vec<ServerRow>, Input
             if chips > 1_024 {
                 return Err(row.wrong("chips", "at most 1,024"));
             }
+            let class = CLASSES.into_iter().find(|class| *class == row.text("class"));
+            if class.is_none() && !row.text("class").is_empty() {
+                return Err(row.wrong("class", format!("one of {}, or nothing", CLASSES.join(", "))));
+            }
+            let access = match row.text("access") {
+                "" | "api" => Access::Api,
+                "agent" => Access::Agent,
+                "work_order" => Access::WorkOrder,
+                _ => return Err(row.wrong("access", "api, agent, work_order, or nothing")),
+            };
             Ok(ServerRow {
+                class,
+                access,
                 site,
                 spread,
                 cpu_milli: row.number("cpu_milli", "thousandths of cores")?,

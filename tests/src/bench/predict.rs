@@ -161,13 +161,12 @@ async fn measured(rows: &[TaskRow], distances: Vec<Vec<Duration>>) -> anyhow::Re
 /// Lives it in the simulator.
 fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64) -> anyhow::Result<Figures> {
     let server = ServerRow {
-        site: None,
-        spread: None,
         cpu_milli: 8_000,
         memory_mib: 32 << 10,
         chip_model: "NVH800S80".to_owned(),
         chips: 8,
         count: SERVERS,
+        ..ServerRow::default()
     };
     let mut experiment =
         Experiment::new("prediction", seed, cities::sites(NODES), vec![vec![server]; NODES], rows.to_vec());
