@@ -18,8 +18,9 @@ const WAITING_MAX: usize = 100;
 const ALL_PPM: u64 = 1_000_000;
 /// So many may start before they were told. Few, since that makes intervals hardly longer: many tasks wait next to nothing.
 const EARLY_PPM: u64 = 20_000;
-/// So many may start after they were told: 82 % of what is told should come true, and 80 % has to.
-const LATE_PPM: u64 = 160_000;
+/// So many may start after they were told. 80 % of what is told has to come true, and the bursts of a real trace cost about ten
+/// points of what is aimed at here (`netsim bench queue --data`).
+const LATE_PPM: u64 = 50_000;
 
 /// What is told to be nearer says nothing of how wrong regions are: a wait of minutes would be thousands of times as long.
 const TOLD_MS_MIN: u64 = 1_000;
@@ -155,7 +156,7 @@ mod tests {
         (0..OUTCOMES_MAX as u64).for_each(|waited_s| outcome(&mut hindsight, 100_000, waited_s * 1000));
         let (low, high) = hindsight.tell(Monotonic(0), task(1), 100_000, 100_000);
         let within = (0..OUTCOMES_MAX as u64).filter(|waited_s| (low..=high).contains(&(waited_s * 1000))).count();
-        assert_eq!(within, OUTCOMES_MAX - 2 - 16);
+        assert_eq!(within, OUTCOMES_MAX - 2 - 5);
     }
 
     #[test]
