@@ -1,5 +1,8 @@
 //! What people ask of one node, with the real programs: repeats, lists, maintenance, and metrics that are what their page says.
 
+#[path = "services/places.rs"]
+mod places;
+
 use e2e::openapi::{Api, Inventor, Request};
 use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, submit};
 use node::cli::{CliError, Client};

@@ -231,9 +231,12 @@ pub struct Placement {
     /// Only these cities, by code.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cities: Vec<String>,
-    /// Only regions in these countries; holds for data and custodians too.
+    /// Only regions in these countries (`CN`) or provinces (`CN-LN`); holds for data and custodians too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub residency: Vec<String>,
+    /// Only regions that the origin's operator cleared for this classification; holds for data and custodians too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub classification: Option<String>,
     /// Filters that make a region more or less welcome without excluding it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub affinity: Vec<Affinity>,

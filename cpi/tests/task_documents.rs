@@ -139,6 +139,8 @@ fn rules_between_fields_are_checked() {
     assert_eq!(placement("{ prefix: 'CPI' }"), ["placement.prefix"]);
     assert_eq!(placement("{ cities: [G999999] }"), ["placement.cities[0]"]);
     assert_eq!(placement("{ residency: [China] }"), ["placement.residency[0]"]);
+    assert_eq!(placement("{ residency: [CN-LN, CN-XX, CN@m1] }"), ["placement.residency[1]", "placement.residency[2]"]);
+    assert_eq!(placement("{ classification: Top Secret }"), ["placement.classification"]);
     assert_eq!(placement("{ regions: [a], exclude_regions: [a] }"), ["placement.regions[0]"]);
     let inputs = |text: &str| wrong_fields(&format!("name: x\ncommand: [ls]\ninputs: {text}"));
     for path in ["../x", "/etc/passwd", "a/../../b", "a//b", "./a", "a/", "''"] {

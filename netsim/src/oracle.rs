@@ -8,7 +8,7 @@ pub fn has_room(nodes: &[Node], need: &Need, wishes: &Wishes) -> bool {
     nodes.iter().any(|node| {
         let Some(machine) = &node.machine else { return false };
         let place = &node.place;
-        let allowed = (need.residency.is_empty() || need.residency.contains(&place.country))
+        let allowed = cpi::residency::admits(&need.residency, machine.me(), &place.country, &place.city)
             && (wishes.regions.is_empty() || wishes.regions.contains(&place.region))
             && !wishes.exclude_regions.contains(&place.region)
             && (wishes.cities.is_empty() || wishes.cities.contains(&place.city));

@@ -313,9 +313,11 @@ fn policy_and_residency_are_checked_here_too() {
     config.provider.refuse_regions = vec![place(2).region];
     let mut provider = Provider::new(1, config);
     assert_eq!(declined(&provider.hear(OTHER, others(asked(1, 1, HOLD)))), ReasonCode::PolicyRefused);
-    let mut abroad = ask(2, 1, 1, HOLD);
-    abroad.need.residency = vec!["DE".to_owned()];
-    assert_eq!(declined(&provider.hear(ORIGIN, Message::Ask(Box::new(abroad)))), ReasonCode::ResidencyViolated);
+    for (n, entry) in [(2, "DE"), (6, "CN-XZ"), (7, "CN@m99")] {
+        let mut abroad = ask(n, 1, 1, HOLD);
+        abroad.need.residency = vec![entry.to_owned()];
+        assert_eq!(declined(&provider.hear(ORIGIN, Message::Ask(Box::new(abroad)))), ReasonCode::ResidencyViolated);
+    }
     for (n, active) in [(4, false), (5, true)] {
         provider.machine.handle(provider.now(), Input::Member { member: ORIGIN, place: place(1), active });
         let said = provider.hear(ORIGIN, asked(n, 1, HOLD));

@@ -1,6 +1,7 @@
 //! The ring of members, and who on it keeps a task: its origin and two successors.
 
 use cpi::ids::MemberId;
+use cpi::residency::admits;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
@@ -46,7 +47,7 @@ pub fn complete(
             seat.active
                 && !chosen.contains(member)
                 && !avoid.contains(member)
-                && (residency.is_empty() || residency.contains(&seat.country))
+                && admits(residency, **member, &seat.country, &seat.city)
         };
         let (member, seat) = members.iter().filter(fits).min_by_key(|(member, seat)| {
             (!seat.reachable, cities.contains(&seat.city.as_str()), place(**member).wrapping_sub(start), **member)

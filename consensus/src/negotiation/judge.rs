@@ -11,6 +11,7 @@ use super::shape::{Shape, ToldOfClass, ToldOfWay};
 use super::target::Target;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::residency::{admits, cleared, province};
 use cpi::resource::Quantity;
 
 /// Which clause keeps a region out, and why.
@@ -39,9 +40,13 @@ pub(super) fn judge(
     let wishes = question.wishes;
     let place = &region.place;
     let residency = &question.need.residency;
-    if !residency.is_empty() && !residency.contains(&place.country) {
+    if !admits(residency, member, &place.country, &place.city) {
         return Err(refuse(question, Clause::Residency, ReasonCode::ResidencyViolated, || {
-            format!("{} lies in {}, the task stays in {}", place.region, place.country, residency.join(", "))
+            if cleared(residency).next().is_some() {
+                return format!("{} is not cleared for the task's classification inside its residency", place.region);
+            }
+            let area = province(&place.country, &place.city).unwrap_or(&place.country);
+            format!("{} lies in {area}, the task stays in {}", place.region, residency.join(", "))
         }));
     }
     if wishes.exclude_regions.contains(&place.region) {

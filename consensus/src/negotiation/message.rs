@@ -266,7 +266,7 @@ pub struct Renewed {
 const NAME_BYTES_MAX: usize = 128;
 /// The longest currency, in bytes: custodians take no binding with a longer one, so no offer may have it.
 pub const CURRENCY_BYTES_MAX: usize = 8;
-/// The most countries that residency names, and the most chip models of one way to run a task.
+/// The most areas that residency names, and the most chip models of one way to run a task.
 const LIST_MAX: usize = 256;
 /// The most figures of classes in one decline.
 const STATUS_MAX: usize = 16;

@@ -26,7 +26,8 @@ pub struct Need {
     pub max_runtime_ms: u64,
     /// Sum of the inputs' lengths.
     pub input_bytes: u64,
-    /// Countries (ISO 3166) in which it must stay; empty for anywhere.
+    /// Where it must stay, in the words of [`cpi::residency`]; empty for anywhere. The node that takes a task in narrows it to
+    /// the members that are cleared for its classification.
     pub residency: Vec<String>,
     /// 0 to 100.
     pub priority: u8,

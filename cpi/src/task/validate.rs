@@ -4,6 +4,7 @@ use super::document::nearest;
 use super::{ChipRequest, Placement, Resources, TaskSpec};
 use crate::dictionary::{Dictionary, Entry as _};
 use crate::filter::Filter;
+use crate::residency::{CLASSIFICATION_SHAPE, is_area, is_classification};
 use crate::units::ByteSize;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -238,10 +239,12 @@ impl Check<'_> {
                 self.errors.push(FieldError { field: format!("placement.cities[{index}]"), message, nearest });
             }
         }
-        for (index, country) in placement.residency.iter().enumerate() {
-            let shaped = country.len() == 2 && country.bytes().all(|octet| octet.is_ascii_uppercase());
-            self.unless(shaped, &format!("placement.residency[{index}]"), "two capital letters of a country");
+        for (index, area) in placement.residency.iter().enumerate() {
+            let expected = "two capital letters of a country, or a province of ISO 3166-2:CN such as CN-LN";
+            self.unless(is_area(area), &format!("placement.residency[{index}]"), expected);
         }
+        let shaped = placement.classification.as_deref().is_none_or(is_classification);
+        self.unless(shaped, "placement.classification", CLASSIFICATION_SHAPE);
         self.unless(placement.affinity.len() <= 16, "placement.affinity", "at most 16 wishes");
         for (index, affinity) in placement.affinity.iter().enumerate() {
             self.filter(&format!("placement.affinity[{index}].filter"), &affinity.filter);

@@ -7,12 +7,13 @@ use super::task_diff::diff;
 use super::task_document::{read_task, wrong_document};
 use super::task_files::{ARTIFACTS, digest_inputs, fetch_artifacts, upload_all};
 use super::task_follow::{LogOptions, follow_logs, is_ended, print_events, wait_for_end};
-use super::task_places::places;
+use super::task_places::{audit, places, verify};
 use super::task_show::{explain_text, plan_text, runs_text};
 use super::{Context, ListArgs, confirm};
 use crate::http::Code;
 use crate::services::task_regions::{check_regions, counts, names_regions};
 use clap::{Args, Subcommand};
+use cpi::ids::ContentDigest;
 use cpi::task::TaskSpec;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -138,6 +139,20 @@ pub enum TaskCommand {
         /// The task's id.
         id: String,
     },
+    /// Checks a saved answer of `task places` by the members' keys as this node knows them.
+    #[command(after_help = "Example:\n  causeway task verify proof.json")]
+    Verify {
+        /// What `task places ID -o json` printed, or `-`.
+        file: String,
+    },
+    /// Every place where a datum was, over the tasks that this node took in or is a custodian of.
+    #[command(after_help = "Example:\n  causeway task audit sha256:$(sha256sum < data.csv | cut -c-64) --all")]
+    Audit {
+        /// The digest of an input, an output or a log: `sha256:` and 64 hexadecimal digits.
+        digest: ContentDigest,
+        #[command(flatten)]
+        list: ListArgs,
+    },
     /// What the program wrote.
     #[command(after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --run 1")]
     Logs {
@@ -246,6 +261,8 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
         }
         TaskCommand::Explain { id } => explain(context, &id).await?,
         TaskCommand::Places { id } => places(context, &id).await?,
+        TaskCommand::Verify { file } => verify(context, &file).await?,
+        TaskCommand::Audit { digest, list } => audit(context, digest, &list).await?,
         TaskCommand::Logs { id, follow, stderr, offset, run } => {
             let options = LogOptions { follow, stderr, offset, run };
             follow_logs(&context.client()?, output, &id, options, context.limit()).await?;

@@ -4,6 +4,7 @@ use super::section::section;
 use cpi::ids::RegionName;
 use cpi::task::Durability;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 section! {
     /// How tasks are placed: what this node asks of others, and what it grants them.
@@ -59,6 +60,10 @@ section! {
         pub custody_return_after_ms: u64 = 10_000,
         /// Milliseconds of silence after which another member takes a lost custodian's place, 10000 to 604800000.
         pub custody_replace_after_ms: u64 = 600_000,
+        /// Classifications that tasks taken in here may name in `placement.classification`, each with the 1 to 256 regions that are
+        /// cleared for it, as in { restricted = ["beijing", "dalian"] }. No other region runs such a task or becomes its custodian.
+        /// A change holds for tasks that are taken in after it.
+        pub classifications: BTreeMap<String, Vec<RegionName>> = BTreeMap::new(),
         /// Countries whose regions may run tasks here; empty for all.
         pub accept_countries: Vec<String> = Vec::new(),
         /// Regions that may run tasks here, by name; empty for all. A name that no member has yet counts once one has it. Own

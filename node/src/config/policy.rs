@@ -2,6 +2,7 @@
 
 use super::NodeConfig;
 use super::validate::{Check, is_country};
+use cpi::residency::{CLASSIFICATION_SHAPE, is_classification};
 
 /// Whether nobody on the way to `url` can read along: `https`, or `http` to this machine.
 pub(crate) fn is_guarded(url: &str) -> bool {
@@ -23,6 +24,12 @@ impl Check {
         for country in negotiation.accept_countries.iter().filter(|country| !is_country(country)) {
             let message = format!("{country:?} is no country: expected two capital letters");
             self.refuse("negotiation.accept_countries", message, None);
+        }
+        for (name, regions) in &negotiation.classifications {
+            if !is_classification(name) || !(1..=256).contains(&regions.len()) {
+                let message = format!("{name:?}: expected a name of {CLASSIFICATION_SHAPE}, with 1 to 256 regions");
+                self.refuse("negotiation.classifications", message, None);
+            }
         }
         for region in &negotiation.refuse_regions {
             if *region == config.region.name {

@@ -255,6 +255,7 @@ impl Placement {
             store: store.clone(),
             dictionary: Arc::clone(&parts.dictionary),
             idempotency_ttl_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
+            classifications: config.negotiation.classifications.clone(),
             submits_max: config.http.concurrency_max,
         });
         Ok(Self {

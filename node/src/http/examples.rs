@@ -48,6 +48,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("path", "greeting.txt"),
     ("pool", "h800"),
     ("principal", "operator"),
+    ("province", "CN-BJ"),
     ("region", "dalian"),
     ("sentence", "All fitting servers are taken at the moment."),
     ("sha256", DIGEST),

@@ -106,6 +106,7 @@ fn api() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::get))
         .routes(routes!(tasks::explain))
         .routes(routes!(tasks::places))
+        .routes(routes!(tasks::datum_places))
         .routes(routes!(tasks::cancel))
         .routes(routes!(tasks::artifacts))
         .routes(routes!(task_events::events))

@@ -19,6 +19,7 @@ use crate::services::member_views::{
 use crate::services::operation_views::{BeginOperation, OperationView};
 use crate::services::platform_views::{ServerView, VolumeView};
 use crate::services::pool_views::{InventoryView, PoolSignal, PoolView};
+use crate::services::task_audit::DatumPlacesView;
 use crate::services::task_places::PlacesView;
 use crate::services::task_views::{
     EventView, ExplainView, LogPiece, PlanView, Submitted, TaskPage, TaskQuery, TaskView,
@@ -260,6 +261,13 @@ pub trait TaskPort: Send + Sync {
     async fn explain(&self, id: TaskId) -> Result<ExplainView, ApiError>;
     /// Every place where a task was, signed.
     async fn places(&self, id: TaskId) -> Result<PlacesView, ApiError>;
+    /// The same of tasks older than `before` that had a datum. The page's token is the next `before`.
+    async fn datum_places(
+        &self,
+        digest: ContentDigest,
+        before: Option<TaskId>,
+        limit: usize,
+    ) -> Result<DatumPlacesView, ApiError>;
     /// Cancels.
     async fn cancel(&self, principal: &str, id: TaskId) -> Result<TaskView, ApiError>;
     /// A piece of a log: of the task's `run`th run, or of the present one.

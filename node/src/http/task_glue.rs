@@ -6,6 +6,7 @@ use crate::drivers::negotiation::HandleError;
 use crate::services::logs::ReadLogError;
 use crate::services::pool_views::{InventoryView, PoolSignal, PoolView};
 use crate::services::pools::{PoolError, PoolService};
+use crate::services::task_audit::DatumPlacesView;
 use crate::services::task_places::PlacesView;
 use crate::services::task_views::{
     EventView, ExplainView, LogPiece, PlanView, Submitted, TaskPage, TaskQuery, TaskView,
@@ -13,7 +14,7 @@ use crate::services::task_views::{
 use crate::services::tasks::{TaskError, TaskService};
 use adapters::contract::LogStream;
 use async_trait::async_trait;
-use cpi::ids::{PlanId, TaskId};
+use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 use std::sync::Arc;
@@ -155,6 +156,17 @@ impl TaskPort for Tasks {
 
     async fn places(&self, id: TaskId) -> Result<PlacesView, ApiError> {
         Ok(self.service.places(id)?)
+    }
+
+    async fn datum_places(
+        &self,
+        digest: ContentDigest,
+        before: Option<TaskId>,
+        limit: usize,
+    ) -> Result<DatumPlacesView, ApiError> {
+        let service = Arc::clone(&self.service);
+        let page = tokio::task::spawn_blocking(move || service.datum_places(digest, before, limit)).await;
+        Ok(page.map_err(|_| ApiError::new(Code::Internal, "the tasks could not be looked through"))??)
     }
 
     async fn cancel(&self, principal: &str, id: TaskId) -> Result<TaskView, ApiError> {

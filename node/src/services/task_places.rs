@@ -2,21 +2,21 @@
 //! whoever must prove where data went.
 
 use super::registry::rfc3339;
+use super::task_data::{TaskData, document};
 use super::task_error::TaskError;
 use super::tasks::{TaskService, now_ms};
 use crate::drivers::members::KnownMembers;
 use crate::drivers::negotiation::BoardTask;
-use consensus::envelope::{Envelope, StatementKind};
+use consensus::envelope::{BODY_BYTES_MAX, Envelope, StatementKind};
 use consensus::negotiation::{Actor, EventKind, Stay, TaskEvent};
 use consensus::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
+use cpi::residency::{cleared, province};
 use cpi::resource::RegionPlace;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
-/// The most places that one record names, so that it fits into a statement. Beyond, those are left out that only were asked.
-const PLACES_MAX: usize = 800;
 /// Lines of history read at once.
 const EVENTS_PAGE: usize = 10_000;
 
@@ -29,6 +29,8 @@ pub struct TaskPlace {
     pub member: String,
     /// ISO 3166 country at that time, or as the registry has it now where that was not noted.
     pub country: Option<String>,
+    /// ISO 3166-2 province, where the city's code says one.
+    pub province: Option<String>,
     /// City code, likewise.
     pub city: Option<String>,
     /// What it had: `origin` the document, inputs and results; `executor` the same for its run; `custodian` the document, and
@@ -50,14 +52,36 @@ pub struct ResidencyRecord {
     pub task: String,
     /// The region that says it.
     pub stated_by: String,
+    /// That region's member id, as in `m7`.
+    pub member: String,
     /// When, RFC 3339, UTC.
     pub at: String,
-    /// Countries that the task allows; empty for all.
+    /// Countries and provinces that the task allows; empty for all.
     pub residency: Vec<String>,
+    /// The task's classification.
+    pub classification: Option<String>,
+    /// The members inside its residency that were cleared for it when the task was taken in, as in `m7`.
+    pub cleared: Vec<String>,
+    /// The content that it had.
+    pub data: TaskData,
     /// Whether no place can be missing: this region took the task in, always decided for it, and has its whole history.
     pub complete: bool,
     /// The places: origin, custodians, executors, then who was asked.
     pub places: Vec<TaskPlace>,
+}
+
+impl ResidencyRecord {
+    /// Its JSON text. Where a statement cannot hold it, places are left out from the end, where those are that only were asked.
+    fn fit(&mut self) -> Vec<u8> {
+        loop {
+            let body = serde_json::to_vec(self).expect("a record is plain data");
+            if body.len() <= BODY_BYTES_MAX || self.places.is_empty() {
+                return body;
+            }
+            self.places.truncate(self.places.len() * 7 / 8);
+            self.complete = false;
+        }
+    }
 }
 
 /// The same with its proof.
@@ -75,7 +99,11 @@ impl TaskService {
     /// # Errors
     /// [`TaskError::NotFound`].
     pub fn places(&self, id: TaskId) -> Result<PlacesView, TaskError> {
-        let task = self.find(id)?;
+        self.signed_places(&self.find(id)?)
+    }
+
+    pub(super) fn signed_places(&self, task: &BoardTask) -> Result<PlacesView, TaskError> {
+        let id = task.record.task;
         let mut events: Vec<TaskEvent> = Vec::new();
         loop {
             let page = self.board().events(id, events.last().map_or(0, |last| last.seq), EVENTS_PAGE)?;
@@ -87,19 +115,22 @@ impl TaskService {
         }
         let stays = self.board().records().stays(id)?;
         let (me, members) = (self.parts.mesh.me(), &self.parts.members);
-        let mut places = places(&task, &events, &stays, members);
-        let complete = is_complete(&task, &events, me) && places.len() <= PLACES_MAX;
-        places.truncate(PLACES_MAX);
+        let document = document(task);
+        let placement = &document["placement"];
         let now = now_ms();
-        let record = ResidencyRecord {
+        let mut record = ResidencyRecord {
             task: id.to_string(),
             stated_by: members.region(me),
+            member: me.to_string(),
             at: rfc3339(Timestamp(now)),
-            residency: task.record.need.residency.clone(),
-            complete,
-            places,
+            residency: serde_json::from_value(placement["residency"].clone()).unwrap_or_default(),
+            classification: placement["classification"].as_str().map(str::to_owned),
+            cleared: cleared(&task.record.need.residency).map(|member| member.to_string()).collect(),
+            data: TaskData::of(task, &document),
+            complete: is_complete(task, &events, me),
+            places: places(task, &events, &stays, members),
         };
-        let body = serde_json::to_vec(&record).expect("a record is plain data");
+        let body = record.fit();
         // A number that does not come twice: the time, then chance.
         let sequence = (now << 20) | u64::from(rand::random::<u32>() >> 12);
         let (federation, key) = (self.parts.federation, &self.parts.signing_key);
@@ -185,6 +216,7 @@ fn places(task: &BoardTask, events: &[TaskEvent], stays: &[Stay], members: &Know
             region: place.map_or_else(|| seen.member.to_string(), |place| place.region.to_string()),
             member: seen.member.to_string(),
             country: place.map(|place| place.country.clone()),
+            province: place.and_then(|place| province(&place.country, &place.city)).map(str::to_owned),
             city: place.map(|place| place.city.clone()),
             role: seen.role.to_owned(),
             from: seen.from.map(rfc3339),
@@ -253,6 +285,26 @@ mod tests {
             durability: Durability::Quorum,
             past_runs: Vec::new(),
         }
+    }
+
+    #[test]
+    fn a_record_with_the_most_files_and_many_places_fits_and_says_that_it_is_cut() {
+        let events: Vec<_> = (1..2000).map(|n| event(n, EventKind::Asked, 1, u64::from(n))).collect();
+        let digests: BTreeSet<_> = (0..cpi::task::FILES_MAX).map(|n| format!("sha256:{n:064}")).collect();
+        let mut record = ResidencyRecord {
+            task: TASK.to_string(),
+            stated_by: "one".to_owned(),
+            member: "m1".to_owned(),
+            at: String::new(),
+            residency: Vec::new(),
+            classification: None,
+            cleared: Vec::new(),
+            data: TaskData { inputs: digests.clone(), outputs: digests, logs: BTreeSet::new() },
+            complete: true,
+            places: places(&task(0), &events, &[], &KnownMembers::default()),
+        };
+        assert!(record.fit().len() <= BODY_BYTES_MAX);
+        assert!(!record.complete && record.places.len() > 400);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use super::artifacts::{ArtifactStore, PinOwner};
 use super::logs::LogService;
 use super::plans::plan_view;
+use super::task_classification::residency_of;
 use super::task_error::KEY_BYTES_MAX;
 pub use super::task_error::TaskError;
 use super::task_explain::explain_view;
@@ -21,10 +22,11 @@ use consensus::envelope::Federation;
 use consensus::negotiation::{DOCUMENT_BYTES_MAX, Need, PlanRequest, Scores, Submission, Wishes, long_contents};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
-use cpi::ids::{ContentDigest, MemberId, PlanId, TaskId};
+use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{TaskSpec, validate};
 use ed25519_dalek::SigningKey;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, broadcast};
@@ -56,6 +58,8 @@ pub struct TaskParts {
     pub dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     /// How long an idempotency key is remembered, in ms.
     pub idempotency_ttl_ms: u64,
+    /// The regions that are cleared for each classification.
+    pub classifications: BTreeMap<String, Vec<RegionName>>,
     /// Submissions under way at most, with those whose caller has left.
     pub submits_max: usize,
 }
@@ -241,6 +245,8 @@ impl TaskService {
             self.find_inputs(spec)?;
         }
         let mut need = Need::of(spec, &dictionary);
+        need.residency = residency_of(&spec.placement, &self.parts.classifications, &self.parts.members)
+            .map_err(|error| TaskError::Invalid(vec![error]))?;
         let sized = |input: &cpi::task::InputFile| {
             let digest = input.digest?;
             Some((digest, self.parts.store.size(&digest).or(input.size_bytes)?))
@@ -249,7 +255,7 @@ impl TaskService {
         need.input_bytes = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         if !need.is_bounded() {
             // no region would read a frame with it, nor what else is in that frame
-            let why = "at most 256 countries in `placement.residency`, and at most 256 chip models that could serve it";
+            let why = "at most 256 areas in `placement.residency`, and at most 256 chip models that could serve it";
             return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
         }
         let wishes = Wishes { inputs: long_contents(inputs), ..Wishes::of(spec)? };

@@ -11,6 +11,7 @@ use super::{Due, Provider, Refusal, refuse};
 use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::residency::admits;
 use cpi::resource::Quantity;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -75,9 +76,11 @@ impl Provider {
             return Err(refuse(ReasonCode::StagingFull, detail));
         }
         if !need.residency.is_empty() {
-            let country = self.place.as_ref().map(|p| &p.country);
-            if !country.is_some_and(|c| need.residency.contains(c)) {
-                let detail = format!("the region lies in {}", country.map_or("an unknown country", String::as_str));
+            let Some(here) = &self.place else {
+                return Err(refuse(ReasonCode::ResidencyViolated, "the region lies in an unknown country"));
+            };
+            if !admits(&need.residency, self.me, &here.country, &here.city) {
+                let detail = format!("the region is {} and lies in {}, city {}", self.me, here.country, here.city);
                 return Err(refuse(ReasonCode::ResidencyViolated, detail));
             }
         }

@@ -373,6 +373,16 @@ impl TaskBoard {
         Ok(tasks)
     }
 
+    /// Tasks older than `before`, own ones and those kept for other origins, newest first.
+    pub fn known_before(&self, before: Option<TaskId>, limit: usize) -> Vec<TaskId> {
+        let inner = self.read();
+        let mut newest = inner.index.page(|_| true, before, limit);
+        newest.extend(inner.kept_index.page(|_| true, before, limit));
+        newest.sort_unstable_by(|a, b| b.cmp(a));
+        newest.truncate(limit);
+        newest
+    }
+
     /// How many tasks are kept in states that are `wanted`.
     pub fn count(&self, wanted: impl Fn(TaskState) -> bool) -> usize {
         self.read().index.count(wanted)

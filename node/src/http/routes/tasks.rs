@@ -3,10 +3,11 @@
 use super::identifiers::Nothing;
 use crate::http::auth::OPERATOR;
 use crate::http::extract::{Json, Path, Query};
-use crate::http::page::Page;
+use crate::http::page::{Page, PageQuery, PageRequest};
 use crate::http::problem::{ApiError, Code};
 use crate::http::repeat::key_of;
 use crate::http::state::AppState;
+use crate::services::task_audit::DatumPlacesView;
 use crate::services::task_places::PlacesView;
 use crate::services::task_regions::{check_regions, known_regions, names_regions};
 use crate::services::task_views::{ArtifactView, ExplainView, PlanView, Submitted, TaskQuery, TaskView};
@@ -14,7 +15,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cpi::ids::{PlanId, TaskId};
+use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::task::{Format, TaskSpec, parse_document, validate};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -180,6 +181,25 @@ pub async fn explain(State(state): State<AppState>, Path(id): Path<String>) -> R
 pub async fn places(State(state): State<AppState>, Path(id): Path<String>) -> Result<Json<PlacesView>, ApiError> {
     let id = task_id(&id)?;
     Ok(Json(state.services().tasks()?.places(id).await?))
+}
+
+/// Every place where a datum was: the signed places of each task known here that had it as input, output or log.
+#[utoipa::path(get, path = "/v1/artifacts/{digest}/places", tag = "tasks",
+    params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"), PageQuery),
+    responses((status = 200, description = "A page", body = DatumPlacesView)))]
+pub async fn datum_places(
+    State(state): State<AppState>,
+    Path(digest): Path<String>,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<DatumPlacesView>, ApiError> {
+    let digest = digest.parse::<ContentDigest>().map_err(|error| ApiError::parameter("digest", error.to_string()))?;
+    let request = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("places {digest}"))?;
+    let before = request.after_text()?.map(|id| id.parse::<TaskId>()).transpose();
+    let before =
+        before.map_err(|_| ApiError::new(Code::InvalidPageToken, "`page_token` was not given by this list"))?;
+    let mut page = state.services().tasks()?.datum_places(digest, before, request.limit).await?;
+    page.next_page_token = page.next_page_token.map(|id| request.token(id.as_bytes()));
+    Ok(Json(page))
 }
 
 /// Cancels a task; what runs is stopped.

@@ -7,6 +7,7 @@ use crate::services::identifier_views::{
     FreshnessView, IdentifierView, PendingClaimView, ResolvedView, RevisionView, StatisticsRow,
 };
 use crate::services::identifiers::Receipt;
+use crate::services::task_audit::DatumPlacesView;
 use crate::services::task_places::PlacesView;
 use crate::services::task_views::{
     EventView, ExplainView, LogPiece, PlanView, Submitted, TaskPage, TaskQuery, TaskView,
@@ -14,7 +15,7 @@ use crate::services::task_views::{
 use adapters::contract::LogStream;
 use async_trait::async_trait;
 use cpi::dictionary::Dictionary;
-use cpi::ids::{PlanId, StableKey, TaskId};
+use cpi::ids::{ContentDigest, PlanId, StableKey, TaskId};
 use cpi::task::TaskSpec;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -302,6 +303,10 @@ impl TaskPort for FakeTasks {
     async fn explain(&self, id: TaskId) -> Result<ExplainView, ApiError> {
         self.mine(id)?;
         Err(ApiError::not_found("attempt"))
+    }
+
+    async fn datum_places(&self, _: ContentDigest, _: Option<TaskId>, _: usize) -> Result<DatumPlacesView, ApiError> {
+        Err(ApiError::not_found("place"))
     }
 
     async fn places(&self, id: TaskId) -> Result<PlacesView, ApiError> {

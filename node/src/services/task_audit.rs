@@ -1,0 +1,64 @@
+//! Where a datum was: the signed records of the tasks that had it. Tasks are looked through in pages; there is no index that
+//! every submission would pay for.
+
+use super::task_data::{TaskData, document};
+use super::task_error::TaskError;
+use super::task_places::PlacesView;
+use super::tasks::TaskService;
+use cpi::ids::{ContentDigest, TaskId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Tasks looked at for one page at most.
+const LOOKED_AT_MAX: usize = 5_000;
+/// Bytes of documents read and statements made, after which a page ends.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// A page of the tasks that had a datum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DatumPlacesView {
+    /// The datum.
+    pub digest: String,
+    /// Which tasks are looked at, and which are not.
+    pub scope: String,
+    /// The signed record of each, newest first.
+    pub items: Vec<PlacesView>,
+    /// Names the next page; absent on the last one. Even an empty page may have a next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+impl TaskService {
+    /// At most `limit` tasks older than `before` that had `digest`. The page's token is the last task looked at. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`TaskError::Records`].
+    pub fn datum_places(
+        &self,
+        digest: ContentDigest,
+        mut before: Option<TaskId>,
+        limit: usize,
+    ) -> Result<DatumPlacesView, TaskError> {
+        let scope = format!(
+            "tasks that {} took in or is a custodian of, as long as it keeps them; for other tasks ask their origins",
+            self.parts.members.region(self.parts.mesh.me())
+        );
+        let mut page = DatumPlacesView { digest: digest.to_string(), scope, items: Vec::new(), next_page_token: None };
+        let mut bytes = 0;
+        for (looked_at, id) in self.board().known_before(before, LOOKED_AT_MAX + 1).into_iter().enumerate() {
+            if page.items.len() >= limit || looked_at == LOOKED_AT_MAX || bytes >= PAGE_BYTES {
+                page.next_page_token = before.map(|id| id.to_string());
+                break;
+            }
+            before = Some(id);
+            let Some(task) = self.board().task(id)? else { continue };
+            bytes += task.record.document.len();
+            if !TaskData::of(&task, &document(&task)).uses(&page.digest).is_empty() {
+                let signed = self.signed_places(&task)?;
+                bytes += signed.statement.len();
+                page.items.push(signed);
+            }
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,123 @@
+//! Where tasks may go and where they were, by the command line against a ring: residency, proofs, plans and carbon.
+
+use cpi::ids::ContentDigest;
+use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, until};
+use serde_json::{Value, json};
+
+/// What a command at node `at` prints, and what it says beside it. It must end with `code`.
+fn words(ring: &Ring, at: usize, code: i32, arguments: &[&str]) -> (String, String) {
+    let output = causeway(&ring.nodes[at].data_dir, arguments).expect("the program runs");
+    let [out, said] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {out}{said}");
+    (out, said)
+}
+
+fn answer(ring: &Ring, at: usize, code: i32, arguments: &[&str]) -> Value {
+    serde_json::from_str(&words(ring, at, code, &[arguments, &["-o", "json"]].concat()).0).expect("JSON")
+}
+
+fn file(ring: &Ring, name: &str, content: &Value) -> String {
+    let path = ring.folder().join(name);
+    std::fs::write(&path, content.to_string()).expect("it is written");
+    path.display().to_string()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a text")
+}
+
+/// The regions of the lines of `list`, sorted, each once.
+fn regions(list: &Value) -> Vec<&str> {
+    let all = list.as_array().expect("a list").iter().map(|line| text(&line["region"]));
+    all.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_datum_stays_where_it_may_be_and_that_is_proved_afterwards() {
+    // r0 to r3 stand in Beijing, Liaoning, Zhejiang and Guangdong; only r0 knows the classification
+    let each = vec!["[negotiation]\nclassifications = { secret = [\"r0\", \"r2\", \"r3\"] }".to_owned()];
+    let ring = Ring::start(RingOptions { nodes: 4, each, ..RingOptions::default() }).await.expect("starts");
+    let input = file(&ring, "in", &json!(42));
+    let [datum, result, other] = ["42", "4242", "7"].map(|content| ContentDigest::of(content.as_bytes()).to_string());
+    let document = |placement: Value| {
+        let mut task = shell_task("bound", "cat in in > out", &[]);
+        (task["placement"], task["inputs"]) = (placement, json!([{ "path": "in", "from": input }]));
+        file(&ring, "task.json", &task)
+    };
+
+    let abroad = answer(&ring, 0, 0, &["task", "plan", &document(json!({ "residency": ["DE"] }))]);
+    assert_eq!(abroad["reason"]["code"], "residency_violated");
+    let both = document(json!({ "residency": ["CN-LN", "CN-ZJ"], "classification": "secret" }));
+    assert_eq!(regions(&answer(&ring, 0, 1, &["task", "plan", &both])["offers"]), ["r2"]);
+    let nobody = document(json!({ "residency": ["CN-LN"], "classification": "secret" }));
+    for (at, why) in [(0, "no active member"), (1, "unknown here")] {
+        let (_, said) = words(&ring, at, 2, &["task", "run", &nobody]);
+        assert!(said.contains(why), "{said}");
+    }
+
+    // each leaves another region out, so no order of the ring gives these custodians by chance
+    let mut proofs = Vec::new();
+    for (placement, allowed) in [
+        (json!({ "residency": ["CN-BJ", "CN-LN", "CN-ZJ"], "regions": ["r1", "r3"] }), ["r0", "r1", "r2"]),
+        (json!({ "residency": ["CN-BJ", "CN-LN", "CN-GD"], "regions": ["r1", "r2"] }), ["r0", "r1", "r3"]),
+        (json!({ "classification": "secret", "regions": ["r1", "r3"] }), ["r0", "r2", "r3"]),
+    ] {
+        let task = answer(&ring, 0, 0, &["task", "run", &document(placement), "--wait", "--timeout", "60s"]);
+        let proof = answer(&ring, 0, 0, &["task", "places", text(&task["id"])]);
+        let record = &proof["record"];
+        assert_eq!(regions(&record["places"]), allowed, "{record}");
+        assert_eq!((&record["data"]["inputs"], &record["data"]["outputs"]), (&json!([datum]), &json!([result])));
+        assert_eq!(record["complete"], true);
+        proofs.insert(0, proof);
+    }
+    let secret = &proofs[0]["record"];
+    assert_eq!((text(&secret["classification"]), secret["cleared"].as_array().map(Vec::len)), ("secret", Some(3)));
+
+    let tasks = |proofs: &[Value]| proofs.iter().map(|proof| proof["record"]["task"].clone()).collect::<Vec<_>>();
+    let audit = |at, more: &[&str]| tasks(&items(&answer(&ring, at, 0, &[&["task", "audit"], more].concat())));
+    assert_eq!(audit(0, &[&datum, "--limit", "1"]), tasks(&proofs[..1]));
+    assert_eq!(audit(0, &[&datum, "--limit", "1", "--all"]), tasks(&proofs));
+    assert!(audit(0, &[&other]).is_empty());
+    until(PATIENCE, || async { audit(1, &[&datum]) == tasks(&proofs[1..]) }).await.expect("r1 knows what it keeps");
+    let (table, said) = words(&ring, 0, 0, &["task", "audit", &result]);
+    assert!(
+        table.lines().any(|line| ["output", "CN-GD", "executor"].iter().all(|word| line.contains(word))),
+        "{table}"
+    );
+    assert!(said.contains("tasks that r0 took in"), "{said}");
+
+    // a region that never had the task checks the proof
+    words(&ring, 1, 0, &["task", "verify", &file(&ring, "proof.json", &proofs[0])]);
+    proofs[0]["record"]["places"] = json!([]);
+    let (_, said) = words(&ring, 1, 1, &["task", "verify", &file(&ring, "proof.json", &proofs[0])]);
+    assert!(said.contains("something else"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_follows_the_signalled_carbon_and_its_task_tells_its_footprint() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+    let client = ring.client(0).expect("runs");
+    // eight cores for half a second: long enough for a milligram
+    let mut task = shell_task("clean", "sleep 0.5 > out", &[]);
+    (task["objective"], task["resources"]["cpu"]) = (json!("carbon"), json!(8));
+    let document = file(&ring, "task.json", &task);
+    for (grams, cleanest) in [([900, 300], 1), ([200, 800], 0)] {
+        for (at, grams) in grams.into_iter().enumerate() {
+            words(&ring, at, 0, &["pool", "signal", "main", "--carbon", &grams.to_string()]);
+            let heard = until(PATIENCE, || async {
+                let pools = client.get("/v1/pools", vec![]).await.unwrap_or_default();
+                items(&pools).iter().any(|pool| pool["carbon_g_per_kwh"] == grams)
+            });
+            heard.await.expect("the signal reaches r0");
+        }
+        let plan = answer(&ring, 0, 1, &["task", "plan", &document]);
+        let id = text(&plan["id"]);
+        words(&ring, 0, 0, &["task", "run", &document, "--plan", id]);
+        assert_eq!(ended(&client, id, PATIENCE).await.expect("ends")["state"], "succeeded");
+        let done = answer(&ring, 0, 0, &["task", "status", id]);
+        assert_eq!(done["place"]["region"], format!("r{cleanest}"), "{plan}");
+        let carbon = &done["carbon"];
+        assert_eq!((&carbon["site_g_per_kwh"], &carbon["site_states_it"]), (&json!(grams[cleanest]), &json!(true)));
+        assert!(carbon["co2e_mg"].as_u64() > Some(0), "{done}");
+    }
+}
