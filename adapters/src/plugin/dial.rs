@@ -32,7 +32,8 @@ const QUIET_MAX: Duration = Duration::from_secs(20);
 /// Between two signs that the connection lives, and how long the answer may take.
 const PING_EVERY: Duration = Duration::from_secs(4);
 const WAIT_MIN: Duration = Duration::from_millis(200);
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// With jitter. A node that is back has its plugin within 10 s, and opening the backend needs a part of them.
+const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A connection that lived longer was a good one.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 
@@ -138,14 +139,6 @@ pub(super) fn dial_out(
     stop: CancellationToken,
 ) -> BoxFuture<'_, Result<(), ServePluginError>> {
     Box::pin(async move {
-        let waits = || {
-            ExponentialBuilder::default()
-                .with_min_delay(WAIT_MIN)
-                .with_max_delay(WAIT_MAX)
-                .with_jitter()
-                .without_max_times()
-                .build()
-        };
         let mut wait = waits();
         loop {
             // read anew each time: a pass is renewed by putting the new one in its place
@@ -176,6 +169,13 @@ pub(super) fn dial_out(
             }
         }
     })
+}
+
+/// The waits between dials, without end.
+fn waits() -> impl Iterator<Item = Duration> {
+    // jitter adds up to as much again
+    let growing = ExponentialBuilder::default().with_min_delay(WAIT_MIN).with_max_delay(WAIT_MAX / 2);
+    growing.with_jitter().without_max_times().build()
 }
 
 async fn serve_one(
@@ -213,6 +213,12 @@ async fn serve_one(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_was_away_for_long_is_dialled_within_five_seconds() {
+        let longest = waits().take(1_000).max().unwrap();
+        assert!((Duration::from_secs(2)..=Duration::from_secs(5)).contains(&longest), "{longest:?}");
+    }
 
     #[test]
     fn options_are_all_or_none() {

@@ -26,6 +26,10 @@ pub fn main_with(backend: impl Backend, arguments: impl IntoIterator<Item = OsSt
 }
 
 fn begin(backend: Arc<dyn Backend>, arguments: Vec<OsString>) -> ExitCode {
+    // calls bring credentials, and no node sets the limits of a plugin that dials out
+    if let Err(error) = crate::vault::forbid_core_files() {
+        return fail(&ServePluginError::Setup(error));
+    }
     let dial = match Dial::parse(arguments) {
         Ok(dial) => dial,
         Err(why) => return fail(&ServePluginError::Usage(why)),

@@ -80,10 +80,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
     if let Some(told) = unchosen {
         tracing::info!("{told}");
     }
-    // A core file would hold keys and credentials. 1 and not 0: a program that the system hands cores to gets none either.
-    let core = nix::sys::resource::Resource::RLIMIT_CORE;
-    let most = nix::sys::resource::getrlimit(core).map_or(1, |(_, hard)| hard.min(1));
-    if let Err(error) = nix::sys::resource::setrlimit(core, most, most) {
+    if let Err(error) = adapters::vault::forbid_core_files() {
         tracing::warn!(%error, "core files cannot be switched off");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
