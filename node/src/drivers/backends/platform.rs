@@ -1,4 +1,7 @@
 //! All servers and volumes that a backend's platform has at one moment.
+//!
+//! Read whole each time and not followed: a stream that is silent does not say whether nothing changes or the platform is away,
+//! and it stays with the process and the credentials that it began with.
 
 use adapters::contract::{Adapter, AdapterError};
 use adapters::resources::{InventoryEvent, Server, Volume};

@@ -123,6 +123,8 @@ impl Plugins {
             seen.down.retain(|pool, _| !pools.contains(pool));
             seen.inventories.remove(name);
         }
+        // its last look may have ended in the middle of telling
+        lock(&self.others).tell_again();
         self.tell_pools(negotiation).await?;
         // it may have been gone already
         let _ = self.host.remove(name).await;

@@ -1,10 +1,10 @@
 //! What the negotiation was told last of the pools, and what their plugins told of them.
 
+use super::inventories::Inventories;
 use super::table::Backends;
 use consensus::negotiation::OwnPool;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 /// Servers that a plugin may tell of in one pool.
 const SERVERS_MAX: u64 = 1_000_000;
@@ -16,7 +16,7 @@ pub(super) struct Seen {
     pub(super) pools: Vec<OwnPool>,
     /// The classes that plugins told, by pool.
     pub(super) told: BTreeMap<String, PoolSpec>,
-    pub(super) inventories: BTreeMap<String, Instant>,
+    pub(super) inventories: Inventories,
 }
 
 impl Seen {

@@ -5,10 +5,10 @@ use super::plugins::{Plugins, lock};
 use super::registering::RegisterError;
 use super::seen::{own_pools, shared_pools};
 use crate::drivers::negotiation::NegotiationHandle;
-use adapters::contract::Adapter as _;
+use adapters::contract::{Adapter as _, AdapterError};
 use consensus::negotiation::Input;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Between two looks at which plugins are up; asks no plugin anything.
@@ -65,7 +65,7 @@ impl Plugins {
                 Some(why) => drop(seen.down.insert(pool.name.clone(), why)),
                 None => {
                     seen.down.remove(&pool.name);
-                    seen.inventories.remove(&pool.backend);
+                    seen.inventories.hasten(&pool.backend);
                 }
             }
         }
@@ -76,47 +76,50 @@ impl Plugins {
             }
         }
         for (name, _) in standing.iter().filter(|(_, standing)| standing.is_ok()) {
-            let due = lock(&self.seen).inventories.get(name).is_none_or(|at| at.elapsed() >= every);
-            if due && config.pools.iter().any(|pool| pool.backend == *name) {
-                lock(&self.seen).inventories.insert(name.clone(), Instant::now());
-                let (plugins, name, negotiation) = (Arc::clone(self), name.clone(), negotiation.clone());
+            if config.pools.iter().any(|pool| pool.backend == *name) {
                 // one that is slow keeps nobody waiting
-                tokio::spawn(async move { plugins.take_inventory(&name, &negotiation).await });
+                let look = Arc::clone(self).look_at(name.clone(), negotiation.clone());
+                lock(&self.seen).inventories.begin(name, every, look);
             }
         }
         self.tell_pools(negotiation).await
     }
 
-    async fn take_inventory(&self, name: &str, negotiation: &NegotiationHandle) {
-        let Ok(adapter) = self.host.adapter(name) else { return };
-        match adapter.inventory().await {
-            Ok(pools) => {
-                let own = self.backends.pools_of(name);
-                lock(&self.seen).take(name, &own, pools);
+    /// Takes a plugin's inventory, and says when that begins to fail and when it works again.
+    async fn look_at(self: Arc<Self>, name: String, negotiation: NegotiationHandle) {
+        let taken = self.take_inventory(&name, &negotiation).await;
+        let news = lock(&self.seen).inventories.ended(&name, taken.is_err());
+        match taken {
+            Err(error) if news => {
+                tracing::warn!(adapter = name, %error, "a plugin does not tell its inventory: the last one stands");
             }
-            Err(error) => tracing::debug!(adapter = name, %error, "a plugin does not list its pools"),
+            Err(error) => tracing::debug!(adapter = name, %error, "a plugin still does not tell its inventory"),
+            Ok(()) if news => tracing::info!(adapter = name, "a plugin tells its inventory again"),
+            Ok(()) => {}
         }
+    }
+
+    async fn take_inventory(&self, name: &str, negotiation: &NegotiationHandle) -> Result<(), AdapterError> {
+        let Ok(adapter) = self.host.adapter(name) else { return Ok(()) };
+        let told = adapter.inventory().await?;
+        let own = self.backends.pools_of(name);
+        lock(&self.seen).take(name, &own, told);
         let declared = lock(&self.config).pools.clone();
         let pools = shared_pools(&declared, &self.backends, &lock(&self.seen), name);
         if pools.is_empty() || !adapter.capabilities().streams_inventory {
-            return;
+            return Ok(());
         }
-        let platform = match Platform::of(&adapter).await {
-            Ok(platform) => platform,
-            Err(error) => {
-                tracing::debug!(adapter = name, %error, "a plugin does not tell its servers");
-                return;
-            }
-        };
+        let platform = Platform::of(&adapter).await?;
         // asked after the platform, so that a run which it shows is known to be ours
-        let Ok(runs) = negotiation.runs().await else { return };
+        let Ok(runs) = negotiation.runs().await else { return Ok(()) };
         let changes = lock(&self.others).look(name, &pools, &platform, runs);
         for change in changes {
             if negotiation.feed(change).await.is_err() {
                 lock(&self.others).tell_again();
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Tells the negotiation what the pools have, if that is news.

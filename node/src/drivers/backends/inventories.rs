@@ -1,0 +1,85 @@
+//! The looks at what plugins have: when the next is due, and never two of one plugin at a time, as the older could end last.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// The last look at each plugin.
+#[derive(Default)]
+pub(super) struct Inventories(BTreeMap<String, Look>);
+
+#[derive(Default)]
+struct Look {
+    begun: Option<Instant>,
+    /// At most one, which ends when this is dropped.
+    under_way: JoinSet<()>,
+    failed: bool,
+}
+
+impl Inventories {
+    /// Starts `look` beside the caller, if the last one at plugin `name` is over and began at least `every` ago.
+    pub(super) fn begin(&mut self, name: &str, every: Duration, look: impl Future<Output = ()> + Send + 'static) {
+        let last = self.0.entry(name.to_owned()).or_default();
+        drop(last.under_way.try_join_next());
+        if last.under_way.is_empty() && last.begun.is_none_or(|at| at.elapsed() >= every) {
+            last.begun = Some(Instant::now());
+            last.under_way.spawn(look);
+        }
+    }
+
+    /// Notes how a look ended. True where the one before ended the other way.
+    pub(super) fn ended(&mut self, name: &str, failed: bool) -> bool {
+        self.0.get_mut(name).is_some_and(|last| std::mem::replace(&mut last.failed, failed) != failed)
+    }
+
+    /// The next look is due as soon as none is under way.
+    pub(super) fn hasten(&mut self, name: &str) {
+        if let Some(last) = self.0.get_mut(name) {
+            last.begun = None;
+        }
+    }
+
+    /// The plugin is gone: a look that is under way ends.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// If a look began: what it waits for.
+    async fn begin(all: &mut Inventories, name: &str, every: Duration) -> Option<oneshot::Sender<()>> {
+        // those that were let go end
+        tokio::task::yield_now().await;
+        let (end, ended) = oneshot::channel();
+        all.begin(name, every, async { ended.await.unwrap_or_default() });
+        (!end.is_closed()).then_some(end)
+    }
+
+    #[tokio::test]
+    async fn a_slow_look_holds_up_the_next_of_its_plugin_and_no_other() {
+        let mut all = Inventories::default();
+        let slow = begin(&mut all, "a", HOUR).await.unwrap();
+        all.hasten("a");
+        assert!(begin(&mut all, "a", Duration::ZERO).await.is_none());
+        let mut other = begin(&mut all, "b", HOUR).await.unwrap();
+        drop(slow);
+        assert!(begin(&mut all, "a", HOUR).await.is_some(), "it was hastened");
+        assert!(begin(&mut all, "a", HOUR).await.is_none(), "it is not due");
+        all.remove("b");
+        tokio::time::timeout(Duration::from_secs(10), other.closed()).await.expect("it ends with its plugin");
+    }
+
+    #[tokio::test]
+    async fn only_the_first_failure_and_the_first_success_after_it_are_news() {
+        let mut all = Inventories::default();
+        begin(&mut all, "a", HOUR).await.unwrap();
+        let news = [false, true, true, false, false].map(|failed| all.ended("a", failed));
+        assert_eq!(news, [false, true, false, true, false]);
+    }
+}
