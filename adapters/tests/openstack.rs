@@ -2,16 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this file is tests and what they share")]
 
-#[path = "common/cloud.rs"]
-mod cloud;
 mod common;
 
 use adapters::contract::{Adapter as _, AdapterError, RunKey, RunRequest, RunState, RunVolume};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::resources::{InventoryEvent, ProvisionRequest, ResourceState, ResourceTag};
 use adapters::runner::{DeskConfig, RunDesk};
+use adapters::testkit::cloud::{Fault, PlayedCloud, PlayedHost};
 use adapters::vault::{Secret, Vault};
-use cloud::{Fault, PlayedCloud, PlayedHost};
 use common::PATIENCE;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;

@@ -11,6 +11,7 @@ pub mod gossip;
 pub mod h2;
 pub mod http;
 pub mod idle;
+pub mod inventory;
 pub mod place;
 pub mod plugins;
 pub mod predict;

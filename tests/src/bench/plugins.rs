@@ -73,6 +73,12 @@ pub fn entry(name: &str, program: &Path, config: &str) -> anyhow::Result<String>
     Ok(format!("[[adapters.plugin]]\nname = \"{name}\"\npath = \"{path}\"\nsha256 = \"{sha256}\"\nconfig = {config}\n"))
 }
 
+/// The door at `port` and the entry of a plugin that dials in there.
+pub fn remote_entry(name: &str, port: u16, config: &str) -> String {
+    let door = format!("[adapters.remote]\nlisten = \"127.0.0.1:{port}\"\n");
+    format!("{door}[[adapters.plugin]]\nname = \"{name}\"\nremote = true\nconfig = {config}\n")
+}
+
 /// Waits until an adapter is ready.
 ///
 /// # Errors

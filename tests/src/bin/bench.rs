@@ -1,9 +1,9 @@
 //! Whole-program measurements: `bench resolve`, `place`, `spread`, `decide`, `local`, `flood`, `idle`, `swap`, `plugins`, `writes`,
-//! `etcd`, `gossip`, `predict`, `available`, `fifty`. Prints one JSON object.
+//! `etcd`, `gossip`, `predict`, `available`, `fifty`, `inventory`. Prints one JSON object.
 
 use cpi::task::Durability;
 use e2e::bench::place::Placing;
-use e2e::bench::{available, etcd, fifty, flood, gossip, idle, place, plugins, predict, resolve, writes};
+use e2e::bench::{available, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, writes};
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
@@ -15,6 +15,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        another version of a plugin under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
+       bench inventory [HOSTS] [CHANGES]      how soon a node offers what a large OpenStack has, and sees it change
        bench writes [CLIENTS] [SECONDS]       registry writes at three voters
        bench etcd [CLIENTS] [SECONDS] [ROUNDS]  the same and etcd in turn
        bench available [SECONDS]              calls answered while one node after the other is killed
@@ -79,6 +80,7 @@ fn main() -> ExitCode {
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),
+            Some("inventory") => inventory::run(or(1, 5_000), or(2, 10)).await.map(Some),
             Some("writes") => writes::run(or(1, 64) as usize, or(2, 20)).await.map(Some),
             Some("etcd") => etcd::against(or(1, 64) as usize, or(2, 20), or(3, 3)).await.map(Some),
             Some("available") => available::run(or(1, 45)).await.map(Some),

@@ -168,6 +168,19 @@ impl Ring {
         self.nodes[at].client(Duration::from_secs(20))
     }
 
+    /// Puts a secret into a node's vault, by the command line.
+    ///
+    /// # Errors
+    /// It is refused.
+    pub fn put_secret(&self, at: usize, name: &str, secret: &[u8]) -> anyhow::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, secret)?;
+        let mut put = command(&self.nodes[at].data_dir, &["vault", "put", name, "--trim", "--file"])?;
+        let said = put.arg(file.path()).output()?;
+        anyhow::ensure!(said.status.success(), "{name}: {}", String::from_utf8_lossy(&said.stderr));
+        Ok(())
+    }
+
     /// `kill -9`, then a new start, and waits until it is ready.
     ///
     /// # Errors

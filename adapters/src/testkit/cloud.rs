@@ -1,9 +1,9 @@
 //! An OpenStack that is played: as much of Keystone, Placement, Nova, Glance and Neutron as the plugin asks for, over HTTP,
-//! with faults on demand. Included by path.
+//! with faults on demand.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
@@ -21,14 +21,20 @@ pub enum Fault {
 /// One compute host.
 #[derive(Debug, Clone)]
 pub struct PlayedHost {
+    /// Processors: all, and those in use.
     pub vcpus: (u64, u64),
+    /// Memory in MiB, likewise.
     pub memory_mb: (u64, u64),
+    /// GPUs, likewise.
     pub gpus: (u64, u64),
 }
 
+/// What the cloud has, and how it behaves.
 #[derive(Default)]
 pub struct State {
+    /// By name.
     pub hosts: BTreeMap<String, PlayedHost>,
+    /// By id, as Nova tells them.
     pub servers: BTreeMap<String, Value>,
     /// What was asked for with each server, in the order of their making.
     pub asked: Vec<Value>,
@@ -38,13 +44,21 @@ pub struct State {
     pub logins: u32,
     /// Earlier ones stay good: several plugins use this cloud.
     pub keeps_tokens: bool,
+    /// No credential is good.
     pub refuses_login: bool,
+    /// New servers stay in `BUILD` until somebody changes their status.
+    pub builds_slowly: bool,
+    /// How often servers were asked for, by tag.
+    pub lookups: BTreeMap<String, u64>,
     next: u32,
 }
 
+/// The cloud. Clones are the same one.
 #[derive(Clone)]
 pub struct PlayedCloud {
+    /// Where it listens; Keystone is below it at `/v3`.
     pub url: String,
+    /// What it has.
     pub state: Arc<Mutex<State>>,
 }
 
@@ -55,10 +69,13 @@ fn uuid(name: &str) -> String {
 
 impl PlayedCloud {
     /// Listens on loopback; with `tls`, over TLS.
+    ///
+    /// # Panics
+    /// Where loopback has no port left.
     pub async fn start(tls: Option<tokio_rustls::TlsAcceptor>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a port");
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let url = format!("{scheme}://127.0.0.1:{}", listener.local_addr().unwrap().port());
+        let url = format!("{scheme}://127.0.0.1:{}", listener.local_addr().expect("it listens").port());
         let cloud = Self { url, state: Arc::default() };
         let own = cloud.clone();
         tokio::spawn(async move {
@@ -77,6 +94,11 @@ impl PlayedCloud {
             }
         });
         cloud
+    }
+
+    /// What it has; it answers nothing while this is held.
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn serve(&self, stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
@@ -118,7 +140,7 @@ impl PlayedCloud {
 
     /// `None`: the connection ends.
     fn answer(&self, method: &str, path: &str, token: &str, body: &Value) -> Option<(u16, Value)> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.lock();
         let at =
             state.faults.iter().position(|(verb, begin, _)| *verb == method && path.split('?').next() == Some(*begin));
         let fault = at.map(|at| state.faults.remove(at).2);
@@ -234,6 +256,7 @@ impl State {
             ("GET", ["placement", "allocations", _]) => (200, json!({ "allocations": {} })),
             ("GET", ["compute", "v2.1", "servers", "detail"]) => {
                 let wanted = query.split('&').find_map(|pair| pair.strip_prefix("tags="));
+                *self.lookups.entry(wanted.unwrap_or_default().to_owned()).or_default() += 1;
                 let has = |server: &&Value| {
                     wanted.is_some_and(|tag| {
                         server["tags"].as_array().is_some_and(|tags| tags.iter().any(|one| one == tag))
@@ -255,6 +278,9 @@ impl State {
                     "tags": asked["tags"], "metadata": asked["metadata"], "OS-EXT-SRV-ATTR:host": "host-0",
                     "flavor": { "original_name": "small", "vcpus": 1, "ram": 1024, "disk": 10 },
                 });
+                if self.builds_slowly {
+                    server["status"] = "BUILD".into();
+                }
                 if let Some(Fault::Breaks(message)) = fault {
                     server["status"] = "ERROR".into();
                     server["fault"] = json!({ "code": 500, "message": message });
