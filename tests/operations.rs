@@ -1,13 +1,17 @@
 //! Machines and reservations by operations of a real node: kept over `kill -9`, made once, told by reading, watching and
-//! signed webhooks.
+//! signed webhooks, hastened by callbacks.
 
+use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::bench::plugins::{Programs, entry};
 use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, items, until};
 use futures::StreamExt as _;
 use node::cli::{CliError, Client, Extra};
 use node::drivers::operations::{SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};
+use node::http::NodeFile;
+use node::http::auth::read_key;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const SECRET: &str = "a-secret-of-webhooks";
@@ -254,4 +258,87 @@ async fn an_operation_outlives_kills_of_the_node_and_waits_for_its_platform() {
     let client = ring.client(0).expect("runs");
     let path = format!("/v1/operations/{}", made["id"].as_str().expect("an id"));
     assert_eq!(client.get(&path, vec![]).await.expect("answers")["state"], "done");
+}
+
+/// Sends the `requests` again and again until it is `enough`; each has to be answered with `status`.
+async fn keep_sending(requests: &[reqwest::RequestBuilder], status: u16, enough: impl Fn(Duration) -> bool) {
+    let begun = Instant::now();
+    let send = || async {
+        for request in requests {
+            let answer = request.try_clone().expect("no stream").send().await.expect("answers");
+            assert_eq!(answer.status().as_u16(), status, "{request:?}");
+        }
+        enough(begun.elapsed())
+    };
+    until(PATIENCE, send).await.expect("it is enough");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_callback_makes_the_node_look_and_repeated_forged_and_late_ones_change_nothing() {
+    const TOKEN: &str = "7f3c9a1e5b8d2f604c7a9e1b3d5f8a20";
+    const OTHERS: &str = "02a8f5d3b1e9a7c406f2d8b5e1a9c3f7";
+    let cloud = cloud_of(1).await;
+    cloud.lock().builds_slowly = true;
+    let ring = node_over(&cloud, None).await.expect("starts");
+    ring.put_secret(0, "callback/cloud", TOKEN.as_bytes()).expect("is kept");
+    ring.put_secret(0, "callback/fake", OTHERS.as_bytes()).expect("is kept");
+    let client = ring.client(0).expect("runs");
+    in_step(&client, &cloud).await.expect("its pool is there");
+    let node = NodeFile::read(&ring.nodes[0].data_dir.join("node.json")).expect("it runs");
+    let http = reqwest::Client::new();
+    let post = |path: &str| http.post(format!("{}/v1/{path}", node.url));
+    let good = [
+        post("callbacks/cloud")
+            .bearer_auth(TOKEN)
+            .json(&json!({ "event_type": "instance.create.end", "state": "active" })),
+        post(&format!("callbacks/cloud?try=2&token={TOKEN}"))
+            .header("content-type", "text/xml")
+            .body(vec![0xff; 50_000]),
+        post("callbacks/cloud").bearer_auth(TOKEN),
+    ];
+    let wanted = json!({ "adapter": "cloud", "verb": "provision", "pool": "vms", "class": "c256-m976-d1000",
+        "image": "debian", "need": amount(1) });
+    let made = begin(&client, wanted.clone(), "slow").await.expect("is accepted");
+    let path = format!("/v1/operations/{}", made["id"].as_str().expect("an id"));
+    let now = || async { client.get(&path, vec![]).await.expect("answers") };
+    let built = until(PATIENCE, || async { !cloud.lock().servers.is_empty() }).await;
+    assert!(built.is_ok(), "{}", now().await);
+    // the plugin's own polls ask for the whole site
+    let looks = || -> u64 {
+        cloud.lock().lookups.iter().filter(|(tag, _)| !tag.starts_with("causeway-site-")).map(|(_, times)| times).sum()
+    };
+
+    // repeated, and lying: a look a second. Each doubles the node's own wait, which is 30 s after these
+    let (before, begun) = (looks(), Instant::now());
+    keep_sending(&good, 202, |_| looks() >= before + 7).await;
+    assert!((3..25).contains(&begun.elapsed().as_secs()), "seven looks in {:?}", begun.elapsed());
+    assert_eq!(now().await["state"], "working");
+
+    let forged = [
+        post("callbacks/cloud"),
+        post("callbacks/cloud?token="),
+        post("callbacks/cloud").bearer_auth(OTHERS),
+        post("callbacks/cloud").bearer_auth(format!("{TOKEN}0")),
+        post("callbacks/cloud").bearer_auth(read_key(&node.api_key_file).expect("a key").as_str()),
+        post("callbacks/nowhere").bearer_auth(TOKEN),
+        post("operations").bearer_auth(TOKEN).json(&wanted),
+        http.get(format!("{}{path}", node.url)).bearer_auth(TOKEN),
+    ];
+    let before = looks();
+    keep_sending(&forged, 401, |time| time.as_secs() >= 3).await;
+    assert!(looks() <= before + 1, "only the last good one was still owed a look");
+
+    cloud.lock().servers.get_mut("s1").expect("was made")["status"] = json!("ACTIVE");
+    keep_sending(&good[..1], 202, |_| true).await;
+    until(Duration::from_secs(10), || async { now().await["state"] == "done" }).await.expect("sooner than by polling");
+
+    let (done, before) = (now().await, looks());
+    keep_sending(&good, 202, |time| time.as_millis() >= 1_500).await;
+    assert_eq!((now().await, looks()), (done, before), "late ones");
+    assert_eq!(cloud.lock().asked.len(), 1);
+
+    let too_long = vec![b'x'; node::config::HttpConfig::default().body_bytes_max + 1];
+    keep_sending(&[post("callbacks/cloud").bearer_auth(TOKEN).body(too_long)], 413, |_| true).await;
+    ring.put_secret(0, "callback/cloud", OTHERS.as_bytes()).expect("is replaced");
+    keep_sending(&good[2..], 401, |_| true).await;
 }

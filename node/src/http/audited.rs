@@ -1,6 +1,6 @@
 //! Which calls stand in the audit log, and with what.
 
-use super::auth::OPERATOR;
+use super::auth::{CALLBACK_ROUTE, OPERATOR};
 use super::state::AppState;
 use crate::services::audit::{AuditLog, AuditRecord};
 use crate::trace::TraceId;
@@ -21,6 +21,7 @@ const NOT_RECORDED: &[&str] = &[
     "/v1/plans",
     "/v1/artifacts",
     "/v1/artifacts/{digest}",
+    CALLBACK_ROUTE,
 ];
 /// Characters of a path that are kept.
 const PATH_CHARS_MAX: usize = 512;

@@ -12,6 +12,8 @@ use zeroize::Zeroizing;
 
 /// Who the holder of the node's API key is.
 pub const OPERATOR: &str = "operator";
+/// The route that asks for a token of its own in place of the key.
+pub(super) const CALLBACK_ROUTE: &str = "/v1/callbacks/{adapter}";
 /// Begins every key, so that a leaked one is recognised by scanners.
 const PREFIX: &str = "cwk_";
 
@@ -90,13 +92,16 @@ impl ApiKey {
 
     /// Whether an `Authorization` header carries this key. Takes the same time whatever it carries.
     pub fn accepts(&self, authorization: Option<&[u8]>) -> bool {
-        let token = match authorization {
-            Some(header) if header.len() > 7 && header[..7].eq_ignore_ascii_case(b"bearer ") => &header[7..],
-            _ => return false,
-        };
+        let Some(token) = authorization.and_then(bearer) else { return false };
         let hash: [u8; 32] = Sha256::digest(token).into();
         hash.ct_eq(&self.hash).into()
     }
+}
+
+/// The token in an `Authorization` header.
+pub(super) fn bearer(header: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = header.split_at_checked(7)?;
+    (scheme.eq_ignore_ascii_case(b"bearer ") && !token.is_empty()).then_some(token)
 }
 
 /// Reads a key for use by a client, with the same checks as the node.

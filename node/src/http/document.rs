@@ -28,6 +28,8 @@ pub(super) fn complete(generated: OpenApi) -> Value {
     let components = &mut document["components"];
     components["securitySchemes"] = json!({ "api_key": {
         "type": "http", "scheme": "bearer", "description": "The node's API key, from the file api.key of its data folder",
+    }, "callback_token": {
+        "type": "http", "scheme": "bearer", "description": "The vault's secret callback/ADAPTER; good for callbacks only",
     }});
     components["schemas"]["Problem"] = serde_json::to_value(Problem::schema()).expect("a schema is JSON");
     let mut more = Vec::new();

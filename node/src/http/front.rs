@@ -3,6 +3,7 @@
 //! One function instead of a tower of layers, because resolving identifiers passes it twenty thousand times a second.
 
 use super::audited::Audited;
+use super::auth::CALLBACK_ROUTE;
 use super::problem::{ApiError, Code};
 use super::state::AppState;
 use crate::metrics::RouteCode;
@@ -108,6 +109,10 @@ fn admit(state: &AppState, request: &Request, path: &str, template: &str) -> Res
     }
     if in_flight >= state.limits().concurrency_max {
         return Err(ApiError::new(Code::Overloaded, "more requests than `http.concurrency_max` are being served"));
+    }
+    // its handler checks the token, and platforms do not use up the operator's writes
+    if template == CALLBACK_ROUTE && request.method() == Method::POST {
+        return Ok(permit);
     }
     let authorization = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     if !state.key().accepts(authorization) {

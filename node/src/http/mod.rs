@@ -101,6 +101,7 @@ fn api() -> OpenApiRouter<AppState> {
         .routes(routes!(operations::begin, operations::list))
         .routes(routes!(operations::get))
         .routes(routes!(operations::look))
+        .routes(routes!(operations::call_back))
         .routes(routes!(tasks::submit, tasks::list))
         .routes(routes!(tasks::plan))
         .routes(routes!(tasks::get))

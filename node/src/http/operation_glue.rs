@@ -218,6 +218,10 @@ impl OperationPort for OperationsDoor {
         Ok(Page { items: found.iter().map(Into::into).collect(), next_page_token, total })
     }
 
+    fn call_back(&self, adapter: &str, token: &[u8]) -> bool {
+        self.handle.call_back(adapter, token)
+    }
+
     async fn look(&self, id: TaskId) -> Result<OperationView, ApiError> {
         let found = self.handle.get(id)?.ok_or_else(|| ApiError::not_found(format!("operation {id}")))?;
         self.handle.hint(found.resource).await;

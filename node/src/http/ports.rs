@@ -225,6 +225,8 @@ pub trait OperationPort: Send + Sync {
     async fn get(&self, id: TaskId) -> Result<OperationView, ApiError>;
     /// A page, newest first.
     async fn list(&self, page: &PageRequest) -> Result<Page<OperationView>, ApiError>;
+    /// Takes a callback of an adapter's platform; false where the token is not that adapter's.
+    fn call_back(&self, adapter: &str, token: &[u8]) -> bool;
     /// Has the platform asked now.
     async fn look(&self, id: TaskId) -> Result<OperationView, ApiError>;
     /// Changes, each once it is on disk.

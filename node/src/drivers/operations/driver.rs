@@ -1,5 +1,7 @@
 //! The driver: one task that holds the machine, writes before it calls, and gives back what comes.
 
+use super::callback::{Callbacks, Rounds};
+use super::ended::Ended;
 use super::rows::{OperationRows, OperationRowsError};
 use super::webhook::Webhooks;
 use super::{reservation_key, sight};
@@ -46,7 +48,7 @@ pub struct OperationParts {
     pub rows: OperationRows,
     /// The backends.
     pub backends: Backends,
-    /// Where webhooks' secrets are.
+    /// Where the secrets of webhooks and callbacks are.
     pub vault: Arc<Vault>,
     /// How patient it is.
     pub config: OperationConfig,
@@ -68,6 +70,7 @@ pub struct OperationHandle {
     wishes: mpsc::Sender<Wish>,
     events: broadcast::Sender<Arc<OperationRecord>>,
     rows: OperationRows,
+    callbacks: Arc<Callbacks>,
     /// All operations by the time of their beginning.
     index: Arc<Mutex<BTreeSet<(Timestamp, TaskId)>>>,
 }
@@ -90,6 +93,13 @@ impl OperationHandle {
     /// Somebody says that a resource changed: it is looked at.
     pub async fn hint(&self, resource: TaskId) {
         let _ = self.wishes.send(Wish::Input(Input::Hint(resource))).await;
+    }
+
+    /// The platform of `adapter` says that something changed: its open operations are looked at soon. False, and nothing
+    /// happens, where `token` is not that adapter's.
+    #[must_use]
+    pub fn call_back(&self, adapter: &str, token: &[u8]) -> bool {
+        self.callbacks.take(adapter, token)
     }
 
     /// An operation.
@@ -132,34 +142,6 @@ impl OperationHandle {
     }
 }
 
-/// Operations that are over, in the order of their ends.
-#[derive(Default)]
-struct Ended {
-    order: BTreeSet<(Timestamp, TaskId)>,
-    at: BTreeMap<TaskId, Timestamp>,
-}
-
-impl Ended {
-    /// An operation ended. The release of a machine that is looked at again ends again: it stands here once, with its last end.
-    fn insert(&mut self, at: Timestamp, id: TaskId) {
-        if let Some(before) = self.at.insert(id, at) {
-            self.order.remove(&(before, id));
-        }
-        self.order.insert((at, id));
-    }
-
-    /// Takes out the oldest beyond `kept`.
-    fn take_beyond(&mut self, kept: usize) -> Vec<TaskId> {
-        let mut gone = Vec::new();
-        while self.order.len() > kept {
-            let Some((_, id)) = self.order.pop_first() else { break };
-            self.at.remove(&id);
-            gone.push(id);
-        }
-        gone
-    }
-}
-
 struct Driver {
     machine: Operations,
     clock: Instant,
@@ -172,6 +154,9 @@ struct Driver {
     waiting: BTreeMap<TaskId, Vec<(OperationRecord, oneshot::Sender<Answer>)>>,
     webhooks: Webhooks,
     ended: Ended,
+    rounds: Rounds,
+    /// The machines of the calls and looks under way.
+    asked: BTreeMap<QuestionId, TaskId>,
 }
 
 /// Reads the rows and starts the driver. Blocks on the disk.
@@ -191,12 +176,14 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         all.push(record);
     })?;
     all.sort_by_key(|record| (record.begun, record.id));
+    let callbacks = Arc::new(Callbacks::new(Arc::clone(&vault)));
     let webhooks = Webhooks::start(rows.clone(), vault, &all, stop.clone())?;
     let index = Arc::new(Mutex::new(index));
     let handle = OperationHandle {
         wishes: wishes.clone(),
         events: events.clone(),
         rows: rows.clone(),
+        callbacks: Arc::clone(&callbacks),
         index: Arc::clone(&index),
     };
     let mut driver = Driver {
@@ -210,6 +197,8 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         waiting: BTreeMap::new(),
         webhooks,
         ended,
+        rounds: Rounds::new(callbacks),
+        asked: BTreeMap::new(),
     };
     let now = driver.now();
     driver.machine.restore(now, all);
@@ -239,6 +228,9 @@ impl Driver {
                 wish = wishes.recv() => match wish {
                     Some(Wish::Begin(record, answer)) => self.begin(*record, answer),
                     Some(Wish::Input(input)) => {
+                        if let Input::Called(_, question, _) | Input::Looked(_, question, _) = &input {
+                            self.asked.remove(question);
+                        }
                         let now = self.now();
                         self.machine.handle(now, input);
                     }
@@ -254,8 +246,17 @@ impl Driver {
                     let now = self.now();
                     self.machine.handle_timeout(now);
                 }
+                () = self.rounds.due() => self.follow_callbacks(),
             }
             self.perform();
+        }
+    }
+
+    fn follow_callbacks(&mut self) {
+        let open: Vec<_> = self.machine.open().map(|record| (record.adapter.as_str(), record.resource)).collect();
+        let now = self.now();
+        for resource in self.rounds.round(&open, &self.asked.values().copied().collect()) {
+            self.machine.handle(now, Input::Hint(resource));
         }
     }
 
@@ -336,7 +337,8 @@ impl Driver {
     }
 
     /// Calls the backend or looks at the resource, beside the driver.
-    fn ask(&self, record: OperationRecord, question: QuestionId, call: bool) {
+    fn ask(&mut self, record: OperationRecord, question: QuestionId, call: bool) {
+        self.asked.insert(question, record.resource);
         let (backends, wishes) = (self.backends.clone(), self.wishes.clone());
         tokio::spawn(async move {
             let tag = ResourceTag(record.resource);
@@ -422,17 +424,6 @@ mod tests {
             ended: None,
             revision: 0,
         }
-    }
-
-    #[test]
-    fn a_release_that_is_looked_at_again_is_kept_as_long_as_its_last_end_says() {
-        let (looked_at, other) = (TaskId([1; 16]), TaskId([2; 16]));
-        let mut ended = Ended::default();
-        for (at, id) in [(1, looked_at), (2, other), (3, looked_at)] {
-            ended.insert(Timestamp(at), id);
-        }
-        assert!(ended.take_beyond(2).is_empty());
-        assert_eq!(ended.take_beyond(1), [other]);
     }
 
     #[tokio::test]

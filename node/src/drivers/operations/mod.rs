@@ -1,12 +1,15 @@
 //! Operations on machines: the driver around their pure machine, their rows, and those who are told.
 //!
 //! `driver` writes records before it calls a backend, and asks it; `rows` are the records on disk; `webhook` tells callers
-//! elsewhere, until they heard it.
+//! elsewhere, until they heard it; `callback` hears platforms; `ended` says which records go first.
 
+mod callback;
 mod driver;
+mod ended;
 mod rows;
 mod webhook;
 
+pub use callback::TOKEN_BYTES_MIN;
 pub use driver::{BeginError, OperationHandle, OperationParts, start};
 pub use rows::{OperationRows, OperationRowsError};
 pub use webhook::{Notify, SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};

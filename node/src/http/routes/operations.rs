@@ -1,17 +1,24 @@
 //! `/v1/operations`: machines made, changed, switched and released, and capacity reserved, through a backend, as records that
-//! survive restarts.
+//! survive restarts. `/v1/callbacks`: where their platforms say that something changed.
 
 use super::identifiers::Nothing;
-use crate::http::auth::OPERATOR;
+use crate::drivers::operations::TOKEN_BYTES_MIN;
+use crate::http::auth::{OPERATOR, bearer};
 use crate::http::extract::{Json, Path, Query};
 use crate::http::page::{Page, PageQuery, PageRequest};
-use crate::http::problem::ApiError;
+use crate::http::problem::{ApiError, Code};
 use crate::http::repeat::key_of;
 use crate::http::state::AppState;
 use crate::services::operation_views::{BeginOperation, OperationView};
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::body::Bytes;
+use axum::extract::{FromRequest as _, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use cpi::ids::TaskId;
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+
+/// Bodies of callbacks that are read at one time: slow ones must not take the places of all other requests.
+static CALLBACK_BODIES: Semaphore = Semaphore::const_new(32);
 
 fn operation_id(text: &str) -> Result<TaskId, ApiError> {
     text.parse().map_err(|_| ApiError::not_found(format!("operation {text:?}")))
@@ -51,7 +58,7 @@ pub async fn get(State(state): State<AppState>, Path(id): Path<String>) -> Resul
     Ok(Json(state.services().operations()?.get(operation_id(&id)?).await?))
 }
 
-/// Has the platform asked now: what a platform's own callback may call. What the caller says of the machine is not believed.
+/// Has the platform asked now. A machine that was released and is there again is released again.
 #[utoipa::path(post, path = "/v1/operations/{id}/look", tag = "operations", request_body = Nothing,
     params(("id" = String, Path, description = "The operation's id")),
     responses((status = 200, description = "The operation as it stands", body = OperationView)))]
@@ -61,4 +68,39 @@ pub async fn look(
     Json(Nothing {}): Json<Nothing>,
 ) -> Result<Json<OperationView>, ApiError> {
     Ok(Json(state.services().operations()?.look(operation_id(&id)?).await?))
+}
+
+/// What counts of a callback's query; platforms may add what they like.
+#[derive(Deserialize)]
+pub struct CallbackQuery {
+    token: Option<String>,
+}
+
+/// A platform says that something changed. The body may be anything and is not believed: the node asks after the adapter's open
+/// operations, at most once a second. Takes the adapter's callback token, and not the API key.
+#[utoipa::path(post, path = "/v1/callbacks/{adapter}", tag = "operations", security(("callback_token" = [])),
+    request_body(content = String, content_type = "*/*"),
+    params(("adapter" = String, Path, description = "The adapter that drives the platform"),
+        ("token" = Option<String>, Query, description = "The token, for a platform that cannot send it as a header")),
+    responses((status = 202, description = "The node will look")))]
+pub async fn call_back(
+    State(state): State<AppState>,
+    Path(adapter): Path<String>,
+    Query(query): Query<CallbackQuery>,
+    request: Request,
+) -> Result<StatusCode, ApiError> {
+    let in_header = request.headers().get(header::AUTHORIZATION).and_then(|header| bearer(header.as_bytes()));
+    let token = query.token.as_deref().map(str::as_bytes).or(in_header).unwrap_or_default();
+    if !state.services().operations().is_ok_and(|operations| operations.call_back(&adapter, token)) {
+        state.metrics().authz_denied.inc();
+        let detail = format!(
+            "token: expected not the API key but the secret of `causeway vault put callback/ADAPTER --trim`, of at least \
+             {TOKEN_BYTES_MIN} bytes, as `Authorization: Bearer TOKEN` or `?token=TOKEN`"
+        );
+        return Err(ApiError::new(Code::Unauthenticated, detail));
+    }
+    let busy = |_| ApiError::new(Code::RateLimited, "too many callbacks are being sent at one time");
+    let _turn = CALLBACK_BODIES.try_acquire().map_err(busy)?;
+    // read only so that its sender does not find the connection closed
+    Ok(Bytes::from_request(request, &state).await.map_or_else(|refusal| refusal.status(), |_| StatusCode::ACCEPTED))
 }

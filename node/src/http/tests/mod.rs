@@ -253,6 +253,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/adapters/{adapter}/reset",
     "/v1/adapters/{adapter}/test",
     "/v1/operations/{id}/look",
+    "/v1/callbacks/{adapter}",
     "/v1/plans",
     "/v1/tasks/{id}/cancel",
     "/v1/artifacts",
