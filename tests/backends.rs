@@ -2,11 +2,13 @@
 //! which says where both are; it is ignored elsewhere, as it needs them.
 
 use cpi::ids::ContentDigest;
+use e2e::ports::Port;
 use e2e::ring::{PATIENCE, Ring, RingOptions, binary, causeway, ended, history, output, shell_task, submit, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// Jobs wait for their schedulers.
@@ -137,19 +139,14 @@ fn folder(name: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("{name} is not set: run scripts/backends/ring.sh"))
 }
 
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("its address").port()
-}
-
 /// The sections of a node whose only pool is a plugin's.
-fn region_of(plugin: &str, secret: &str, config: &str, pool: &str) -> (String, Option<String>) {
+fn region_of(desk: &Port, plugin: &str, secret: &str, config: &str, pool: &str) -> (String, Option<String>) {
     let program = binary(&format!("causeway-adapter-{plugin}")).expect("is built");
     let sha256 = ContentDigest::of(&std::fs::read(&program).expect("the program"));
     let own = format!(
         "[adapters.desk]\nlisten = \"127.0.0.1:{}\"\n[[adapters.plugin]]\nname = \"{plugin}\"\npath = \"{}\"\n\
          sha256 = \"{sha256}\"\ncredentials = [\"{secret}\"]\nconfig = {config}\n",
-        free_port(),
+        desk.number,
         program.display(),
     );
     let pools = format!(
@@ -157,14 +154,6 @@ fn region_of(plugin: &str, secret: &str, config: &str, pool: &str) -> (String, O
          price = {{ currency = \"CNY\", cpu_core_hour_micro = 100000, memory_gib_hour_micro = 1000, chip_hour_micro = 1000000 }}\n"
     );
     (own, Some(pools))
-}
-
-fn put_secret(ring: &Ring, at: usize, name: &str, secret: &[u8]) {
-    let mut command = Command::new(binary("causeway").expect("is built"));
-    command.arg("--data-dir").arg(&ring.nodes[at].data_dir).args(["vault", "put", name, "--trim"]);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("starts");
-    child.stdin.take().expect("piped").write_all(secret).expect("takes it");
-    assert!(child.wait().expect("ends").success(), "{name} could not be put into the vault");
 }
 
 /// What the platform itself says of a task's run now: one line for each job or pod of it.
@@ -238,7 +227,10 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
     let server = config.split('"').find(|part| part.starts_with("https://")).expect("its server");
     let runner = folder("CAUSEWAY_RUNNER");
     let runner = runner.display();
+    // runners find their desks at the same ports after a restart
+    let desks = [(); 2].map(|()| Port::take().expect("a port"));
     let on_slurm = region_of(
+        &desks[0],
         "slurm",
         "slurm/token",
         &format!(
@@ -250,6 +242,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
         "main",
     );
     let on_kubernetes = region_of(
+        &desks[1],
         "kubernetes",
         "kubernetes/token",
         &format!(
@@ -265,9 +258,10 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
         pools: vec![None, on_slurm.1, on_kubernetes.1],
         ..RingOptions::default()
     };
-    let ring = Ring::start(options).await.expect("a ring of three regions");
-    put_secret(&ring, 1, "slurm/token", &std::fs::read(slurm.join("run/jwt")).expect("a token"));
-    put_secret(&ring, 2, "kubernetes/token", &std::fs::read(cluster.join("plugin.token")).expect("a token"));
+    let mut ring = Ring::start(options).await.expect("a ring of three regions");
+    ring.put_secret(1, "slurm/token", &std::fs::read(slurm.join("run/jwt")).expect("a token")).expect("is kept");
+    ring.put_secret(2, "kubernetes/token", &std::fs::read(cluster.join("plugin.token")).expect("a token"))
+        .expect("is kept");
 
     let client = ring.client(0).expect("the first region runs");
     let gate = ring.folder().join("gate");
@@ -363,4 +357,78 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
             .unwrap_or_else(|_| panic!("{} goes on: {:?}", case.name, platform_says(case.on, &task)));
     }
     println!("{} tasks: all where and as they should be", CASES.len());
+    runs_outlive_their_nodes_and_plugins(&mut ring).await;
+}
+
+/// `kill -9` of both providing nodes and their plugins, each under two runs: one ends while they are dead, one goes on.
+async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
+    let client = ring.client(0).expect("the first region runs");
+    // each start and end leaves a line outside the run's folder, which a second start would get anew
+    let marks = ring.folder().join("marks");
+    std::fs::create_dir(&marks).expect("a folder");
+    std::fs::set_permissions(&marks, std::os::unix::fs::PermissionsExt::from_mode(0o777)).expect("sets");
+    let marks_of = |id: &str| std::fs::read_to_string(marks.join(id)).unwrap_or_default();
+    let mut runs = Vec::new();
+    for (on, gate) in [Platform::Slurm, Platform::Kubernetes].into_iter().flat_map(|on| [(on, "early"), (on, "late")]) {
+        let (name, marks) = (format!("{gate} in {}", on.region()), marks.display());
+        let script = format!(
+            "echo began | tee -a {marks}/$CAUSEWAY_TASK; while [ ! -e {marks}/{gate} ]; do sleep 0.05; done; \
+             echo ended | tee -a out {marks}/$CAUSEWAY_TASK"
+        );
+        let mut document = shell_task(&name, &script, &[on.region()]);
+        document["max_runtime"] = json!("600s");
+        let task = submit(&client, &document, &name).await.expect("is accepted");
+        let id = task["id"].as_str().expect("an id").to_owned();
+        let path = format!("/v1/tasks/{id}");
+        let running = || async {
+            let task = client.get(&path, vec![]).await.unwrap_or_default();
+            task["state"] == "running"
+                && platform_says(on, &task).concat().contains("RUNNING")
+                && !marks_of(&id).is_empty()
+        };
+        until(LONG, running).await.unwrap_or_else(|error| panic!("{name} does not run: {error}"));
+        let task = client.get(&path, vec![]).await.expect("answers");
+        runs.push((on, gate, id, platform_says(on, &task), task));
+    }
+
+    let providers = [(1, "/v1/adapters/slurm"), (2, "/v1/adapters/kubernetes")];
+    for (at, path) in providers {
+        let shown = ring.client(at).expect("runs").get(path, vec![]).await.expect("answers");
+        let pid = |number: Option<u64>| Pid::from_raw(number.and_then(|number| number.try_into().ok()).expect("a pid"));
+        // neither sees the other go
+        kill(pid(ring.nodes[at].pid().map(u64::from)), Signal::SIGSTOP).expect("stands still");
+        kill(pid(shown["plugin"]["processes"][0]["pid"].as_u64()), Signal::SIGKILL).expect("dies");
+        ring.nodes[at].kill().expect("dies");
+    }
+    std::fs::write(marks.join("early"), "").expect("writes");
+    let over = || async { runs.iter().all(|(_, gate, id, ..)| *gate == "late" || marks_of(id).contains("ended")) };
+    until(PATIENCE, over).await.expect("runs go on without their nodes");
+    for (at, _) in providers {
+        ring.nodes[at].start().expect("starts");
+    }
+    for (at, path) in providers {
+        ring.ready(at).await.expect("comes back");
+        let provider = ring.client(at).expect("runs");
+        let up = || async { provider.get(path, vec![]).await.is_ok_and(|shown| shown["adapter"]["ready"] == true) };
+        until(PATIENCE, up).await.expect("its plugin comes back");
+    }
+    for (_, _, id, ..) in runs.iter().filter(|(_, gate, ..)| *gate == "early") {
+        ended(&client, id, LONG).await.expect("an end that nobody saw is found");
+    }
+    for (on, _, _, said, task) in runs.iter().filter(|(_, gate, ..)| *gate == "late") {
+        assert_eq!(platform_says(*on, task), *said, "the same one, and no second");
+    }
+    std::fs::write(marks.join("late"), "").expect("writes");
+
+    for (on, gate, id, said, before) in &runs {
+        let task = ended(&client, id, LONG).await.expect("ends");
+        let story = history(&client, id).await.expect("a history");
+        assert!(task["state"] == "succeeded" && task["fence"] == before["fence"], "{task}\n{story:#?}");
+        assert_eq!(marks_of(id), "began\nended\n", "{story:#?}");
+        assert!(platform_says(*on, &task).len() <= 1, "{:?}", platform_says(*on, &task));
+        assert_eq!(output(&client, &task, "out").await.expect("is here"), b"ended\n");
+        let logs = causeway(&ring.nodes[0].data_dir, &["task", "logs", id]).expect("the program runs");
+        assert_eq!(String::from_utf8_lossy(&logs.stdout), "began\nended\n", "{logs:?}");
+        println!("{} outlived kill -9 of its node and plugin, ended {gate}, and ran once", said.concat());
+    }
 }
