@@ -1,5 +1,8 @@
 //! Nodes whose backends are plugins: real processes that are started, killed, missing, swapped.
 
+#[path = "adapters/dialling.rs"]
+mod dialling;
+
 use cpi::ids::ContentDigest;
 use e2e::bench::plugins::Programs;
 use e2e::ring::{
@@ -83,6 +86,13 @@ fn plugin_pids(ring: &Ring, program: &str) -> Vec<i32> {
 
 fn kill(pid: i32) {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).expect("dies");
+}
+
+/// The soft and the hard limit of a process's core files.
+fn core_limits(pid: impl std::fmt::Display) -> Vec<String> {
+    let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("reads");
+    let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).expect("a limit");
+    core.split_whitespace().take(2).map(str::to_owned).collect()
 }
 
 async fn is_up(ring: &Ring, adapter: &str) -> bool {
@@ -263,9 +273,7 @@ async fn a_canary_in_the_vault_is_nowhere_else() {
     pids.push(i32::try_from(ring.nodes[0].pid().expect("runs")).expect("a pid"));
     assert_eq!(pids.len(), 2);
     for pid in pids {
-        let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("reads");
-        let core = limits.lines().find(|line| line.starts_with("Max core file size")).expect("a limit");
-        assert!(core.split_whitespace().nth(4) == Some("1"), "a core file would hold the canary: {core}");
+        assert_eq!(core_limits(pid), ["1", "1"], "a core file would hold the canary");
         for file in ["environ", "cmdline"] {
             looked_at.push((file, std::fs::read(format!("/proc/{pid}/{file}")).expect("reads")));
         }
@@ -289,6 +297,12 @@ async fn a_swap_under_running_tasks_and_requests_fails_nothing_and_blocks_for_le
     println!("{told}");
     assert!(told["requests"]["max_ms"].as_f64().is_some_and(|ms| ms < 1000.0), "{told}");
     assert_eq!(told["plugin_failures"], 0, "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_others_take_on_a_platform_shows_in_the_pool_within_ten_seconds() {
+    let told = e2e::bench::inventory::run(40, 1).await.expect("the node keeps in step");
+    assert!(told["change_seen_max_s"].as_f64().is_some_and(|seconds| seconds < 10.0), "{told}");
 }
 
 /// Runs the command line and expects this exit code.

@@ -1,13 +1,24 @@
 #!/usr/bin/env bash
 # Plugins in containers, by Debian's podman with a service, storage and settings of its own: nothing of the machine's other
-# containers is touched. Images are made of folders here; none is fetched. Verbs as in common.sh.
+# containers is touched. Images are made of folders and Debian's packages; none is fetched. Verbs as in common.sh.
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 socket=$STATE/podman.sock
+# Stands in for the registry's Debian below the image of the plugins: this machine's release has the glibc that they need.
+release=$(. /etc/os-release && echo "${VERSION_CODENAME:-stable}")
+base=$CACHE/debian-$release.tar
+# podman asks for more than some hosts allow
+ulimits=(--ulimit nproc=1024:1024 --ulimit nofile=1024:1024)
 export CONTAINERS_STORAGE_CONF=$STATE/storage.conf CONTAINERS_CONF=$STATE/containers.conf
 
 do_install() {
   # crun refuses machines that have both versions of control groups mounted
-  apt_get podman runc
+  apt_get podman runc mmdebstrap
+  if [ ! -s "$base" ]; then
+    say "makes a minimal Debian $release of its packages"
+    mkdir -p "$CACHE"
+    mmdebstrap --quiet --variant=apt --format=tar "$release" "$base.new" </dev/null || skip "mmdebstrap cannot make it"
+    mv "$base.new" "$base"
+  fi
   say "installed"
 }
 
@@ -44,6 +55,20 @@ image() {
   rm -rf "$folder"
 }
 
+# plugins_image NAME: the image that the manifests of configs/kubernetes run; each of its programs has to start.
+plugins_image() {
+  local plugin said
+  podman import --quiet "$base" localhost/causeway-base:1 >/dev/null
+  podman build --quiet --pull=never --layers=false --network host "${ulimits[@]}" --build-arg BASE=localhost/causeway-base:1 \
+    -f "$root/configs/containers/plugins.containerfile" -t "$1" "$BIN" >/dev/null
+  for plugin in kubernetes openstack rest slurm vmware; do
+    said=$(podman run --rm --log-driver none "${ulimits[@]}" "$1" "/usr/local/bin/causeway-adapter-$plugin" --dial 2>&1) || true
+    [[ $said == *"--dial has no value"* ]] || die "causeway-adapter-$plugin does not start in the image of the plugins: $said"
+  done
+  # each is a whole Debian on this storage
+  podman image prune --force >/dev/null
+}
+
 do_test() {
   image localhost/causeway-fake:1 causeway-adapter-fake
   image localhost/causeway-fake:2 causeway-adapter-fake
@@ -52,10 +77,11 @@ do_test() {
   # the runner starts where there is nothing else, and misses its ticket
   static_runner
   image localhost/causeway-runner:1 static/causeway-runner
-  local said; said=$(podman run --rm --log-driver none --ulimit nproc=1024:1024 --ulimit nofile=1024:1024 localhost/causeway-runner:1 2>&1) || true
+  local said; said=$(podman run --rm --log-driver none "${ulimits[@]}" localhost/causeway-runner:1 2>&1) || true
   [[ $said == *"CAUSEWAY_RUN is not set"* ]] || die "causeway-runner does not start in an empty image: $said"
-  export CAUSEWAY_ENGINE_SOCKET=$socket
-  (cd "$root" && $CARGO test --release --workspace --test containers -- --ignored --nocapture)
+  export CAUSEWAY_ENGINE_SOCKET=$socket CAUSEWAY_PLUGINS_IMAGE=localhost/causeway-plugins:1
+  plugins_image "$CAUSEWAY_PLUGINS_IMAGE"
+  (cd "$root" && $CARGO test --release --workspace --test containers --test adapters -- --ignored --nocapture)
 }
 
 verb "$@"
