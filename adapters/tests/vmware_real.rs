@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "all of this file is tests and what they share")]
 
 mod common;
+#[path = "vmware_real/shared_vcenter.rs"]
+mod shared_vcenter;
 
 use adapters::conformance::{self, Behaviour, Disturbances, Options};
-use adapters::contract::Adapter as _;
+use adapters::contract::{Adapter as _, RunKey};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::{DeskConfig, RunDesk};
 use adapters::vault::{Secret, Vault};
@@ -17,6 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PLUGIN: &str = env!("CARGO_BIN_EXE_causeway-adapter-vmware");
+
+/// Tests count what the one simulator has free: they take turns.
+static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 fn given(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set: run scripts/backends/vmware.sh test"))
@@ -36,6 +41,27 @@ fn pool() -> PoolSpec {
 }
 
 async fn plugin(dir: &Path, password: &[u8]) -> (PluginHost, PluginAdapter, Result<(), String>) {
+    let class = |(number, name): (usize, &str)| {
+        let mut class = class("pool", name, number);
+        class["vgpu"] = "grid_a100-8c".into();
+        class
+    };
+    let classes = ["node", "gpu", "npu", "fpg"].into_iter().enumerate().map(class).collect();
+    plugin_with(dir, password, classes, vec![pool()]).await
+}
+
+fn class(pool: &str, name: &str, cluster: usize) -> serde_json::Value {
+    serde_json::json!({ "pool": pool, "class": name, "cluster": format!("DC0_C{cluster}"),
+        "template": format!("DC0_C{cluster}_RP0_VM0") })
+}
+
+async fn plugin_with(
+    dir: &Path,
+    password: &[u8],
+    classes: Vec<serde_json::Value>,
+    pools: Vec<PoolSpec>,
+) -> (PluginHost, PluginAdapter, Result<(), String>) {
+    std::fs::create_dir_all(dir.join("rules")).unwrap();
     let vault = Vault::open(&dir.join("vault"), &dir.join("vault.key")).unwrap();
     vault.put("vcenter", Secret::new(password.to_vec())).unwrap();
     let timing = Timing { call_ms: 30_000, start_ms: 5_000, wait_ms: 20_000, ..Timing::default() };
@@ -49,11 +75,6 @@ async fn plugin(dir: &Path, password: &[u8]) -> (PluginHost, PluginAdapter, Resu
     };
     let desk = RunDesk::open(DeskConfig::new(&dir.join("desk"))).await.unwrap();
     let host = PluginHost::new(config).unwrap().with_desk(Arc::new(desk));
-    let class = |number: usize, name: &str| {
-        serde_json::json!({ "pool": "pool", "class": name, "cluster": format!("DC0_C{number}"),
-            "template": format!("DC0_C{number}_RP0_VM0"), "vgpu": "grid_a100-8c" })
-    };
-    let classes: Vec<_> = ["node", "gpu", "npu", "fpg"].iter().enumerate().map(|(at, name)| class(at, name)).collect();
     let state = PathBuf::from(given("CAUSEWAY_VMWARE_STATE"));
     let spec = PluginSpec {
         name: "vcenter".to_owned(),
@@ -66,19 +87,34 @@ async fn plugin(dir: &Path, password: &[u8]) -> (PluginHost, PluginAdapter, Resu
         config: serde_json::json!({
             "url": given("CAUSEWAY_VMWARE_URL"), "ca_file": state.join("ca.pem"), "user": "causeway",
             "credential": "vcenter", "runner": common::runner(), "classes": classes,
-            "poll_ms": 500, "verb_ms": 25_000, "request_ms": 20_000,
+            "poll_ms": 500, "verb_ms": 25_000, "request_ms": 20_000, "rules_dir": dir.join("rules"),
         }),
         credentials: vec!["vcenter".to_owned()],
         replicas: 1,
         limits: Limits::default(),
     };
-    let adapter = host.add(spec, vec![pool()]).unwrap();
+    let adapter = host.add(spec, pools).unwrap();
     let started = host.start("vcenter").await;
     (host, adapter, started)
 }
 
 fn password() -> Vec<u8> {
     std::fs::read(PathBuf::from(given("CAUSEWAY_VMWARE_STATE")).join("password")).unwrap()
+}
+
+fn machine_of(key: RunKey) -> String {
+    format!("causeway-{}-{}", key.task, key.fence)
+}
+
+/// Does something to a machine past the plugin, as the user `alice`: see `scripts/backends/vmware/staging.go`.
+async fn stage(what: &str, machine: String) {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let authority = std::fs::read(PathBuf::from(given("CAUSEWAY_VMWARE_STATE")).join("ca.pem")).unwrap();
+    let trusted = reqwest::Certificate::from_pem_bundle(&authority).unwrap();
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only(trusted).build().unwrap();
+    let url = given("CAUSEWAY_VMWARE_URL").replace("/sdk", &format!("/stage?what={what}&machine={machine}"));
+    let asked = client.post(url).basic_auth("alice", String::from_utf8(password()).ok());
+    asked.send().await.unwrap().error_for_status().unwrap();
 }
 
 fn options() -> Options {
@@ -106,11 +142,13 @@ fn options() -> Options {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the vCenter simulator: make backends BACKENDS=vmware"]
 async fn vmware_conforms() {
+    let _turn = TURN.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let (host, adapter, started) = plugin(dir.path(), &password()).await;
     started.unwrap();
     let host = Arc::new(host);
-    let disturbances = Disturbances::of_process(&host, "vcenter");
+    let mut disturbances = Disturbances::of_process(&host, "vcenter");
+    disturbances.lose = Some(Box::new(|key| Box::pin(stage("delete", machine_of(key)))));
     let results = conformance::run_disturbed(&adapter, &options(), &disturbances).await;
     for result in results.iter().filter(|result| result.failure.is_some()) {
         eprintln!("{result:?}");

@@ -9,11 +9,11 @@ state=$STATE/state
 
 do_install() {
   apt_get golang-go golang-github-vmware-govmomi-dev openssl
-  local wanted; wanted=$(sha256sum <"$kit/main.go")
+  local wanted; wanted=$(cat "$kit"/*.go | sha256sum)
   if [ "$(cat "$STATE/installed" 2>/dev/null)" != "$wanted" ]; then
     mkdir -p "$STATE/build"
     say "builds the simulator (a minute)"
-    cp "$kit/main.go" "$STATE/build/main.go"
+    cp "$kit"/*.go "$STATE/build/"
     (cd "$STATE/build" && GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS= go build -o "$STATE/vcsim" .) || die "it does not build"
     printf '%s\n' "$wanted" >"$STATE/installed"
   fi

@@ -2,8 +2,9 @@
 
 use super::config::{Class, Config};
 use super::convert::Converter;
-use super::machine::{MADE, Machine, Make, Making, OWNER, POOL, PROPERTIES, runner_script, uuid_of};
+use super::machine::{CLASS, MADE, Machine, Make, Making, OWNER, POOL, PROPERTIES, runner_script, uuid_of};
 use super::soap::{CallError, Soap};
+use super::xml::printable;
 use crate::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
@@ -36,6 +37,8 @@ pub(super) struct VmwareAdapter {
     pub(super) events: broadcast::Sender<RunEvent>,
     /// What was told of runs last, as long as they have a machine.
     pub(super) told: Mutex<BTreeMap<RunKey, RunState>>,
+    /// The ends of runs whose machines somebody else deleted, and when that was seen.
+    pub(super) deleted: Mutex<BTreeMap<RunKey, (Instant, RunState)>>,
     alone: Mutex<BTreeMap<String, Arc<AsyncMutex<()>>>>,
     /// Machines that are being made, by tag.
     pub(super) making: Mutex<BTreeMap<String, Making>>,
@@ -61,7 +64,20 @@ impl VmwareAdapter {
         let (events, _) = broadcast::channel(EVENTS_KEPT);
         let (told, alone, making) = (Mutex::default(), Mutex::default(), Mutex::default());
         let hears = AtomicBool::new(false);
-        Self { soap, config, pools, rules, owner, events, told, alone, making, hears, itself }
+        Self {
+            soap,
+            config,
+            pools,
+            rules,
+            owner,
+            events,
+            told,
+            deleted: Mutex::default(),
+            alone,
+            making,
+            hears,
+            itself,
+        }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -76,7 +92,7 @@ impl VmwareAdapter {
                 AdapterError::passing(ReasonCode::AdapterDown, why)
             }
             CallError::Fault { name, text } => {
-                let text: String = text.chars().take(200).map(|c| if c.is_control() { ' ' } else { c }).collect();
+                let text = printable(&text);
                 match self.rules.fault(&name) {
                     Ok(code) => AdapterError {
                         retryable: code.is_retryable(),
@@ -105,6 +121,12 @@ impl VmwareAdapter {
         }
         let found = self.config.classes.iter().find(|known| known.pool == pool && known.class == class);
         found.ok_or_else(|| wrong(format!("class: config.classes has none {class:?} of pool {pool:?}")))
+    }
+
+    /// The class that a machine was made in.
+    pub(super) fn class_of(&self, machine: &Machine) -> Result<&Class, AdapterError> {
+        let mark = |name: &str| machine.extra.get(name).map_or("", String::as_str);
+        self.class(mark(POOL), mark(CLASS))
     }
 
     /// The machine with a tag.
@@ -234,6 +256,7 @@ impl Adapter for VmwareAdapter {
                 need: request.need,
                 template: None,
                 user_data: &user_data,
+                volumes: &[],
                 limit_ms: Some(request.max_runtime_ms.saturating_add(desk.linger_ms)),
             })
             .await?;
@@ -243,10 +266,7 @@ impl Adapter for VmwareAdapter {
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
         match self.wanted(&tag_of(key)).await? {
             Some(machine) => self.settle(key, &machine).await.map(Some),
-            None => {
-                self.told().remove(&key);
-                Ok(None)
-            }
+            None => Ok(self.without_machine(key).await),
         }
     }
 
@@ -308,6 +328,7 @@ impl Adapter for VmwareAdapter {
         let _alone = self.hold(&tag).await;
         self.discard(&tag).await?;
         self.told().remove(&key);
+        self.deleted().remove(&key);
         Ok(())
     }
 

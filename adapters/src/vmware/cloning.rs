@@ -2,7 +2,9 @@
 
 use super::adapter::{VmwareAdapter, now_ms};
 use super::config::Class;
-use super::machine::{CHIPS, CLASS, CPU, LIMIT, MADE, MEMORY, Make, OWNER, POOL, STORAGE, TAG, uuid_of};
+use super::machine::{
+    CHIPS, CLASS, CPU, CUSTOMIZATION, DISKS, LIMIT, MADE, MEMORY, Make, OWNER, POOL, STORAGE, TAG, uuid_of,
+};
 use super::vim::{Object, extra};
 use super::xml::escaped;
 use crate::contract::AdapterError;
@@ -62,6 +64,16 @@ impl VmwareAdapter {
         ))
     }
 
+    /// `customization` of a clone's specification. It is read for each clone: it may have been changed.
+    async fn customization(&self, class: &Class) -> Result<String, AdapterError> {
+        let Some(name) = &class.customization else { return Ok(String::new()) };
+        let found = self.soap.customization(name).await.map_err(|error| self.refusal(error))?;
+        found.map(|spec| spec.written("customization")).ok_or_else(|| {
+            let why = format!("config.classes: the vCenter has no customization called {name:?}: make it there");
+            AdapterError::fatal(ReasonCode::BackendUnsupported, why)
+        })
+    }
+
     /// Clones a machine; `false` where that goes on after `deadline`.
     pub(super) async fn clone_of(
         &self,
@@ -79,6 +91,8 @@ impl VmwareAdapter {
             list.children.first().map(|store| store.text.clone())
         };
         let store = first(&template).or_else(|| first(&cluster)).unwrap_or_default();
+        let disks = self.plan_disks(make, &cluster, &template.id, &store).await?;
+        let customization = self.customization(class).await?;
         let made = now_ms().to_string();
         let limit = make.limit_ms.map(|limit| limit.to_string());
         let data = BASE64.encode(make.user_data.as_bytes());
@@ -88,12 +102,14 @@ impl VmwareAdapter {
         marks.extend([CPU, MEMORY, STORAGE, CHIPS].into_iter().zip(need.iter().map(String::as_str)));
         marks.extend(limit.as_deref().map(|limit| (LIMIT, limit)));
         marks.extend(self.owner.as_deref().map(|owner| (OWNER, owner)));
+        marks.extend(disks.as_deref().map(|disks| (DISKS, disks)));
+        marks.extend(class.customization.as_deref().map(|name| (CUSTOMIZATION, name)));
         if !data.is_empty() {
             marks.push(("guestinfo.userdata", data.as_str()));
             marks.push(("guestinfo.userdata.encoding", "base64"));
         }
         let arguments = format!(
-            r#"<folder type="Folder">{}</folder><name>{}</name><spec><location><datastore type="Datastore">{}</datastore><pool type="ResourcePool">{}</pool></location><template>false</template><config><instanceUuid>{}</instanceUuid>{}</config><powerOn>false</powerOn></spec>"#,
+            r#"<folder type="Folder">{}</folder><name>{}</name><spec><location><datastore type="Datastore">{}</datastore><pool type="ResourcePool">{}</pool></location><template>false</template><config><instanceUuid>{}</instanceUuid>{}</config>{customization}<powerOn>false</powerOn></spec>"#,
             escaped(template.text("parent")),
             escaped(make.tag),
             escaped(&store),

@@ -48,6 +48,9 @@ pub(super) struct Class {
     pub(super) cluster: String,
     /// Name of the template or machine that is cloned.
     pub(super) template: String,
+    /// Name of a customisation specification of the vCenter, which each clone gets.
+    #[serde(default)]
+    pub(super) customization: Option<String>,
     /// vGPU profile of one chip, for classes with chips.
     #[serde(default)]
     pub(super) vgpu: Option<String>,
@@ -56,7 +59,7 @@ pub(super) struct Class {
     pub(super) pci: Option<Pci>,
 }
 
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Pci {
     pub(super) vendor_id: u16,
@@ -106,6 +109,7 @@ pub(super) fn schema() -> serde_json::Value {
                     "pool": { "type": "string" }, "class": { "type": "string" },
                     "cluster": { "type": "string", "description": "Cluster whose hosts are the class's servers." },
                     "template": { "type": "string", "description": "Template or machine that is cloned." },
+                    "customization": { "type": "string", "minLength": 1, "description": "Customisation specification of the vCenter that each clone gets." },
                     "vgpu": { "type": "string", "description": "vGPU profile of one chip." },
                     "pci": { "type": "object", "additionalProperties": false, "required": ["vendor_id", "device_id"],
                         "properties": { "vendor_id": { "type": "integer" }, "device_id": { "type": "integer" } } }

@@ -20,18 +20,35 @@ const QUEUE: usize = 64;
 /// What runs may write on one host in all, where the pool does not declare it.
 const SCRATCH_BYTES: u64 = 64 << 30;
 
+/// By the vCenter's id, and then by the class or pool that has it.
+type Shared<T> = BTreeMap<String, BTreeMap<String, T>>;
+
 fn machine_tag(tag: ResourceTag) -> String {
     format!("causeway-{tag}")
 }
 
 /// A reference in a list property.
 fn references(object: &Object, name: &str) -> Vec<String> {
-    object.properties.get(name).map_or_else(Vec::new, |list| list.children.iter().map(|one| one.text.clone()).collect())
+    object.list(name).iter().map(|one| one.text.clone()).collect()
 }
 
 /// What a host has when it is empty, with what was declared of its class.
 fn total_of(host: &HostWords, declared: &Quantity) -> Quantity {
     Quantity { cpu_milli: host.cpu_milli, memory_bytes: host.memory_bytes, ..*declared }
+}
+
+/// Gives each its own id. What several classes or pools share is told for each of them, as `host-1/pool/class` or
+/// `datastore-1/pool`.
+fn by_id(servers: Shared<Server>, volumes: Shared<Volume>) -> BTreeMap<String, InventoryEvent> {
+    fn named<T>(all: Shared<T>) -> impl Iterator<Item = (String, T)> {
+        all.into_iter().flat_map(|(id, views)| {
+            let is_shared = views.len() > 1;
+            views.into_iter().map(move |(of, one)| (if is_shared { format!("{id}/{of}") } else { id.clone() }, one))
+        })
+    }
+    let servers = named(servers).map(|(id, one)| (id.clone(), InventoryEvent::Server(Server { id, ..one })));
+    let volumes = named(volumes).map(|(id, one)| (id.clone(), InventoryEvent::Volume(Volume { id, ..one })));
+    servers.chain(volumes).collect()
 }
 
 impl VmwareAdapter {
@@ -66,27 +83,34 @@ impl VmwareAdapter {
         let store = ["name", "summary.type", "summary.capacity", "summary.freeSpace"];
         let stores = self.soap.all("Datastore", &store).await.map_err(failed)?;
         let mut taken: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        let mut running: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for machine in &machines {
             // whose they are does not matter here, nor what their marks say
             let words = self.rules.machine(machine, true, false)?;
             if words.on {
+                running.entry(machine.text("runtime.host")).or_default().push(&machine.id);
                 let of = taken.entry(machine.text("runtime.host")).or_default();
                 of.0 = of.0.saturating_add(words.cpu_milli);
                 of.1 = of.1.saturating_add(words.memory_bytes);
             }
         }
-        let mut now = BTreeMap::new();
+        let (mut servers, mut volumes) = (Shared::new(), Shared::new());
         for class in &self.config.classes {
             let Some(cluster) = clusters.iter().find(|cluster| cluster.text("name") == class.cluster) else { continue };
             let members: BTreeSet<String> = references(cluster, "host").into_iter().collect();
             let ServerClass { chip, per_server: declared, .. } = self.declared(&class.pool, &class.class);
+            let chips = self.chips(class);
+            let held = if declared.chip_milli > 0 { self.held_in(cluster).await? } else { BTreeMap::new() };
             for host in hosts.iter().filter(|host| members.contains(&host.id)) {
                 let words = self.rules.host(&class.pool, host)?;
                 let total = total_of(&words, &declared);
                 let (cpu, memory) = taken.get(host.id.as_str()).copied().unwrap_or_default();
+                let here = running.get(host.id.as_str()).into_iter().flatten();
+                let chip_milli = chips.taken_milli(here.filter_map(|machine| held.get(*machine)).flatten());
                 let free = Quantity {
                     cpu_milli: total.cpu_milli.saturating_sub(cpu),
                     memory_bytes: total.memory_bytes.saturating_sub(memory),
+                    chip_milli: total.chip_milli.saturating_sub(chip_milli),
                     ..total
                 };
                 let server = Server {
@@ -101,7 +125,7 @@ impl VmwareAdapter {
                     schedulable: words.note.is_empty(),
                     note: words.note,
                 };
-                now.insert(host.id.clone(), InventoryEvent::Server(server));
+                servers.entry(host.id.clone()).or_default().insert(format!("{}/{}", class.pool, class.class), server);
             }
             let shared: BTreeSet<String> = references(cluster, "datastore").into_iter().collect();
             for store in stores.iter().filter(|store| shared.contains(&store.id)) {
@@ -113,10 +137,10 @@ impl VmwareAdapter {
                     size_bytes: words.size_bytes,
                     free_bytes: words.free_bytes,
                 };
-                now.insert(store.id.clone(), InventoryEvent::Volume(volume));
+                volumes.entry(store.id.clone()).or_default().insert(class.pool.clone(), volume);
             }
         }
-        Ok(now)
+        Ok(by_id(servers, volumes))
     }
 
     /// Refuses what no host of a cluster has, even empty. A vCenter may clone such a machine all the same, and then says of its
@@ -250,9 +274,6 @@ impl VmwareAdapter {
     }
 
     pub(super) async fn provision_machine(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {
-        if !request.volumes.is_empty() {
-            return Err(AdapterError::unsupported("make volumes: a machine has its template's disks"));
-        }
         let tag = machine_tag(request.tag);
         let _alone = self.hold(&tag).await;
         let made = self
@@ -263,6 +284,7 @@ impl VmwareAdapter {
                 need: request.need,
                 template: request.image.as_deref(),
                 user_data: &request.user_data,
+                volumes: &request.volumes,
                 limit_ms: None,
             })
             .await?;
@@ -274,9 +296,7 @@ impl VmwareAdapter {
         if need.chip_milli != machine.mark(CHIPS) {
             return Err(AdapterError::unsupported("change the chips of a machine"));
         }
-        let any = self.config.classes.first();
-        let class = any.ok_or_else(|| AdapterError::unsupported("change machines without classes"))?;
-        let size = self.size(class, &need, false)?;
+        let size = self.size(self.class_of(&machine)?, &need, false)?;
         let storage = need.storage_bytes.to_string();
         let spec = format!("{size}{}", extra([(STORAGE, storage.as_str())]));
         self.reconfigure(&machine.id, &spec, self.deadline()).await?;

@@ -3,6 +3,7 @@
 use super::convert::{Converter, MachineRun, MachineState, MachineWords};
 use super::vim::Object;
 use crate::contract::{AdapterError, RunEnd, RunState, Usage};
+use crate::resources::VolumeNeed;
 use crate::runner::DeskTicket;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -28,6 +29,10 @@ pub(super) const CPU: &str = "causeway.cpu_milli";
 pub(super) const MEMORY: &str = "causeway.memory_bytes";
 pub(super) const STORAGE: &str = "causeway.storage_bytes";
 pub(super) const CHIPS: &str = "causeway.chip_milli";
+/// Its volumes, as JSON.
+pub(super) const DISKS: &str = "causeway.disks";
+/// The name of the specification by which its guest is customised.
+pub(super) const CUSTOMIZATION: &str = "causeway.customization";
 
 /// What is read of one.
 pub(super) const PROPERTIES: [&str; 8] = [
@@ -156,6 +161,7 @@ pub(super) struct Make<'a> {
     pub(super) need: Quantity,
     pub(super) template: Option<&'a str>,
     pub(super) user_data: &'a str,
+    pub(super) volumes: &'a [VolumeNeed],
     pub(super) limit_ms: Option<u64>,
 }
 

@@ -2,7 +2,7 @@
 //! the machine later goes on with it. What is needed for that stands in the machine's own marks.
 
 use super::adapter::{VmwareAdapter, now_ms};
-use super::machine::{CLASS, MADE, Machine, Make, Making, POOL, READY, STOP};
+use super::machine::{MADE, Machine, Make, Making, READY, STOP};
 use super::soap::CallError;
 use super::vim::{Object, extra};
 use super::xml::escaped;
@@ -156,10 +156,10 @@ impl VmwareAdapter {
     /// Sizes a machine that was cloned, and switches it on; `false` where that goes on after `deadline`.
     async fn finish(&self, there: &Machine, deadline: Instant) -> Result<bool, CallError> {
         if !there.ready() {
-            let mark = |name: &str| there.extra.get(name).map_or("", String::as_str);
-            let class = self.class(mark(POOL), mark(CLASS)).map_err(CallError::Refused)?;
+            let class = self.class_of(there).map_err(CallError::Refused)?;
             let size = self.size(class, &there.need(), true).map_err(CallError::Refused)?;
-            // two processes that do this at once would add the chips twice
+            let disks = self.disk_changes(there).await?;
+            // two processes that do this at once would add chips and disks twice
             let version = match there.version.as_str() {
                 "" => String::new(),
                 version => format!("<changeVersion>{}</changeVersion>", escaped(version)),
@@ -168,7 +168,7 @@ impl VmwareAdapter {
             // a run's time begins here: its clone may have taken longer than it has
             let now = now_ms().to_string();
             let ready = extra([(READY, "1"), (MADE, now.as_str())]);
-            let spec = format!("<spec>{version}<annotation>{annotation}</annotation>{size}{ready}</spec>");
+            let spec = format!("<spec>{version}<annotation>{annotation}</annotation>{size}{disks}{ready}</spec>");
             if !self.step(there.tag(), "ReconfigVM_Task", &there.id, &spec, deadline).await? {
                 return Ok(false);
             }

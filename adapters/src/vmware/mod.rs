@@ -4,13 +4,17 @@
 //! the contract's verbs, `inventory` those about servers, `runs` says where runs stand, `cloning` clones machines, `making`
 //! goes on with those that take longer than a call, and `updates` hears of changes. A machine is known by an instance UUID
 //! made of our tag, and by the tag itself in its extra configuration. What the vCenter says, and what it is told of sizes and
-//! devices, goes through `convert` and its rules (`configs/rules/vmware.toml`).
+//! devices, goes through `convert` and its rules (`configs/rules/vmware.toml`). `chips` counts the devices that machines hold,
+//! `disks` gives machines their volumes, and `history` reads in the vCenter's events why one is off or gone.
 
 mod adapter;
 mod backend;
+mod chips;
 mod cloning;
 mod config;
 mod convert;
+mod disks;
+mod history;
 mod inventory;
 mod machine;
 mod making;

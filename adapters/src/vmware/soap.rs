@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
+/// The oldest version of the API that is spoken.
+const OLDEST: &str = "urn:vim25/6.5";
+
 /// Why a method failed.
 #[derive(Debug)]
 pub(super) enum CallError {
@@ -37,7 +40,11 @@ pub(super) struct Content {
     pub(super) property_collector: String,
     pub(super) view_manager: String,
     pub(super) search_index: String,
+    pub(super) event_manager: String,
+    pub(super) customization_manager: String,
     session_manager: String,
+    /// Who is signed in, as the vCenter spells it.
+    pub(super) user: String,
     pub(super) about: String,
 }
 
@@ -45,6 +52,7 @@ pub(super) struct Content {
 struct Session {
     cookie: Zeroizing<String>,
     content: Content,
+    action: &'static str,
 }
 
 /// A vCenter.
@@ -79,15 +87,18 @@ impl Soap {
 
     async fn sign_in(&self) -> Result<Session, CallError> {
         let asked = r#"<RetrieveServiceContent xmlns="urn:vim25"><_this type="ServiceInstance">ServiceInstance</_this></RetrieveServiceContent>"#;
-        let (answer, _) = self.post(asked, None).await?;
+        let (answer, _) = self.post(asked, OLDEST, None).await?;
         let found = answer.child("returnval").ok_or_else(|| CallError::Down("no service content".to_owned()))?;
         let of = |name: &str| found.text_at(name).to_owned();
-        let content = Content {
+        let mut content = Content {
             root_folder: of("rootFolder"),
             property_collector: of("propertyCollector"),
             view_manager: of("viewManager"),
             search_index: of("searchIndex"),
             session_manager: of("sessionManager"),
+            event_manager: of("eventManager"),
+            customization_manager: of("customizationSpecManager"),
+            user: String::new(),
             about: of("about.fullName"),
         };
         let secret = self.credentials.get(&self.config.credential).map_err(CallError::Refused)?;
@@ -101,18 +112,22 @@ impl Soap {
             escaped(&self.config.user),
             escaped(password.trim_end_matches(['\n', '\r'])),
         ));
-        let (_, cookie) = self.post(&login, None).await?;
+        let action = action_for(found.text_at("about.apiVersion"));
+        let (session, cookie) = self.post(&login, action, None).await?;
+        session.text_at("returnval.userName").clone_into(&mut content.user);
         let cookie = cookie.ok_or_else(|| CallError::Down("signing in gave no session".to_owned()))?;
-        Ok(Session { cookie, content })
+        Ok(Session { cookie, content, action })
     }
 
     /// Calls a method; `make` makes its element for the vCenter's objects. Answers the response's element.
     pub(super) async fn call(&self, make: impl Fn(&Content) -> String) -> Result<Element, CallError> {
         let session = self.session(None).await?;
-        match self.post(&make(&session.content), Some(&session.cookie)).await {
+        match self.post(&make(&session.content), session.action, Some(&session.cookie)).await {
             Err(error) if error.is("NotAuthenticated") => {
                 let session = self.session(Some(&session.cookie)).await?;
-                self.post(&make(&session.content), Some(&session.cookie)).await.map(|(answer, _)| answer)
+                self.post(&make(&session.content), session.action, Some(&session.cookie))
+                    .await
+                    .map(|(answer, _)| answer)
             }
             other => other.map(|(answer, _)| answer),
         }
@@ -121,6 +136,7 @@ impl Soap {
     async fn post(
         &self,
         method: &str,
+        action: &str,
         cookie: Option<&str>,
     ) -> Result<(Element, Option<Zeroizing<String>>), CallError> {
         let envelope = Zeroizing::new(format!(
@@ -132,7 +148,7 @@ impl Soap {
             .post(self.endpoint.url.clone())
             .timeout(Duration::from_millis(self.config.request_ms))
             .header("content-type", "text/xml; charset=utf-8")
-            .header("soapaction", "urn:vim25/6.5")
+            .header("soapaction", action)
             .body(envelope.as_bytes().to_vec());
         if let Some(cookie) = cookie {
             let mut value = reqwest::header::HeaderValue::from_str(cookie)
@@ -164,6 +180,12 @@ impl Soap {
         let answer = body.children.first().cloned();
         Ok((answer.ok_or_else(|| CallError::Down("an empty SOAP body".to_owned()))?, cookie))
     }
+}
+
+/// The version to speak with a vCenter. PCI devices by vendor and number are neither taken nor shown in those before 7.0.
+pub(super) fn action_for(api_version: &str) -> &'static str {
+    let major = api_version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+    if major >= Some(7) { "urn:vim25/7.0" } else { OLDEST }
 }
 
 fn fault_of(fault: &Element) -> CallError {

@@ -4,7 +4,7 @@ use super::adapter::VmwareAdapter;
 use super::config::Config;
 use super::convert::Converter;
 use super::machine::{Machine, Make, uuid_of};
-use super::soap::Soap;
+use super::soap::{Soap, action_for};
 use super::xml::{Element, escaped, parse};
 use crate::contract::{Adapter as _, RunKey, RunState};
 use crate::southbound::{Endpoint, tag_of};
@@ -32,6 +32,18 @@ fn answers_are_read_without_prefixes_and_entities_are_text() {
         assert!(parse(wrong).is_err(), "{wrong}");
     }
     assert_eq!(escaped("<a&'\">"), "&lt;a&amp;&apos;&quot;&gt;");
+}
+
+#[test]
+fn what_was_read_is_written_with_its_types() {
+    let read = parse(r#"<spec><a xmlns:x="u" x:type="T"><b>1 &lt; 2</b><c/></a></spec>"#).unwrap();
+    assert_eq!(read.written("to"), r#"<to><a xsi:type="T"><b>1 &lt; 2</b><c></c></a></to>"#);
+}
+
+#[test]
+fn a_newer_vcenter_is_spoken_to_in_the_version_that_has_devices_by_number() {
+    let (old, new) = ("urn:vim25/6.5", "urn:vim25/7.0");
+    assert_eq!(["", "6.7.3", "7.0.0.0", "10.0"].map(action_for), [old, old, new, new]);
 }
 
 #[test]
@@ -204,7 +216,7 @@ const TAG: &str = "causeway-1";
 
 fn small() -> Make<'static> {
     let need = Quantity { cpu_milli: 1500, ..Quantity::default() };
-    Make { tag: TAG, pool: "pool", class: "node", need, template: None, user_data: "", limit_ms: None }
+    Make { tag: TAG, pool: "pool", class: "node", need, template: None, user_data: "", volumes: &[], limit_ms: None }
 }
 
 fn state(found: Option<Machine>) -> Option<RunState> {

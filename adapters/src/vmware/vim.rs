@@ -11,6 +11,9 @@ const PAGE: u32 = 200;
 /// Objects of one list.
 const OBJECTS_MAX: usize = 100_000;
 
+/// The property of a machine that lists its devices.
+pub(super) const DEVICES: &str = "config.hardware.device";
+
 /// A managed object with some of its properties.
 #[derive(Debug, Clone)]
 pub(super) struct Object {
@@ -21,6 +24,10 @@ pub(super) struct Object {
 impl Object {
     pub(super) fn text(&self, name: &str) -> &str {
         self.properties.get(name).map_or("", |value| value.text.as_str())
+    }
+
+    pub(super) fn list(&self, name: &str) -> &[Element] {
+        self.properties.get(name).map_or(&[], |list| &list.children)
     }
 
     pub(super) fn number(&self, name: &str) -> u64 {
@@ -49,16 +56,31 @@ fn paths(kind: &str, properties: &[&str]) -> String {
 impl Soap {
     /// All objects of a kind, page by page.
     pub(super) async fn all(&self, kind: &str, properties: &[&str]) -> Result<Vec<Object>, CallError> {
+        self.within(None, kind, properties, |object| object).await
+    }
+
+    /// What `keep` makes of each object of a kind in a cluster, or anywhere.
+    pub(super) async fn within<T>(
+        &self,
+        cluster: Option<&str>,
+        kind: &str,
+        properties: &[&str],
+        keep: fn(Object) -> T,
+    ) -> Result<Vec<T>, CallError> {
         let made = self
             .call(|content| {
+                let (container, id) = match cluster {
+                    Some(cluster) => ("ClusterComputeResource", escaped(cluster)),
+                    None => ("Folder", escaped(&content.root_folder)),
+                };
                 format!(
-                    r#"<CreateContainerView xmlns="urn:vim25"><_this type="ViewManager">{}</_this><container type="Folder">{}</container><type>{kind}</type><recursive>true</recursive></CreateContainerView>"#,
-                    content.view_manager, content.root_folder
+                    r#"<CreateContainerView xmlns="urn:vim25"><_this type="ViewManager">{}</_this><container type="{container}">{id}</container><type>{kind}</type><recursive>true</recursive></CreateContainerView>"#,
+                    content.view_manager
                 )
             })
             .await?;
         let view = escaped(made.text_at("returnval"));
-        let listed = self.pages(&view, &paths(kind, properties)).await;
+        let listed = self.pages(&view, &paths(kind, properties), keep).await;
         let _ = self
             .call(|_| {
                 format!(r#"<DestroyView xmlns="urn:vim25"><_this type="ContainerView">{view}</_this></DestroyView>"#)
@@ -67,7 +89,7 @@ impl Soap {
         listed
     }
 
-    async fn pages(&self, view: &str, paths: &str) -> Result<Vec<Object>, CallError> {
+    async fn pages<T>(&self, view: &str, paths: &str, keep: fn(Object) -> T) -> Result<Vec<T>, CallError> {
         let mut answer = self
             .call(|content| {
                 format!(
@@ -79,7 +101,7 @@ impl Soap {
         let mut all = Vec::new();
         loop {
             let (objects, token) = objects_of(&answer);
-            all.extend(objects);
+            all.extend(objects.into_iter().map(keep));
             let Some(token) = token else { return Ok(all) };
             if all.len() > OBJECTS_MAX {
                 return Err(CallError::Down(format!("it lists more than {OBJECTS_MAX} objects")));
@@ -126,6 +148,23 @@ impl Soap {
             })
             .await?;
         Ok(answer.child("returnval").map(|found| found.text.clone()))
+    }
+
+    /// The customisation specification with this name.
+    pub(super) async fn customization(&self, name: &str) -> Result<Option<Element>, CallError> {
+        let answer = self
+            .call(|content| {
+                format!(
+                    r#"<GetCustomizationSpec xmlns="urn:vim25"><_this type="CustomizationSpecManager">{}</_this><name>{}</name></GetCustomizationSpec>"#,
+                    escaped(&content.customization_manager),
+                    escaped(name)
+                )
+            })
+            .await;
+        match answer {
+            Err(error) if error.is("NotFound") => Ok(None),
+            answer => Ok(answer?.child("returnval").and_then(|item| item.child("spec")).cloned()),
+        }
     }
 
     /// Calls a method of a machine that makes a task, and waits for its end.

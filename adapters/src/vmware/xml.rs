@@ -25,6 +25,18 @@ impl Element {
         self.children.iter().filter(move |child| child.name == name)
     }
 
+    /// Its `xsi:type`; empty where it has none.
+    pub(super) fn kind(&self) -> &str {
+        self.attributes.get("type").and_then(|name| name.rsplit(':').next()).unwrap_or("")
+    }
+
+    /// A data object of an answer as the element `name` of a request. Not for references, whose `type` is another attribute.
+    pub(super) fn written(&self, name: &str) -> String {
+        let kind = self.attributes.get("type").map(|kind| format!(r#" xsi:type="{}""#, escaped(kind)));
+        let children: String = self.children.iter().map(|child| child.written(&child.name)).collect();
+        format!("<{name}{}>{}{children}</{name}>", kind.unwrap_or_default(), escaped(&self.text))
+    }
+
     /// The text below a dotted path; empty where it is not there.
     pub(super) fn text_at(&self, path: &str) -> &str {
         let found = path.split('.').try_fold(self, |at, name| at.child(name));
@@ -93,4 +105,9 @@ pub(super) fn parse(text: &str) -> Result<Element, String> {
 /// Text as it may stand in a request.
 pub(super) fn escaped(text: &str) -> String {
     quick_xml::escape::escape(text).into_owned()
+}
+
+/// Text of an answer as it may stand in a reason: short, and on one line.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().take(200).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

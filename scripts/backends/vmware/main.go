@@ -1,4 +1,4 @@
-// The vCenter simulator of govmomi with one addition of the test kit: guests. A machine that is switched on and has user data
+// The vCenter simulator of govmomi with guests (and what staging.go adds). A machine that is switched on and has user data
 // (guestinfo.userdata, base64) runs it as a process of this computer, as cloud-init would, and is switched off when it
 // ends; switching the machine off ends the process with everything that it started.
 package main
@@ -163,7 +163,7 @@ func main() {
 	model.Host = 0
 	flag.IntVar(&model.Cluster, "cluster", 4, "clusters")
 	flag.IntVar(&model.ClusterHost, "host", 1, "hosts per cluster")
-	flag.IntVar(&model.Machine, "vm", 1, "machines per cluster, the templates")
+	flag.IntVar(&model.Machine, "vm", 2, "machines per cluster: the template, and somebody else's")
 	flag.Parse()
 	model.Autostart = false
 	secret, err := os.ReadFile(*password)
@@ -181,6 +181,7 @@ func main() {
 	if err := os.WriteFile(filepath.Join(bin, "poweroff"), []byte("#!/bin/sh\n"), 0o700); err != nil {
 		log.Fatal(err)
 	}
+	addSpecification()
 	if err := model.Create(); err != nil {
 		log.Fatal(err)
 	}
@@ -196,6 +197,7 @@ func main() {
 	model.Service.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	model.Service.Listen = &url.URL{Host: *listen, User: url.UserPassword(*user, string(secret))}
 	server := model.Service.NewServer()
+	stage(model.Service, string(secret))
 	fmt.Println("vCenter simulator at", server.URL.Host)
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGINT, syscall.SIGTERM)
