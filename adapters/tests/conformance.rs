@@ -104,7 +104,11 @@ async fn local_conforms() {
     let mut config = common::config(&dir.path().join("runs"));
     config.pools = vec![pool("local")];
     let adapter = adapters::local::LocalAdapter::new(config).await.expect("the backend opens");
-    report(&conformance::run(&adapter, &real()).await);
+    let results = conformance::run(&adapter, &real()).await;
+    report(&results);
+    let substituted: Vec<_> =
+        results.iter().filter(|result| result.instead.is_some()).map(|result| result.case).collect();
+    assert_eq!(substituted, ["a_refusal_by_quota_leaves_nothing_behind"]);
 }
 
 #[tokio::test]

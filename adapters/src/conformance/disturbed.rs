@@ -1,5 +1,5 @@
-//! Cases in which something goes wrong: the backend's process dies or stalls, its platform loses a run, changes come in any
-//! order, more is wanted than there is.
+//! Cases in which something goes wrong: the backend's process dies or stalls, its platform loses a run, changes are told
+//! twice, more is wanted than there is.
 
 use super::asking::FIRST_PAUSE;
 use super::{Behaviour, Outcome, Suite, ensure, text};
@@ -85,6 +85,7 @@ impl Suite<'_> {
     /// The same request runs once there is room. Where no quota can be used up, what no platform would ever grant is asked for.
     pub(super) async fn a_refusal_by_quota_leaves_nothing_behind(&self) -> Outcome {
         let Some(quota) = &self.disturbances.quota else {
+            self.instead("no quota was used up; a request for 1 EiB of memory is refused");
             let mut request = self.request(&Behaviour::Exit(0));
             request.need.memory_bytes = 1 << 60;
             let refused = self.adapter.submit(request.clone()).await;
@@ -138,8 +139,8 @@ impl Suite<'_> {
         ensure(listed.iter().all(|run| run.key != key), || "it was refused, and yet it is listed".to_owned())
     }
 
-    /// Whatever order, however often: who keeps an end once it was told, knows what `status` knows.
-    pub(super) async fn changes_in_any_order_converge(&self) -> Outcome {
+    /// Who keeps an end once it was told knows what `status` knows. Events are taken as they come: nothing reorders them here.
+    pub(super) async fn events_and_status_tell_the_same_end(&self) -> Outcome {
         let mut events = self.adapter.watch();
         let mut keys = Vec::new();
         for code in 0..6 {

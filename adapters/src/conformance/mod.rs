@@ -21,7 +21,7 @@ use crate::contract::{Adapter, RunKey, RunRequest};
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::{ChipKind, Quantity};
 use futures::future::BoxFuture;
-use pace::Case;
+use pace::{Case, Tried};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub struct CaseResult {
     pub failure: Option<String>,
     /// Whether the backend offers what the case is about; where it does not, it was checked that it says so.
     pub offered: bool,
+    /// What was tried in its place, where the test cannot bring about what the case is named for.
+    pub instead: Option<&'static str>,
 }
 
 impl CaseResult {
@@ -109,8 +111,8 @@ struct Suite<'a> {
     next: std::sync::atomic::AtomicU32,
     salt: u64,
     disturbances: &'a Disturbances,
-    /// Cleared where the case is about something that the backend does not offer.
-    offered: std::sync::atomic::AtomicBool,
+    /// Set where the case is not tried in full.
+    tried: std::sync::OnceLock<Tried>,
 }
 
 /// The cases of these names, each with a [`Suite`] of its own. None begins before it is its turn.
@@ -123,7 +125,7 @@ macro_rules! cases {
             trial: Box::pin(async move {
                 let suite = $suite;
                 let outcome = suite.$case().await;
-                (outcome, suite.was_offered())
+                (outcome, suite.tried())
             }),
         }
     ),*] };
@@ -184,7 +186,7 @@ pub fn run_paced<'a>(
         cases.extend(cases!(
             suite(),
             false,
-            changes_in_any_order_converge,
+            events_and_status_tell_the_same_end,
             a_run_that_its_platform_lost_does_not_run_for_ever,
             more_than_any_server_has_is_refused,
             a_wrong_key_in_a_log_request_changes_nothing,
@@ -218,7 +220,7 @@ pub fn run_paced<'a>(
                 trial: Box::pin(async move {
                     let suite = suite();
                     let outcome = suite.$case($kind).await;
-                    (outcome, suite.was_offered())
+                    (outcome, suite.tried())
                 }),
             }
         ),*] };
@@ -276,19 +278,24 @@ impl<'a> Suite<'a> {
             next: std::sync::atomic::AtomicU32::new(1),
             salt: rand::random(),
             disturbances,
-            offered: std::sync::atomic::AtomicBool::new(true),
+            tried: std::sync::OnceLock::new(),
         }
     }
 
     /// The backend does not offer what the case is about.
     #[expect(clippy::unnecessary_wraps, reason = "cases end with it")]
     fn not_offered(&self) -> Outcome {
-        self.offered.store(false, std::sync::atomic::Ordering::Relaxed);
+        self.tried.get_or_init(|| Tried::NotOffered);
         Ok(())
     }
 
-    fn was_offered(&self) -> bool {
-        self.offered.load(std::sync::atomic::Ordering::Relaxed)
+    /// The case cannot be brought about here, and `what` is tried in its place.
+    fn instead(&self, what: &'static str) {
+        self.tried.get_or_init(|| Tried::Instead(what));
+    }
+
+    fn tried(&self) -> Tried {
+        self.tried.get().copied().unwrap_or(Tried::InFull)
     }
 
     /// A key that no run has.

@@ -29,14 +29,24 @@ impl Default for Pace {
     }
 }
 
+/// How much of a case was tried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tried {
+    InFull,
+    /// This substitute only.
+    Instead(&'static str),
+    /// The backend does not offer what it is about.
+    NotOffered,
+}
+
 /// A case that has not begun.
 pub(super) struct Case<'a> {
     pub name: &'static str,
     pub chip: Option<ChipKind>,
     /// Nothing else may be under way.
     pub alone: bool,
-    /// Its outcome, and whether the backend offers what it is about.
-    pub trial: BoxFuture<'a, (Outcome, bool)>,
+    /// Its outcome, and how much of it was tried.
+    pub trial: BoxFuture<'a, (Outcome, Tried)>,
 }
 
 /// Cases that follow each other, with their places in the suite.
@@ -105,18 +115,20 @@ impl Board<'_> {
             let begun = Instant::now();
             let chip = case.chip.map(ChipKind::code);
             let untried = self.pace.untried.iter().find(|one| one.case == case.name && one.chip.as_deref() == chip);
-            let (outcome, offered) = match untried {
-                Some(exception) => (Err(format!("not tried: {}", exception.reason.trim())), true),
+            let (outcome, tried) = match untried {
+                Some(exception) => (Err(format!("not tried: {}", exception.reason.trim())), Tried::InFull),
                 None => {
                     self.known().under_way.insert(place);
                     case.trial.await
                 }
             };
-            let result = CaseResult { case: case.name, chip: case.chip, failure: outcome.err(), offered };
+            let offered = tried != Tried::NotOffered;
+            let instead = if let Tried::Instead(what) = tried { Some(what) } else { None };
+            let result = CaseResult { case: case.name, chip: case.chip, failure: outcome.err(), offered, instead };
             let word = match &result.failure {
                 Some(failure) if untried.is_some() => failure.clone(),
                 Some(failure) => format!("FAILED: {failure}"),
-                None if offered => "held".to_owned(),
+                None if offered => instead.map_or_else(|| "held".to_owned(), |what| format!("substitute: {what}")),
                 None => "not offered".to_owned(),
             };
             let over = {
@@ -148,7 +160,7 @@ impl Board<'_> {
             };
             names.push(name_of(case, chip));
             let failure = Some(format!("{what} within the {within} s that all cases have together"));
-            results.push(CaseResult { case, chip, failure, offered: true });
+            results.push(CaseResult { case, chip, failure, offered: true, instead: None });
         }
         drop(known);
         if !endless.is_empty() || !waiting.is_empty() {
@@ -166,7 +178,7 @@ mod tests {
     use std::sync::Arc;
 
     fn case<'a>(name: &'static str, trial: impl Future<Output = Outcome> + Send + 'a) -> Case<'a> {
-        Case { name, chip: None, alone: false, trial: Box::pin(async move { (trial.await, true) }) }
+        Case { name, chip: None, alone: false, trial: Box::pin(async move { (trial.await, Tried::InFull) }) }
     }
 
     /// What was said, line by line.

@@ -61,6 +61,9 @@ pub struct CaseRecord {
     /// The backend does not offer what the case is about, and refuses it as unsupported.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_offered: bool,
+    /// What was tried in its place, where the case itself could not be brought about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead: Option<String>,
 }
 
 impl BackendResults {
@@ -71,6 +74,7 @@ impl BackendResults {
             chip: result.chip.map(|chip| chip.code().to_owned()),
             failure: result.failure.clone(),
             not_offered: !result.offered,
+            instead: result.instead.map(str::to_owned),
         };
         Self {
             format: RESULTS_FORMAT,
@@ -215,15 +219,18 @@ fn name_of(case: &CaseRecord) -> String {
 /// The section of one backend.
 fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
     let cases = &results.cases;
-    let held = cases.iter().filter(|case| case.failure.is_none() && !case.not_offered).count();
+    let passed = || cases.iter().filter(|case| case.failure.is_none() && !case.not_offered);
+    let held = passed().filter(|case| case.instead.is_none()).count();
+    let substituted = passed().count() - held;
     let not_offered = cases.iter().filter(|case| case.failure.is_none() && case.not_offered).count();
     let excepted =
         cases.iter().filter(|case| case.failure.is_some() && exceptions.of(&results.backend, case).is_some()).count();
-    let failed = cases.len() - held - not_offered - excepted;
+    let failed = cases.len() - held - substituted - not_offered - excepted;
     let mut text = String::new();
     let _ = writeln!(
         text,
-        "{}, {}: **{held} of {} cases held**, {not_offered} not offered, {excepted} failed by exception, {failed} failed.\n",
+        "{}, {}: **{held} of {} cases held**, {substituted} by a substitute only, {not_offered} not offered, \
+         {excepted} failed by exception, {failed} failed.\n",
         results.platform,
         results.taken,
         cases.len()
@@ -232,7 +239,7 @@ fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
     let word = |case: &CaseRecord| match (&case.failure, exceptions.of(&results.backend, case)) {
         (None, Some(exception)) if case.not_offered => format!("not offered: {}", exception.reason.trim()),
         (None, None) if case.not_offered => "not offered".to_owned(),
-        (None, _) => "held".to_owned(),
+        (None, _) => case.instead.as_ref().map_or_else(|| "held".to_owned(), |what| format!("substitute: {what}")),
         (Some(_), Some(exception)) => format!("no: {}", exception.reason.trim()),
         (Some(_), None) => "**failed**".to_owned(),
     };
@@ -285,6 +292,7 @@ mod tests {
             chip: chip.map(str::to_owned),
             failure: failure.map(str::to_owned),
             not_offered: false,
+            instead: None,
         }
     }
 
@@ -344,6 +352,18 @@ mod tests {
         // no case about NPUs was asked for, so none is missing
         let of_chips = Exceptions::parse(&format!("{LIST}\n{LIST}\nchip = \"NPU\"")).unwrap();
         assert_eq!(complaints(&results, &of_chips), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_substitute_is_named_and_does_not_count_as_held() {
+        let result =
+            CaseResult { case: "it_runs", chip: None, failure: None, offered: true, instead: Some("it walks") };
+        let text = section(&BackendResults::new("slurm", "Slurm", "today", &[result]), &Exceptions::default());
+        assert!(
+            text.contains("**0 of 1 cases held**, 1 by a substitute only") && text.contains(" 0 failed."),
+            "{text}"
+        );
+        assert!(text.contains("| it runs | substitute: it walks |"), "{text}");
     }
 
     #[test]

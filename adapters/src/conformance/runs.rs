@@ -202,6 +202,7 @@ impl Suite<'_> {
         let too_many = in_ranks(&Behaviour::Exit(0), &class.name, (class.servers + 1).max(2));
         self.refuses(too_many, ReasonCode::ShapeTooLarge).await?;
         if class.servers < 2 {
+            self.instead("no class has two servers, so no gang ran; one that is too large is refused");
             return Ok(());
         }
         for (exit, wanted) in [(0, None), (7, Some(ReasonCode::ExitNonzero))] {

@@ -153,7 +153,9 @@ pub async fn test(program: &Path, wanted: &ProgramArgs, context: &Context) -> Re
     let chips = if wanted.part == PartArg::All { CHIPS } else { &[] };
     let tried = Tried::new(program, &wanted.args, wanted.config.as_deref(), chips)?;
     let results = match tried.host.start(NAME).await {
-        Err(why) => vec![CaseResult { case: "it_comes_up", chip: None, failure: Some(why), offered: true }],
+        Err(why) => {
+            vec![CaseResult { case: "it_comes_up", chip: None, failure: Some(why), offered: true, instead: None }]
+        }
         Ok(()) => {
             let options = Options {
                 pool: NAME.to_owned(),

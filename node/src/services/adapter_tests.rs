@@ -68,7 +68,7 @@ impl AdapterTests {
             let ran = tokio::time::timeout(SUITE_MAX, conformance::run(adapter.as_ref(), &options)).await;
             let results = ran.unwrap_or_else(|_| {
                 let failure = Some(format!("it did not end within {} s", SUITE_MAX.as_secs()));
-                vec![CaseResult { case: "the_suite_ends", chip: None, failure, offered: true }]
+                vec![CaseResult { case: "the_suite_ends", chip: None, failure, offered: true, instead: None }]
             });
             done.cases = results.into_iter().map(case_view).collect();
             done.passed = count(&done.cases, "held");
