@@ -1,6 +1,8 @@
 //! The `slurm` plugin against a real Slurm, which `make backends BACKENDS=slurm` starts.
 
 mod common;
+#[path = "backend_slurm/features.rs"]
+mod features;
 
 use adapters::conformance::{self, Behaviour, Options, results::BackendResults};
 use adapters::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
@@ -40,6 +42,11 @@ struct Lab {
 
 /// A host with the plugin. Over the socket, or by TCP with a token of the vault.
 async fn lab(cluster: &Path, owner: &str, by_token: bool) -> Lab {
+    lab_with(cluster, owner, by_token, serde_json::json!({})).await
+}
+
+/// Likewise, with `more` keys in its configuration.
+async fn lab_with(cluster: &Path, owner: &str, by_token: bool, more: serde_json::Value) -> Lab {
     let dir = tempfile::tempdir().expect("a folder");
     let mut desk = DeskConfig::new(&dir.path().join("desk"));
     desk.lost_ms = 5_000;
@@ -69,6 +76,9 @@ async fn lab(cluster: &Path, owner: &str, by_token: bool) -> Lab {
         "url": url, "owner": owner, "runner": common::runner(), "run_dir": dir.path(), "poll_ms": 300,
         "job_output": dir.path().join("job-%j"), "cpu_model": "INX8480P",
     });
+    for (key, value) in more.as_object().expect("keys") {
+        config[key] = value.clone();
+    }
     if by_token {
         config["credential"] = "slurm-token".into();
         config["insecure"] = true.into();
@@ -144,6 +154,16 @@ fn slurm(cluster: &Path, command: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// Quotas are a matter of Slurm's accounting.
+fn has_accounting(cluster: &Path) -> bool {
+    cluster.join("slurmdbd.conf").exists()
+}
+
+/// Sets how many jobs the user may have; -1 for any number.
+fn limit_jobs(cluster: &Path, most: i32) {
+    slurm(cluster, "sacctmgr", &["-i", "modify", "user", "root", "set", &format!("MaxSubmitJobs={most}")]);
+}
+
 /// Numbers and states of the jobs of a run, as Slurm's own command shows them.
 fn jobs(cluster: &Path, key: &RunKey) -> Vec<(String, String)> {
     let name = adapters::runner::name_of(key);
@@ -161,8 +181,13 @@ async fn a_slurm_conforms() {
         slurm(&place, "scancel", &["--name", &adapters::runner::name_of(&key)]);
         std::future::ready(()).boxed()
     };
-    // a quota is a matter of its accounting, which does not run here
+    let place = cluster.clone();
+    let quota: conformance::Staged<bool> = Box::new(move |full| {
+        limit_jobs(&place, if full { 0 } else { -1 });
+        std::future::ready(()).boxed()
+    });
     let disturbances = conformance::Disturbances {
+        quota: has_accounting(&cluster).then_some(quota),
         lose: Some(Box::new(lose)),
         ..conformance::Disturbances::of_process(&lab.host, "cluster")
     };
@@ -171,7 +196,7 @@ async fn a_slurm_conforms() {
     let about = lab.adapter.describe().version;
     let api = about.split(['(', ')']).nth(1).expect("the version of the API").to_owned();
     let platform = format!(
-        "{} by slurmrestd {api}, four slurmd on one machine, jobs really executed, accelerators are null devices",
+        "{} by slurmrestd {api}, six slurmd on one machine, jobs really executed, accelerators are null devices",
         version.trim().replace("slurm-wlm", "Slurm")
     );
     // two releases have a section each
@@ -189,6 +214,8 @@ async fn a_slurm_conforms() {
     }
     println!("{:#?}", lab.host.logs("cluster", 20));
     common::nothing_to_complain(&told);
+    let substituted: Vec<_> = results.iter().filter_map(|result| result.instead).collect();
+    assert_eq!(substituted.len(), usize::from(!has_accounting(&cluster)), "{substituted:?}");
     assert_eq!(lab.host.show("cluster").expect("there").starts, 2, "one kill, one new process");
 }
 
@@ -327,7 +354,7 @@ async fn e_a_controller_that_lost_its_memory_converges() {
             break;
         }
     }
-    slurm(&cluster, "scontrol", &["update", "NodeName=n[1-4]", "State=RESUME"]);
+    slurm(&cluster, "scontrol", &["update", "NodeName=n[1-6]", "State=RESUME"]);
 }
 
 /// Swaps the program of the plugin while jobs run and calls come.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Slurm from Debian's packages: munge, slurmctld, four slurmd (three with accelerators that are null devices) and slurmrestd, all
-# on loopback. Jobs are executed for real. Nothing of it touches /etc/slurm. slurm24.sh sources it, with a newer release.
+# Slurm from Debian's packages: munge, slurmctld, six slurmd (four with accelerators that are null devices) and slurmrestd, all
+# on loopback, and slurmdbd over MariaDB, without which Slurm has no quotas.
+# Jobs are executed for real. Nothing of it touches /etc/slurm. slurm24.sh sources it, with a newer release and no accounting.
 source "$(dirname "$0")/common.sh"
 
 port=${CAUSEWAY_SLURM_PORT:-26817}
@@ -10,12 +11,12 @@ export SLURM_CONF=$STATE/slurm.conf
 
 do_install() {
   [ "$(id -u)" -eq 0 ] || skip "slurmd needs root"
-  if [ -n "${release:-}" ]; then install_release; else apt_get munge slurm-wlm slurmrestd slurm-wlm-jwt-plugin; fi
+  if [ -n "${release:-}" ]; then install_release; else apt_get munge slurm-wlm slurmrestd slurm-wlm-jwt-plugin slurmdbd mariadb-server-core; fi
 }
 
 configure() {
   local host; host=$(hostname -s)
-  mkdir -p "$STATE"/{run,state,log,dev} "$STATE"/spool/{n1,n2,n3,n4}
+  mkdir -p "$STATE"/{run,state,log,dev} "$STATE"/spool/n{1..6}
   chmod 700 "$STATE"
   local n
   for n in 0 1 2 3 4 5 6 7; do [ -e "$STATE/dev/$n" ] || mknod "$STATE/dev/$n" c 1 3; done
@@ -59,7 +60,10 @@ NodeName=n1 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 4)) Gres=gpu:a1
 NodeName=n2 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 5)) Gres=npu:ascend910b1:8 Feature=hwa910b1-8
 NodeName=n3 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 6)) Gres=fpga:alveo_u280:8 Feature=xlu280-8
 NodeName=n4 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 7)) Feature=cpu-64
-PartitionName=main Nodes=n[1-4] Default=YES MaxTime=INFINITE State=UP OverSubscribe=NO
+NodeName=n5 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 8)) Feature=cpu-64
+NodeName=n6 NodeHostname=$host NodeAddr=127.0.0.1 Port=$((port + 9)) Gres=gpu:a100_1g.10gb:4,gpu:a100_3g.40gb:1
+PartitionName=parts Nodes=n6 MaxTime=INFINITE State=UP OverSubscribe=NO
+PartitionName=main Nodes=n[1-5] Default=YES MaxTime=INFINITE State=UP OverSubscribe=NO
 CONF
   # newer ones expect control groups unless they are told
   [ -z "${release:-}" ] || echo CgroupPlugin=disabled >"$STATE/cgroup.conf"
@@ -68,21 +72,55 @@ AutoDetect=off
 NodeName=n1 Name=gpu Type=a100 File=$STATE/dev/[0-7]
 NodeName=n2 Name=npu Type=ascend910b1 File=$STATE/dev/[0-7]
 NodeName=n3 Name=fpga Type=alveo_u280 File=$STATE/dev/[0-7]
+NodeName=n6 Name=gpu Type=a100_1g.10gb File=$STATE/dev/[0-3]
+NodeName=n6 Name=gpu Type=a100_3g.40gb File=$STATE/dev/4
 CONF
 }
 
+# Limits of users are kept by slurmdbd, in a database that has a socket and no port.
+start_accounting() {
+  cat >>"$SLURM_CONF" <<CONF
+AccountingStorageType=accounting_storage/slurmdbd
+AccountingStorageHost=127.0.0.1
+AccountingStoragePort=$((port + 2))
+AccountingStoragePass=$STATE/run/munge.sock
+AccountingStorageEnforce=limits
+CONF
+  install -m 600 /dev/stdin "$STATE/slurmdbd.conf" <<CONF
+AuthType=auth/munge
+AuthInfo=socket=$STATE/run/munge.sock
+CommunicationParameters=NoInAddrAny
+DbdHost=localhost
+DbdPort=$((port + 2))
+SlurmUser=root
+PidFile=$STATE/run/slurmdbd.pid
+LogFile=$STATE/log/slurmdbd.log
+StorageType=accounting_storage/mysql
+StorageHost=localhost
+StorageUser=root
+CONF
+  local database=(--no-defaults --user=root --datadir="$STATE/db" --innodb-flush-log-at-trx-commit=0 --innodb-log-file-size=32M)
+  mariadb-install-db "${database[@]}" --skip-name-resolve >"$STATE/log/db.log" 2>&1 || die "no database is made; see $STATE/log"
+  setsid mariadbd "${database[@]}" --skip-networking --socket="$STATE/db/sock" --pid-file="$STATE/run/db.pid" \
+    >>"$STATE/log/db.log" 2>&1 </dev/null &
+  until_true 60 test -S "$STATE/db/sock" || die "MariaDB does not listen; see $STATE/log"
+  MYSQL_UNIX_PORT=$STATE/db/sock slurmdbd || die "slurmdbd does not start"
+  until_true 60 sacctmgr -i add cluster causeway || die "slurmdbd does not answer; see $STATE/log"
+}
+
 # whether all nodes wait for work
-idle() { [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = 4 ]; }
+idle() { [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = 6 ]; }
 
 do_up() {
   do_down
-  rm -rf "$STATE/state" "$STATE/spool"
+  rm -rf "$STATE/state" "$STATE/spool" "$STATE/db"
   configure
   munged --force --socket="$STATE/run/munge.sock" --key-file="$STATE/state/munge.key" --pid-file="$STATE/run/munged.pid" \
     --seed-file="$STATE/state/munge.seed" --log-file="$STATE/log/munged.log" || die "munged does not start"
+  [ -n "${release:-}" ] || start_accounting
   slurmctld -c -f "$SLURM_CONF" || die "slurmctld does not start"
   local node
-  for node in n1 n2 n3 n4; do slurmd -N $node -f "$SLURM_CONF" || die "slurmd $node does not start"; done
+  for node in n{1..6}; do slurmd -N $node -f "$SLURM_CONF" || die "slurmd $node does not start"; done
   # one socket that needs no token, and one port that does
   SLURMRESTD_SECURITY=disable_user_check setsid slurmrestd -f "$SLURM_CONF" -a rest_auth/local -s "$api" \
     "unix:$STATE/run/rest.sock" >"$STATE/log/restd-unix.log" 2>&1 </dev/null & echo $! >"$STATE/run/restd-unix.pid"
@@ -102,7 +140,7 @@ do_test() {
 
 do_down() {
   local name
-  for name in restd-tcp restd-unix slurmd.n1 slurmd.n2 slurmd.n3 slurmd.n4 slurmctld munged; do stop_pid "$STATE/run/$name.pid"; done
+  for name in restd-tcp restd-unix slurmd.n{1..6} slurmctld slurmdbd db munged; do stop_pid "$STATE/run/$name.pid"; done
 }
 
 verb "$@"

@@ -2,7 +2,10 @@
 
 use super::answers::Job;
 use super::config::SlurmConfig;
+use super::console::Console;
 use super::convert::Converter;
+use super::gatherer::Gatherer;
+use super::gres;
 use super::jobs::{Jobs, is_live};
 use super::nodes::{Cluster, Nodes};
 use super::rest::Rest;
@@ -40,6 +43,8 @@ pub struct SlurmAdapter {
     converter: Arc<Converter>,
     jobs: Arc<Jobs>,
     nodes: Arc<Nodes>,
+    gatherer: Arc<Gatherer>,
+    console: Console,
     /// What is wrong with rule files.
     rule_notes: Arc<Mutex<Vec<String>>>,
 }
@@ -64,7 +69,9 @@ impl SlurmAdapter {
             let rule_notes =
                 problems.iter().map(|problem| format!("{}: {}", problem.path.display(), problem.why)).collect();
             let rule_notes = Arc::new(Mutex::new(rule_notes));
-            let adapter = Arc::new(Self { config, rest, converter, jobs, nodes, rule_notes });
+            let gatherer = Arc::new(Gatherer::new(Arc::clone(&rest), Arc::clone(&converter), config.array_max));
+            let console = Console::new(&config);
+            let adapter = Arc::new(Self { config, rest, converter, jobs, nodes, gatherer, console, rule_notes });
             tokio::spawn(look_on(Arc::downgrade(&adapter)));
             if adapter.config.rules_dir.is_some() {
                 tokio::spawn(reload_on(Arc::downgrade(&adapter)));
@@ -96,15 +103,14 @@ impl SlurmAdapter {
         Ok((largest.unwrap_or_default(), named))
     }
 
-    /// What is sent for a job that runs `program` with `need` in a class.
-    async fn document(&self, wanted: &Wanted<'_>) -> Result<serde_json::Value, AdapterError> {
+    /// What the rules are given for a job that runs `program` with `need` in a class.
+    async fn source(&self, wanted: &Wanted<'_>) -> Result<serde_json::Value, AdapterError> {
         let cluster = self.nodes.newest(self.poll() * 5).await?;
+        if let Some(why) = cluster.closed.get(wanted.pool) {
+            return Err(AdapterError::passing(ReasonCode::PoolCordoned, why.clone()));
+        }
         let (largest, by_feature) = Self::largest(&cluster, wanted.pool, wanted.class)?;
         let need = wanted.need;
-        if !need.chip_milli.is_multiple_of(1000) {
-            let why = format!("{} thousandths of a chip: Slurm gives whole ones", need.chip_milli);
-            return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
-        }
         if !(largest.cpu_milli >= need.cpu_milli
             && largest.memory_bytes >= need.memory_bytes
             && largest.chip_milli >= need.chip_milli)
@@ -112,9 +118,8 @@ impl SlurmAdapter {
             let why = format!("the largest server of class {} has {} cores", wanted.class, largest.cpu_milli / 1000);
             return Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, why));
         }
-        let servers =
-            cluster.servers.values().filter(|one| one.pool == wanted.pool && one.class == wanted.class).count();
-        has_servers(wanted.class, u32::try_from(servers).unwrap_or(u32::MAX), wanted.ranks)?;
+        let servers = || cluster.servers.values().filter(|one| one.pool == wanted.pool && one.class == wanted.class);
+        has_servers(wanted.class, u32::try_from(servers().count()).unwrap_or(u32::MAX), wanted.ranks)?;
         let class = cluster
             .pools
             .iter()
@@ -143,7 +148,21 @@ impl SlurmAdapter {
         if wanted.ranks > 1 {
             source["ranks"] = json!(wanted.ranks);
         }
-        self.converter.submission(wanted.pool, &source)
+        if let Some(reservation) = self.config.reservations.get(wanted.pool) {
+            source["reservation"] = json!(reservation);
+        }
+        if need.chip_milli > 0 && !servers().any(|server| gres::has_whole(server, need.chip_milli)) {
+            let parts = || servers().flat_map(|server| &server.partitions);
+            let (count, profile) = gres::fewest(parts(), need.chip_milli).ok_or_else(|| {
+                let sizes: BTreeSet<u32> = parts().map(|part| part.chip_milli).collect();
+                let has =
+                    if sizes.is_empty() { "whole chips only".to_owned() } else { format!("equal parts of {sizes:?}") };
+                let why = format!("{} thousandths of a chip: class {} gives {has}", need.chip_milli, wanted.class);
+                AdapterError::fatal(ReasonCode::BackendUnsupported, why)
+            })?;
+            source["parts"] = json!({ "profile": profile, "count": count });
+        }
+        Ok(source)
     }
 
     /// What the job's script executes: the runner, by `srun` on each of its nodes where there are several.
@@ -293,8 +312,8 @@ impl Adapter for SlurmAdapter {
             env.insert(RANK_VARIABLE.to_owned(), "SLURM_PROCID".to_owned());
             max_runtime_ms = max_runtime_ms.saturating_add(GATHER_MS);
         }
-        let document = self
-            .document(&Wanted {
+        let source = self
+            .source(&Wanted {
                 tag: &name,
                 pool: &request.pool,
                 class: &request.class,
@@ -306,18 +325,28 @@ impl Adapter for SlurmAdapter {
                 ranks: request.ranks,
             })
             .await?;
+        let document = self.converter.submission(&request.pool, &source)?;
         // what was kept for it is its own now
         let hold = hold_name(&request.key);
         let age = self.jobs.unasked_pace(self.poll()) * 2;
         if self.jobs.named(&hold, age).await?.values().any(is_live) {
             self.jobs.cancel(&hold).await?;
         }
-        self.jobs.submit(&name, &document, age).await?;
+        let send = async {
+            if request.ranks == 1
+                && let Some(sent) = self.gatherer.join(&request.pool, source).await
+            {
+                return sent;
+            }
+            self.rest.submit(&document).await
+        };
+        self.jobs.submit(&name, send, age).await?;
         Ok(RunStatus { key: request.key, state: RunState::Starting })
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
-        let told = self.jobs.told(&name_of(&key), self.jobs.pace(NOW)).await?;
+        let mut told = self.jobs.told(&name_of(&key), self.jobs.pace(NOW)).await?;
+        self.console.explain(told.as_mut_slice()).await;
         Ok(told.map(|told| RunStatus { key, state: told.state }))
     }
 
@@ -326,7 +355,8 @@ impl Adapter for SlurmAdapter {
     }
 
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
-        let all = self.jobs.list(self.jobs.pace(NOW)).await?;
+        let mut all = self.jobs.list(self.jobs.pace(NOW)).await?;
+        self.console.explain(&mut all).await;
         Ok(all.into_iter().map(|told| RunStatus { key: told.key, state: told.state }).collect())
     }
 
@@ -367,13 +397,13 @@ impl Adapter for SlurmAdapter {
         self.nodes.stream(follow).await
     }
 
-    /// A job that only sleeps: reservations proper need an operator's rights and are not in this API. It ends by itself after
+    /// A job that only sleeps: to make a reservation proper needs an operator's rights. It ends by itself after
     /// `ttl_ms`, and is not prolonged: what is told is what is left.
     async fn reserve(&self, request: ReserveRequest) -> Result<Reservation, AdapterError> {
         let name = hold_name(&request.key);
         let seconds = format!("{}.{:03}", request.ttl_ms / 1000, request.ttl_ms % 1000);
-        let document = self
-            .document(&Wanted {
+        let source = self
+            .source(&Wanted {
                 tag: &name,
                 pool: &request.pool,
                 class: &request.class,
@@ -385,10 +415,11 @@ impl Adapter for SlurmAdapter {
                 ranks: 1,
             })
             .await?;
+        let document = self.converter.submission(&request.pool, &source)?;
         // Slurm shows ended jobs for a while, and the run may have had a hold before
         let earlier = self.jobs.named(&name, Duration::ZERO).await?;
         let earlier: BTreeSet<i64> = earlier.values().filter(|job| !is_live(job)).map(|job| job.job_id).collect();
-        self.jobs.submit(&name, &document, Duration::ZERO).await?;
+        self.jobs.submit(&name, self.rest.submit(&document), Duration::ZERO).await?;
         let stands = self.until_hold(&name, |jobs| is_held(jobs, &earlier)).await?;
         if !stands {
             self.jobs.cancel(&name).await?;
@@ -420,6 +451,7 @@ mod tests {
             state_reason: String::new(),
             exit_code: 0,
             submit_time: 0,
+            ..Job::default()
         };
         let held = |states: &[(i64, &str)]| {
             let jobs: BTreeMap<i64, Job> = states.iter().map(|(id, state)| (*id, job(*id, state))).collect();

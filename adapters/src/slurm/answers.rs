@@ -17,6 +17,13 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
     })
 }
 
+/// An index, which is null or not `set` where there is none.
+fn index<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
+    let said = serde_json::Value::deserialize(deserializer)?;
+    let number = if said["set"] == true { &said["number"] } else { &said };
+    Ok(number.as_u64().and_then(|number| usize::try_from(number).ok()))
+}
+
 fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Ok(Option::<String>::deserialize(deserializer)?.unwrap_or_default())
 }
@@ -83,7 +90,7 @@ fn ending<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
 }
 
 /// A job, as far as we look at it.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Job {
     #[serde(deserialize_with = "number")]
     pub job_id: i64,
@@ -99,6 +106,50 @@ pub(super) struct Job {
     pub exit_code: i64,
     #[serde(default, deserialize_with = "number")]
     pub submit_time: i64,
+    /// The array that it is of; 0 for none.
+    #[serde(default, deserialize_with = "number")]
+    pub array_job_id: i64,
+    /// Which element it is.
+    #[serde(default, deserialize_with = "index")]
+    pub array_task_id: Option<usize>,
+    /// Elements that have not begun share one record: `2-3,5`.
+    #[serde(default, deserialize_with = "text")]
+    pub array_task_string: String,
+}
+
+/// What a job is called from its submission on. An element gets a number of its own only when it begins, and the last one gets
+/// the array's, by which all of them would be cancelled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Handle {
+    /// Of the job, or of its array.
+    pub number: i64,
+    pub element: Option<usize>,
+}
+
+impl std::fmt::Display for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.number)?;
+        self.element.map_or(Ok(()), |element| write!(f, "_{element}"))
+    }
+}
+
+impl Job {
+    pub fn handle(&self) -> Handle {
+        let element = self.array_task_id.filter(|_| self.array_job_id > 0);
+        Handle { number: if element.is_some() { self.array_job_id } else { self.job_id }, element }
+    }
+}
+
+/// A reservation of Slurm's own; times are seconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(super) struct Reservation {
+    pub name: String,
+    #[serde(default, deserialize_with = "text")]
+    pub node_list: String,
+    #[serde(default, deserialize_with = "number")]
+    pub start_time: i64,
+    #[serde(default, deserialize_with = "number")]
+    pub end_time: i64,
 }
 
 /// A node, likewise.
@@ -206,6 +257,12 @@ pub(super) struct Nodes {
 #[derive(Deserialize)]
 pub(super) struct Partitions {
     pub partitions: Vec<Partition>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Reservations {
+    #[serde(default)]
+    pub reservations: Vec<Reservation>,
 }
 
 #[derive(Deserialize)]

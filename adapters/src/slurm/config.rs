@@ -1,5 +1,6 @@
 //! What an operator says of a Slurm cluster.
 
+use super::array::ELEMENTS_MAX;
 use crate::contract::AdapterError;
 use cpi::reason::ReasonCode;
 use serde::Deserialize;
@@ -49,6 +50,13 @@ pub struct SlurmConfig {
     /// Pool = partition, where they have different names.
     #[serde(default)]
     pub partitions: BTreeMap<String, String>,
+    /// Pool = the reservation of Slurm's that its jobs run in. The pool has that reservation's nodes only.
+    #[serde(default)]
+    pub reservations: BTreeMap<String, String>,
+    /// How many runs of one shape that come together go as one job array; 1 (no arrays) to 24. Above 1 a submission waits up
+    /// to 50 ms for others.
+    #[serde(default = "one")]
+    pub array_max: usize,
     /// Between two looks at jobs and nodes, in ms; 100 to 60,000.
     #[serde(default = "poll_ms")]
     pub poll_ms: u64,
@@ -83,6 +91,10 @@ fn null() -> String {
     "/dev/null".to_owned()
 }
 
+fn one() -> usize {
+    1
+}
+
 fn poll_ms() -> u64 {
     1000
 }
@@ -109,12 +121,16 @@ impl SlurmConfig {
                 "runner": text("Path of causeway-runner on the cluster's nodes. Default /usr/local/bin/causeway-runner."),
                 "srun": text("srun on the cluster's nodes, for tasks on several of them. Default srun, as it is found."),
                 "run_dir": text("Where runs make their folders on the cluster's nodes. Default /tmp."),
-                "job_output": text("Where the jobs' own output goes. Default /dev/null."),
+                "job_output": text("Where the jobs' own output goes. With %j, and where the plugin can read it, it tells why a runner did not report. Default /dev/null."),
                 "owner": text("Tells this node's jobs from others' with the same user: 1 to 32 of a-z, 0-9, '-'. Default: another one for each node."),
                 "account": text("Account of each job."),
                 "qos": text("Quality of service of each job."),
                 "partitions": { "type": "object", "additionalProperties": { "type": "string" },
                     "description": "Pool = partition, where they have different names." },
+                "reservations": { "type": "object", "additionalProperties": { "type": "string" },
+                    "description": "Pool = the reservation of Slurm's that its jobs run in." },
+                "array_max": { "type": "integer", "minimum": 1, "maximum": ELEMENTS_MAX, "default": 1,
+                    "description": "How many runs of one shape that come within 50 ms go as one job array; 1: no arrays." },
                 "poll_ms": { "type": "integer", "minimum": 100, "maximum": 60000, "default": 1000 },
                 "scratch_bytes": { "type": "integer", "minimum": 0, "default": 68_719_476_736_u64 },
                 "cpu_model": text("Dictionary code of the processors, for discovered classes."),
@@ -132,6 +148,14 @@ impl SlurmConfig {
         let config: Self = serde_json::from_value(value).map_err(|error| wrong(error.to_string()))?;
         if !(100..=60_000).contains(&config.poll_ms) {
             return Err(wrong(format!("poll_ms {}: expected 100 to 60000", config.poll_ms)));
+        }
+        if !(1..=ELEMENTS_MAX).contains(&config.array_max) {
+            return Err(wrong(format!("array_max {}: expected 1 to {ELEMENTS_MAX}", config.array_max)));
+        }
+        if let Some((pool, name)) =
+            config.reservations.iter().find(|(_, name)| name.is_empty() || name.contains([',', '\0']))
+        {
+            return Err(wrong(format!("reservations.{pool} {name:?}: expected the name of one reservation")));
         }
         let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if let Some(owner) = &config.owner
@@ -166,6 +190,8 @@ mod tests {
         assert!(said(json!({ "url": "unix:/s", "poll_ms": 1 })).contains("expected 100 to 60000"));
         assert!(said(json!({ "url": "unix:/s", "owner": "Me!" })).contains("owner"));
         assert!(said(json!({ "url": "unix:/s", "runner": "runner" })).contains("absolute"));
+        assert!(said(json!({ "url": "unix:/s", "array_max": 25 })).contains("expected 1 to 24"));
+        assert!(said(json!({ "url": "unix:/s", "reservations": { "p": "a,b" } })).contains("reservations.p"));
         let config = SlurmConfig::read(json!({ "url": "unix:/s" })).unwrap();
         assert_eq!(config.poll_ms, SlurmConfig::schema()["properties"]["poll_ms"]["default"].as_u64().unwrap());
     }

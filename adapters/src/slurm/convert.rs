@@ -1,16 +1,16 @@
 //! Slurm's words and ours, by the rule file.
 
 use super::answers::{Job, Node};
+use super::gres::{Gres, gres_of, has_whole};
 use crate::contract::{AdapterError, RunEnd, RunKey, RunState, Usage};
 use crate::host::lock;
-use crate::resources::Server;
+use crate::resources::{Partition, Server};
 use crate::rules::{BookProblem, ConvertError, Direction, RuleBook, Rules};
 use crate::runner::key_of;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipModel, Quantity};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -32,15 +32,8 @@ pub(super) struct Told {
     pub state: RunState,
     /// Why it waits, where it does.
     pub pending: Option<Reason>,
-}
-
-/// Generic resources of one kind and type on a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Gres {
-    pub name: String,
-    pub kind: String,
-    pub count: u64,
-    pub used: u64,
+    /// Its own number, also where it is of an array.
+    pub job_id: i64,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +65,8 @@ struct ServerWords {
     free: QuantityWords,
     #[serde(default)]
     chip: Option<ChipModel>,
+    #[serde(default)]
+    partition: Option<Partition>,
     schedulable: bool,
     #[serde(default)]
     note: String,
@@ -181,24 +176,32 @@ impl Converter {
                 RunState::Ended(end)
             }
         };
-        Ok(Some(Told { key, state, pending: said.pending.map(reason) }))
+        Ok(Some(Told { key, state, pending: said.pending.map(reason), job_id: job.job_id }))
     }
 
-    /// A node with its first accelerators that the rules know. The second value names what is left out.
+    /// A node with its first accelerators that the rules know, whole or in parts. The second value names what is left out.
     pub fn server(&self, pool: &str, node: &Node) -> Result<(Server, Vec<String>), AdapterError> {
         let mut notes = Vec::new();
-        let mut first = None;
+        let mut first: Option<Server> = None;
         for gres in gres_of(&node.gres, &node.gres_used) {
             if gres.count == 0 {
                 continue;
             }
             let value = self.convert_server(pool, node, Some(&gres));
-            match value {
-                Ok(server) if first.is_none() => first = Some(server),
-                Ok(_) => {
+            match (value, &mut first) {
+                (Ok(server), None) => first = Some(server),
+                // whole chips are asked for by one type, so those of a second one do not count
+                (Ok(more), Some(server))
+                    if more.chip == server.chip && !(has_whole(&more, 1000) && has_whole(server, 1000)) =>
+                {
+                    server.total.chip_milli = server.total.chip_milli.saturating_add(more.total.chip_milli);
+                    server.free.chip_milli = server.free.chip_milli.saturating_add(more.free.chip_milli);
+                    server.partitions.extend(more.partitions);
+                }
+                (Ok(_), _) => {
                     notes.push(format!("{}: {}:{} is left out: a class has one kind", node.name, gres.name, gres.kind))
                 }
-                Err(error) => notes.push(format!("{}: {error}", node.name)),
+                (Err(error), _) => notes.push(format!("{}: {error}", node.name)),
             }
         }
         match first {
@@ -215,7 +218,11 @@ impl Converter {
             "reason": node.reason,
         });
         if let Some(gres) = gres {
-            source["gres"] = json!({ "name": gres.name, "type": gres.kind, "count": gres.count, "used": gres.used });
+            let (chip, profile) = gres.chip_and_profile();
+            source["gres"] = json!({ "name": gres.name, "type": chip, "count": gres.count, "used": gres.used });
+            if let Some(profile) = profile {
+                source["gres"]["profile"] = json!(profile);
+            }
         }
         let value = self.rules(pool).convert(Direction::North, "server", &source).map_err(|error| rule(&error))?;
         let said: ServerWords = words("server", value)?;
@@ -228,7 +235,7 @@ impl Converter {
             total,
             free,
             chip: said.chip,
-            partitions: Vec::new(),
+            partitions: said.partition.into_iter().collect(),
             // no API that was tried tells switches; by its name a node is known that is told once for each of its pools
             topology: vec![node.name.clone()],
             schedulable: said.schedulable,
@@ -237,71 +244,9 @@ impl Converter {
     }
 }
 
-/// Reads `gpu:a100:8(S:0-1),npu:x:2` with `gpu:a100:1(IDX:0),npu:x:0(IDX:N/A)`. What has no type has the type `""`.
-pub(super) fn gres_of(has: &str, used: &str) -> Vec<Gres> {
-    let mut found: BTreeMap<(String, String), (u64, u64)> = BTreeMap::new();
-    let mut order = Vec::new();
-    for (text, is_used) in [(has, false), (used, true)] {
-        for (name, kind, count) in items(text) {
-            let key = (name, kind);
-            if !found.contains_key(&key) {
-                if is_used {
-                    continue;
-                }
-                order.push(key.clone());
-            }
-            let entry = found.entry(key).or_default();
-            let sum = if is_used { &mut entry.1 } else { &mut entry.0 };
-            *sum = sum.saturating_add(count);
-        }
-    }
-    order
-        .into_iter()
-        .map(|key| {
-            let (count, used) = found[&key];
-            Gres { name: key.0, kind: key.1, count, used: used.min(count) }
-        })
-        .collect()
-}
-
-/// Name, type and count of each part; what is in parentheses is left out, commas in it too.
-fn items(text: &str) -> Vec<(String, String, u64)> {
-    let mut plain = String::new();
-    let mut depth = 0_u32;
-    for c in text.chars() {
-        match c {
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            c if depth == 0 => plain.push(c),
-            _ => {}
-        }
-    }
-    let item = |part: &str| {
-        let fields: Vec<&str> = part.trim().split(':').collect();
-        let (name, kind, count) = match fields.as_slice() {
-            [name, kind, count] => (name, *kind, *count),
-            [name, count] => (name, "", *count),
-            _ => return None,
-        };
-        Some(((*name).to_owned(), kind.to_owned(), count.parse().ok()?))
-    };
-    plain.split(',').filter_map(item).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn generic_resources_are_read_with_what_is_taken() {
-        let found =
-            gres_of("gpu:a100:8(S:0-1),fpga:alveo_u280:2,shard:64", "gpu:a100:3(IDX:0,2,5),fpga:alveo_u280:0(IDX:N/A)");
-        let of = |name: &str, kind: &str, count, used| Gres { name: name.into(), kind: kind.into(), count, used };
-        assert_eq!(found, [of("gpu", "a100", 8, 3), of("fpga", "alveo_u280", 2, 0), of("shard", "", 64, 0)]);
-        let endless = gres_of("gpu:a:18446744073709551615,gpu:a:1", "gpu:a:2");
-        assert_eq!(endless, [of("gpu", "a", u64::MAX, 2)]);
-        assert!(gres_of("", "").is_empty() && gres_of("(null)", "x:y:z:w").is_empty());
-    }
 
     #[test]
     fn jobs_and_refusals_are_told_in_our_words() {
@@ -315,6 +260,7 @@ mod tests {
             state_reason: why.to_owned(),
             exit_code,
             submit_time: 1,
+            ..Job::default()
         };
         let told = |state: &str, why: &str, code| converter.job(&job(state, why, code)).unwrap().unwrap();
         let code = |told: Told| match told.state {
@@ -373,6 +319,22 @@ mod tests {
         assert_eq!((name(""), name("gold")), ("newer".to_owned(), "gold".to_owned()));
         converter.answered_by("24.05.1");
         assert_eq!((name(""), name("gold")), ("slurm".to_owned(), "gold".to_owned()));
+    }
+
+    #[test]
+    fn divided_chips_are_told_as_partitions_beside_whole_ones() {
+        let (converter, _) = Converter::open(None).unwrap();
+        let gres = "gpu:a100_1g.10gb:4,gpu:a100:1,gpu:a100_3g.40gb:1";
+        let node = json!({ "name": "n", "gres": gres, "gres_used": "gpu:a100_1g.10gb:1(IDX:0)", "state": "mixed" });
+        let (server, notes) = converter.server("p", &serde_json::from_value(node).unwrap()).unwrap();
+        assert!(notes.is_empty(), "{notes:?}");
+        assert_eq!((server.total.chip_milli, server.free.chip_milli), (2001, 1858));
+        let part =
+            |profile: &str, chip_milli, total, free| Partition { profile: profile.into(), chip_milli, total, free };
+        assert_eq!(server.partitions, [part("1g.10gb", 143, 4, 3), part("3g.40gb", 429, 1, 1)]);
+        assert_eq!([1000, 2000, 143].map(|need| has_whole(&server, need)), [true, false, false]);
+        let chosen = [286, 429, 500, 715].map(|need| crate::slurm::gres::fewest(server.partitions.iter(), need));
+        assert_eq!(chosen, [Some((2, "1g.10gb")), Some((1, "3g.40gb")), None, None]);
     }
 
     #[test]

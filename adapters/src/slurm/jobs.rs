@@ -1,14 +1,15 @@
 //! Who runs: all of our jobs by tag, from one look for everybody, and changes between two looks.
 
-use super::answers::Job;
+use super::answers::{Handle, Job};
+use super::array;
 use super::convert::{Converter, Told};
 use super::known::Known;
-use super::rest::Rest;
+use super::rest::{Rest, Sent};
 use crate::contract::{AdapterError, RunEvent, RunKey, RunState};
 use crate::host::lock;
 use cpi::reason::ReasonCode;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast;
 
@@ -25,7 +26,7 @@ const CANCELS_KEPT: usize = 10_000;
 /// Submissions without an answer that are remembered.
 const UNANSWERED_KEPT: usize = 10_000;
 
-/// Jobs by name, those of one name by number.
+/// Jobs by name, those of one name by the number of their handle.
 type ByName = BTreeMap<String, BTreeMap<i64, Job>>;
 
 #[derive(Default)]
@@ -52,6 +53,8 @@ pub(super) struct Jobs {
     /// Taken by Slurm since the newest look.
     recent: Mutex<BTreeMap<String, (Instant, Job)>>,
     cancelled: Mutex<BTreeMap<String, Instant>>,
+    /// Held by who submits a name: a second caller waits, and finds the job.
+    turns: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// Names with a submission of which nobody knows whether Slurm took it, or will yet.
     unanswered: Mutex<BTreeSet<String>>,
     /// The last job of each name whose run was removed, while Slurm shows it: a run may use the name again.
@@ -103,6 +106,7 @@ impl Jobs {
             look: Mutex::default(),
             recent: Mutex::default(),
             cancelled: Mutex::default(),
+            turns: Mutex::default(),
             unanswered: Mutex::default(),
             removed: Mutex::default(),
             told: Mutex::default(),
@@ -161,7 +165,7 @@ impl Jobs {
         }
         let mut with_recent = (*jobs).clone();
         for (name, (_, job)) in recent.iter() {
-            with_recent.entry(name.clone()).or_default().entry(job.job_id).or_insert_with(|| job.clone());
+            with_recent.entry(name.clone()).or_default().entry(job.handle().number).or_insert_with(|| job.clone());
         }
         Ok(Arc::new(with_recent))
     }
@@ -180,8 +184,8 @@ impl Jobs {
         *lock(&self.trouble) = None;
         let mut by_name = ByName::new();
         let may_be_own = |job: &Job| job.comment == self.comment || self.shared.as_ref() == Some(&job.comment);
-        for job in jobs.into_iter().filter(may_be_own) {
-            by_name.entry(job.name.clone()).or_default().insert(job.job_id, job);
+        for job in jobs.into_iter().flat_map(array::elements).filter(may_be_own) {
+            by_name.entry(job.name.clone()).or_default().insert(job.handle().number, job);
         }
         let mut removed = lock(&self.removed);
         removed.retain(|name, _| by_name.contains_key(name));
@@ -213,7 +217,7 @@ impl Jobs {
         };
         let mut jobs = looked.get(name).cloned().unwrap_or_default();
         if let Some(job) = recent {
-            jobs.entry(job.job_id).or_insert(job);
+            jobs.entry(job.handle().number).or_insert(job);
         }
         let last = lock(&self.removed).get(name).copied().unwrap_or(0);
         jobs.retain(|job_id, _| *job_id > last);
@@ -226,8 +230,23 @@ impl Jobs {
         that_counts(&jobs).map_or(Ok(None), |job| self.converter.job(job))
     }
 
-    /// Submits; one that lives with this name already is found instead. Answers that were lost are looked for.
-    pub async fn submit(&self, name: &str, document: &serde_json::Value, age: Duration) -> Result<(), AdapterError> {
+    fn turn(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut turns = lock(&self.turns);
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(name.to_owned(), Arc::downgrade(&turn));
+        turn
+    }
+
+    /// Submits by `send`; one that lives with this name already is found instead. Answers that were lost are looked for.
+    pub async fn submit(
+        &self,
+        name: &str,
+        send: impl Future<Output = Sent>,
+        age: Duration,
+    ) -> Result<(), AdapterError> {
+        let turn = self.turn(name);
+        let _turn = turn.lock().await;
         // its job may have come after the newest look
         let age = if lock(&self.unanswered).contains(name) { Duration::ZERO } else { age };
         if self.named(name, age).await?.values().any(is_live) {
@@ -242,16 +261,16 @@ impl Jobs {
             }
             unanswered.insert(name.to_owned());
         }
-        match self.rest.submit(document).await {
-            Ok(Ok(job_id)) => {
+        match send.await {
+            Ok(Ok(Handle { number, element })) => {
                 let job = Job {
-                    job_id,
+                    job_id: number,
+                    array_job_id: element.map_or(0, |_| number),
+                    array_task_id: element,
                     name: name.to_owned(),
                     comment: self.comment.clone(),
                     job_state: "PENDING".to_owned(),
-                    state_reason: String::new(),
-                    exit_code: 0,
-                    submit_time: 0,
+                    ..Job::default()
                 };
                 lock(&self.recent).insert(name.to_owned(), (Instant::now(), job));
                 lock(&self.unanswered).remove(name);
@@ -281,7 +300,7 @@ impl Jobs {
             cancelled.insert(name.to_owned(), Instant::now());
         }
         for job in self.named(name, Duration::ZERO).await?.values().filter(|job| is_live(job)) {
-            self.rest.delete(job.job_id).await?;
+            self.rest.delete(job.handle()).await?;
         }
         Ok(())
     }
@@ -324,14 +343,14 @@ impl Jobs {
     /// Looks once: tells changes, cancels again what came back, and all but the first of several jobs of one name.
     pub async fn look(&self, age: Duration) -> Result<(), AdapterError> {
         let jobs = self.all(age).await?;
-        let mut surplus: Vec<i64> = Vec::new();
+        let mut surplus: Vec<Handle> = Vec::new();
         {
             let cancelled = lock(&self.cancelled);
             for (name, of_name) in jobs.iter() {
                 let kept = usize::from(!cancelled.contains_key(name));
                 let own = of_name.values().filter(|job| kept == 0 || job.comment == self.comment);
                 let live = own.filter(|job| is_live(job) && job.job_state != "COMPLETING");
-                surplus.extend(live.skip(kept).map(|job| job.job_id));
+                surplus.extend(live.skip(kept).map(Job::handle));
             }
         }
         for job in surplus {
@@ -403,7 +422,7 @@ mod tests {
         let document = serde_json::json!({});
         for asked in [3, 6] {
             // a look, the submission, and a look for what came of it; for others the first look would do for ever
-            let submitted = jobs.submit("lost", &document, Duration::MAX);
+            let submitted = jobs.submit("lost", jobs.rest.submit(&document), Duration::MAX);
             let moods = [Mood::Answers, Mood::Refuses, Mood::Answers];
             let (submitted, ()) = tokio::join!(submitted, server.answer(0, &moods));
             assert_eq!(submitted.unwrap_err().reason.code, ReasonCode::AdapterDown);
@@ -429,6 +448,7 @@ mod tests {
             state_reason: String::new(),
             exit_code: 0,
             submit_time: 0,
+            ..Job::default()
         };
         let jobs =
             |list: &[(i64, &str)]| list.iter().map(|(id, state)| (*id, job(*id, state))).collect::<BTreeMap<_, _>>();

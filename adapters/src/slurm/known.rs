@@ -1,6 +1,6 @@
 //! Jobs as the rules read them. Slurm tells all jobs each time, and reading one takes longer than seeing that it did not change.
 
-use super::answers::Job;
+use super::answers::{Handle, Job};
 use super::convert::Told;
 use crate::rules::Rules;
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use std::sync::Arc;
 pub(super) struct Known {
     /// Whose words these are.
     rules: Option<Arc<Rules>>,
-    /// By number; `None` for a job that is no run or that the rules cannot read.
-    jobs: BTreeMap<i64, (Job, Option<Told>)>,
+    /// `None` for a job that is no run or that the rules cannot read.
+    jobs: BTreeMap<Handle, (Job, Option<Told>)>,
 }
 
 impl Known {
@@ -29,8 +29,8 @@ impl Known {
             self.rules = Some(rules);
         }
         for job in jobs {
-            let same = before.remove(&job.job_id).filter(|(was, _)| was == job);
-            self.jobs.insert(job.job_id, same.unwrap_or_else(|| (job.clone(), read(job))));
+            let same = before.remove(&job.handle()).filter(|(was, _)| was == job);
+            self.jobs.insert(job.handle(), same.unwrap_or_else(|| (job.clone(), read(job))));
         }
         self.jobs.values().filter_map(|(_, told)| told.clone()).collect()
     }
@@ -54,6 +54,7 @@ mod tests {
             state_reason: String::new(),
             exit_code: 0,
             submit_time: 0,
+            ..Job::default()
         };
         let (mut known, reads) = (Known::default(), Cell::new(0));
         let mut take = |rules: &Arc<Rules>, jobs: &[Job]| {

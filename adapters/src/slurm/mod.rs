@@ -3,6 +3,8 @@
 //! ```text
 //!  SlurmAdapter -- Jobs (who runs, by tag; one poll for all) --- Rest (HTTP over a Unix socket or TCP) --- slurmrestd
 //!       |--------- Nodes (servers, classes, free shapes) ------'
+//!       |--------- Gatherer: runs of one shape that come together, as one job array
+//!       |--------- Console: what a job wrote whose runner did not report
 //!       `--------- holds: a job that only sleeps keeps capacity for a run
 //! ```
 //!
@@ -12,12 +14,17 @@
 
 mod adapter;
 mod answers;
+mod array;
 mod backend;
 mod config;
+mod console;
 mod convert;
+mod gatherer;
+mod gres;
 mod jobs;
 mod known;
 mod nodes;
+mod reservation;
 mod rest;
 #[cfg(test)]
 mod stand_in;

@@ -1,8 +1,9 @@
 //! What there is: partitions as pools, nodes as servers, nodes of one shape as classes.
 
-use super::answers::Node;
+use super::answers::{Node, Reservation};
 use super::config::SlurmConfig;
 use super::convert::Converter;
+use super::reservation;
 use super::rest::Rest;
 use crate::contract::AdapterError;
 use crate::host::lock;
@@ -27,6 +28,8 @@ pub(super) struct Cluster {
     pub servers: BTreeMap<String, Server>,
     /// Classes, by pool and name, all of whose nodes carry a feature of that name.
     pub features: BTreeSet<(String, String)>,
+    /// Pools whose reservation is not in force, and why.
+    pub closed: BTreeMap<String, String>,
     pub notes: Vec<String>,
 }
 
@@ -85,11 +88,13 @@ impl Nodes {
             return Ok(cluster);
         }
         let began = Instant::now();
-        let (nodes, partitions) = tokio::join!(self.rest.nodes(), self.rest.partitions());
+        let reservations =
+            async { if self.config.reservations.is_empty() { Ok(Vec::new()) } else { self.rest.reservations().await } };
+        let (nodes, partitions, reservations) = tokio::join!(self.rest.nodes(), self.rest.partitions(), reservations);
         let (nodes, partitions) = (nodes?, partitions?);
         let up: BTreeMap<String, bool> =
             partitions.into_iter().map(|partition| (partition.name.clone(), partition.is_up())).collect();
-        let cluster = Arc::new(self.arrange(&nodes, &up)?);
+        let cluster = Arc::new(self.arrange(&nodes, &up, &reservations?)?);
         lock(&self.notes).clone_from(&cluster.notes);
         *lock(&self.look) = Some((began, Arc::clone(&cluster)));
         Ok(cluster)
@@ -100,7 +105,12 @@ impl Nodes {
         lock(&self.notes).clone()
     }
 
-    fn arrange(&self, nodes: &[Node], partitions: &BTreeMap<String, bool>) -> Result<Cluster, AdapterError> {
+    fn arrange(
+        &self,
+        nodes: &[Node],
+        partitions: &BTreeMap<String, bool>,
+        reservations: &[Reservation],
+    ) -> Result<Cluster, AdapterError> {
         let mut cluster = Cluster::default();
         let discovered = self.declared.is_empty();
         let pools: Vec<PoolSpec> = if discovered {
@@ -117,8 +127,28 @@ impl Nodes {
                     pool.cordoned = true;
                 }
             }
-            self.fill(&mut cluster, &mut pool, nodes.iter().filter(|node| node.partitions.contains(&partition)))?;
+            let nodes = nodes.iter().filter(|node| node.partitions.contains(&partition));
+            match self.config.reservations.get(&pool.name) {
+                None => self.fill(&mut cluster, &mut pool, nodes)?,
+                Some(name) => {
+                    let found = reservations.iter().find(|reservation| reservation.name == *name);
+                    if let Some(why) = reservation::closed(found, jiff::Timestamp::now().as_second()) {
+                        let why = format!("pool {}: reservation {name:?} {why}", pool.name);
+                        cluster.notes.push(why.clone());
+                        cluster.closed.insert(pool.name.clone(), why);
+                        pool.cordoned = true;
+                    }
+                    let own: Vec<Node> = nodes.filter_map(|node| reservation::inside(found?, node)).collect();
+                    self.fill(&mut cluster, &mut pool, own.iter())?;
+                }
+            }
             cluster.pools.push(pool);
+        }
+        // a misspelt pool would run outside its reservation without a word
+        for pool in self.config.reservations.keys() {
+            if !cluster.pools.iter().any(|known| known.name == *pool) {
+                cluster.notes.push(format!("config.reservations: there is no pool {pool:?}"));
+            }
         }
         cluster.notes.sort();
         cluster.notes.dedup();

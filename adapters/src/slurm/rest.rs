@@ -1,6 +1,8 @@
 //! slurmrestd: requests, and what went wrong with them.
 
-use super::answers::{Errors, Job, Jobs, Node, Nodes, Nothing, Partition, Partitions, Said, Submitted};
+use super::answers::{
+    Errors, Handle, Job, Jobs, Node, Nodes, Nothing, Partition, Partitions, Reservation, Reservations, Said, Submitted,
+};
 use super::config::SlurmConfig;
 use super::convert::Converter;
 use crate::contract::AdapterError;
@@ -26,6 +28,9 @@ fn choose(offered: &std::collections::BTreeSet<u32>) -> Option<u32> {
     let tried = SPOKEN.iter().find(|api| offered.contains(*api));
     tried.or_else(|| offered.iter().find(|api| **api > SPOKEN[0])).copied()
 }
+
+/// A job, or Slurm's refusal. The outer error means that nobody knows whether there is a job now.
+pub(super) type Sent = Result<Result<Handle, AdapterError>, AdapterError>;
 
 pub(super) struct Rest {
     http: reqwest::Client,
@@ -214,15 +219,19 @@ impl Rest {
         Ok(self.call::<Partitions>(reqwest::Method::GET, "/partitions", None).await??.partitions)
     }
 
-    /// The job's number. The outer error means that nobody knows whether there is a job now.
-    pub async fn submit(&self, document: &serde_json::Value) -> Result<Result<i64, AdapterError>, AdapterError> {
+    pub async fn reservations(&self) -> Result<Vec<Reservation>, AdapterError> {
+        Ok(self.call::<Reservations>(reqwest::Method::GET, "/reservations", None).await??.reservations)
+    }
+
+    /// Sends a job, or an array of them.
+    pub async fn submit(&self, document: &serde_json::Value) -> Sent {
         let path = format!("/slurm/v0.0.{}/job/submit", self.api);
         let (status, bytes) = self.send(reqwest::Method::POST, &path, Some(document)).await?;
         let unread = |error: serde_json::Error| down(format!("{path} answered {status}: {error}"));
         let errors = serde_json::from_slice::<Errors>(&bytes).map_err(unread)?.errors;
         match serde_json::from_slice::<Submitted>(&bytes).map_err(unread)?.job_id {
             // also beside a warning, such as a partition that is not available just now
-            Some(job) if job > 0 => Ok(Ok(job)),
+            Some(number) if number > 0 => Ok(Ok(Handle { number, element: None })),
             _ if errors.is_empty() => Err(down("it took a job and told no number")),
             _ => {
                 let refused = self.refusal(&path, status, &errors);
@@ -232,7 +241,7 @@ impl Rest {
     }
 
     /// Kills a job. One that is not there is fine.
-    pub async fn delete(&self, job: i64) -> Result<(), AdapterError> {
+    pub async fn delete(&self, job: Handle) -> Result<(), AdapterError> {
         match self.call::<Nothing>(reqwest::Method::DELETE, &format!("/job/{job}"), None).await? {
             Ok(Nothing {}) => Ok(()),
             Err(refused) if refused.reason.detail.contains("Invalid job id") => Ok(()),
