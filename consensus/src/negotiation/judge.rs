@@ -2,10 +2,10 @@
 
 use super::amount::{in_words_for, share_of};
 use super::decision::{Answer, Clause, Ranked};
-use super::directory::{Region, Wanted};
 use super::message::TARGETS_MAX;
 use super::need::Need;
 use super::question::Question;
+use super::region::{Region, Wanted};
 use super::score::{raw_terms, slots_of, spoilt, total_micro};
 use super::shape::{Shape, ToldOfClass, ToldOfWay};
 use super::target::Target;

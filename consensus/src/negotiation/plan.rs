@@ -1,10 +1,10 @@
 //! One plan at its origin: what was asked for, who was asked, and what came back.
 
 use super::decision::{Ranked, Refused};
-use super::directory::Region;
 use super::input::PlanRequest;
 use super::message::Offer;
 use super::planned::PlannedOffer;
+use super::region::Region;
 use crate::time::Monotonic;
 use cpi::ids::{Fence, MemberId};
 use std::collections::BTreeMap;

@@ -2,7 +2,6 @@
 
 use super::action::Action;
 use super::decision::{Answer, Clause, Ranked, Refused};
-use super::directory::Region;
 use super::input::{PlanRequest, Submission};
 use super::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use super::origin::{Due, Origin};
@@ -12,6 +11,7 @@ use super::plan::Plan;
 use super::planned::{Choice, PlanResult, PlannedOffer};
 use super::question::Question;
 use super::rank::rank;
+use super::region::Region;
 use super::round::{Asked, Round, Standing};
 use super::score::{offered, weighted, weights_for};
 use super::seeking::seek;

@@ -4,13 +4,13 @@
 //! regions one at a time, now and then, and only for the tasks whose turn is next, so that a long queue costs no more.
 
 use super::counter::Counter;
-use super::directory::Region;
 use super::event::{Actor, EventKind, TaskState};
 use super::hindsight::Hindsight;
 use super::message::{Ask, AskMode, Decline, Limits, Message, TARGETS_MAX};
 use super::need::Need;
 use super::origin::Origin;
 use super::outbox::Outbox;
+use super::region::Region;
 use super::target::Target;
 use super::task::{Expected, Phase, Task};
 use crate::time::{Monotonic, Now};

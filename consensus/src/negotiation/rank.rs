@@ -4,9 +4,9 @@
 //! the sum of the weights. Every term is kept with the decision, so that `explain` and `plan` can show it.
 
 use super::decision::{DECISION_REGIONS_MAX, Ranked, Refused};
-use super::directory::Region;
 use super::judge::{Ways, judge};
 use super::question::Question;
+use super::region::Region;
 use super::score::score;
 use cpi::ids::MemberId;
 

@@ -3,10 +3,10 @@
 use super::config::Weights;
 use super::decision::{Ranked, Terms};
 use super::digest::ClassDigest;
-use super::directory::{Region, Wanted};
 use super::external::External;
 use super::message::Offer;
 use super::question::Question;
+use super::region::{Region, Wanted};
 use super::shape::{ToldOfClass, steps, term_of};
 use cpi::ids::MemberId;
 use cpi::resource::Quantity;

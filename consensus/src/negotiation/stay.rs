@@ -1,8 +1,8 @@
 //! Where a task was, with what the place said of itself at that time: what can be told of it once members have moved, left or
 //! changed their figures.
 
-use super::directory::Region;
 use super::message::Accepted;
+use super::region::Region;
 use crate::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::{Quantity, RegionPlace};
