@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -100,8 +101,30 @@ func (g *guest) over() bool {
 	}
 }
 
+// end kills a guest with all that descends from it: the runner gives its command a process group of its own.
+func (g *guest) end() {
+	children := map[int][]int{}
+	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, path := range paths {
+		read, _ := os.ReadFile(path)
+		stat := string(read)
+		var pid, parent int
+		var state string
+		_, _ = fmt.Sscan(stat, &pid)
+		if _, err := fmt.Sscan(stat[strings.LastIndex(stat, ")")+1:], &state, &parent); err == nil && pid > 1 {
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	_ = syscall.Kill(-g.command.Process.Pid, syscall.SIGKILL)
+	for left := children[g.command.Process.Pid]; len(left) > 0; left = append(left[1:], children[left[0]]...) {
+		_ = syscall.Kill(left[0], syscall.SIGKILL)
+	}
+}
+
 // play looks at all machines and makes their guests follow.
 func play(folder string, guests map[string]*guest, begun map[string]bool) {
+	turn.Lock()
+	defer turn.Unlock()
 	seen := map[string]bool{}
 	for _, entity := range simulator.Map.All("VirtualMachine") {
 		vm, ok := entity.(*simulator.VirtualMachine)
@@ -139,14 +162,14 @@ func play(folder string, guests map[string]*guest, begun map[string]bool) {
 		case !on:
 			// user data run at each first start of a machine; a machine of ours is never started twice on purpose
 			if running != nil {
-				_ = syscall.Kill(-running.command.Process.Pid, syscall.SIGKILL)
+				running.end()
 				delete(guests, id)
 			}
 		}
 	}
 	for id, running := range guests {
 		if !seen[id] {
-			_ = syscall.Kill(-running.command.Process.Pid, syscall.SIGKILL)
+			running.end()
 			delete(guests, id)
 		}
 	}
@@ -206,7 +229,7 @@ func main() {
 		select {
 		case <-stop:
 			for _, running := range guests {
-				_ = syscall.Kill(-running.command.Process.Pid, syscall.SIGKILL)
+				running.end()
 			}
 			model.Remove()
 			server.Close()

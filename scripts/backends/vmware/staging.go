@@ -7,10 +7,15 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 
 	"github.com/vmware/govmomi/simulator"
 	"github.com/vmware/govmomi/vim25/types"
 )
+
+// turn is held by whoever reads or changes machines: the simulator's own locks let a call crash at one that is half made or
+// half deleted.
+var turn sync.Mutex
 
 // addSpecification adds "lab", which shows in the address of a machine that got it.
 func addSpecification() {
@@ -76,6 +81,8 @@ func stage(service *simulator.Service, password string) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
+		turn.Lock()
+		defer turn.Unlock()
 		session := &simulator.Session{UserSession: types.UserSession{UserName: user}, Registry: simulator.NewRegistry()}
 		deed := deeds[r.FormValue("what")]
 		do := func(vm *simulator.VirtualMachine) {
@@ -92,6 +99,10 @@ func stage(service *simulator.Service, password string) {
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		var clone *types.CloneVM_Task
 		if method, err := simulator.UnmarshalBody(types.TypeFunc(), body); err == nil {
+			if method.Name != "WaitForUpdatesEx" {
+				turn.Lock()
+				defer turn.Unlock()
+			}
 			clone, _ = method.Body.(*types.CloneVM_Task)
 		}
 		if clone == nil || clone.Spec.Customization == nil {
