@@ -324,6 +324,8 @@ async fn a_callback_makes_the_node_look_and_repeated_forged_and_late_ones_change
         post("operations").bearer_auth(TOKEN).json(&wanted),
         http.get(format!("{}{path}", node.url)).bearer_auth(TOKEN),
     ];
+    // meanwhile the looks end that good ones were owed
+    keep_sending(&forged, 401, |time| time.as_secs() >= 2).await;
     let before = looks();
     keep_sending(&forged, 401, |time| time.as_secs() >= 3).await;
     assert!(looks() <= before + 1, "only the last good one was still owed a look");

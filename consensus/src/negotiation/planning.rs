@@ -19,6 +19,7 @@ use super::task::Phase;
 use crate::time::Now;
 use cpi::ids::{Epoch, Fence, MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::residency::admits;
 use std::collections::BTreeMap;
 
 /// The most regions that one plan asks.
@@ -233,6 +234,16 @@ impl Origin {
         }
         if plan.request.document != submission.document {
             return Err(Reason::new(ReasonCode::PlanChanged, "the task document differs from the planned one"));
+        }
+        // The award carries the document: it must not reach a region that may no longer have it.
+        let may_have = |member| {
+            self.directory.get(member).is_some_and(|Region { active, place, .. }| {
+                *active && admits(&submission.need.residency, member, &place.country, &place.city)
+            })
+        };
+        if !plan.ready.as_ref().is_some_and(|(chosen, _)| may_have(chosen.member)) {
+            let detail = "the planned region is no longer an active member inside the task's residency";
+            return Err(Reason::new(ReasonCode::PlanChanged, detail));
         }
         self.timers.disarm(Due::Plan(id));
         self.plans.remove(&id).ok_or_else(|| ReasonCode::OfferExpired.into())

@@ -22,7 +22,7 @@ pub struct MemberView {
     pub enterprise_codes: Vec<String>,
     /// Multiaddresses it announces.
     pub addresses: Vec<String>,
-    /// The ed25519 keys that it signs its statements with, or did, in hexadecimal digits.
+    /// The ed25519 keys that sign for it now, in hexadecimal digits.
     #[serde(default)]
     pub signing_keys: Vec<String>,
     /// `self`, `connected`, `away`.

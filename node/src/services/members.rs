@@ -66,6 +66,9 @@ impl MemberService {
             Some(peer) if peer.connected => "connected",
             _ => "away",
         };
+        // A key that was rotated out may be in other hands: proofs are checked by this list.
+        let now = Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs());
+        let keys = record.signing_keys.iter().filter(|span| record.signs_with(&span.key, now));
         MemberView {
             id: record.member.to_string(),
             region: record.place.region.to_string(),
@@ -75,7 +78,7 @@ impl MemberService {
             role: seen.role(record).to_owned(),
             enterprise_codes: record.enterprises.clone(),
             addresses: record.addresses.clone(),
-            signing_keys: record.signing_keys.iter().map(|span| data_encoding::HEXLOWER.encode(&span.key)).collect(),
+            signing_keys: keys.map(|span| data_encoding::HEXLOWER.encode(&span.key)).collect(),
             connection: connection.to_owned(),
             rtt_ms: peer.and_then(|peer| peer.rtt_ms),
             rtt_p99_ms: peer.and_then(|peer| peer.rtt_p99_ms),

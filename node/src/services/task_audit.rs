@@ -7,12 +7,15 @@ use super::task_places::PlacesView;
 use super::tasks::TaskService;
 use cpi::ids::{ContentDigest, TaskId};
 use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
 use utoipa::ToSchema;
 
 /// Tasks looked at for one page at most.
 const LOOKED_AT_MAX: usize = 5_000;
 /// Bytes of documents read and statements made, after which a page ends.
 const PAGE_BYTES: usize = 4 << 20;
+/// The time after which a page ends: histories may be long.
+const PAGE_TIME: Duration = Duration::from_secs(5);
 
 /// A page of the tasks that had a datum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -40,13 +43,15 @@ impl TaskService {
         limit: usize,
     ) -> Result<DatumPlacesView, TaskError> {
         let scope = format!(
-            "tasks that {} took in or is a custodian of, as long as it keeps them; for other tasks ask their origins",
+            "tasks that {} took in or is a custodian of, as long as it keeps them, with the outputs of the run that counts; \
+             for other tasks ask their origins",
             self.parts.members.region(self.parts.mesh.me())
         );
         let mut page = DatumPlacesView { digest: digest.to_string(), scope, items: Vec::new(), next_page_token: None };
-        let mut bytes = 0;
+        let (mut bytes, began) = (0, Instant::now());
         for (looked_at, id) in self.board().known_before(before, LOOKED_AT_MAX + 1).into_iter().enumerate() {
-            if page.items.len() >= limit || looked_at == LOOKED_AT_MAX || bytes >= PAGE_BYTES {
+            let is_late = looked_at > 0 && began.elapsed() > PAGE_TIME;
+            if is_late || page.items.len() >= limit || looked_at == LOOKED_AT_MAX || bytes >= PAGE_BYTES {
                 page.next_page_token = before.map(|id| id.to_string());
                 break;
             }

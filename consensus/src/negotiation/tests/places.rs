@@ -39,3 +39,18 @@ fn a_custodian_is_noted_once_when_it_loses_its_seat() {
     let stay = Stay { task: task_id(1), member: MemberId(1), place: Some(place(0)), at: now.wall, run: None };
     assert_eq!(noted, [Record::Stay(Box::new(stay))]);
 }
+
+#[test]
+fn a_planned_region_that_has_left_the_residency_does_not_get_the_document() {
+    let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
+    let mut spec = task();
+    spec.placement.residency = vec!["CN".to_owned()];
+    let plan = cpi::ids::PlanId(task_id(1).0);
+    let Submission { document, need, wishes, deadline_ms, scores, .. } = submission(1, &spec);
+    net.feed(0, Input::Plan(Box::new(PlanRequest { plan, document, need, wishes, deadline_ms, hold: true, scores })));
+    net.settle();
+    assert!(net.plans[0].choice.is_some());
+    net.feed(0, Input::Member { member: MemberId(2), place: place(3), active: true });
+    net.feed(0, Input::Submit(Box::new(Submission { plan: Some(plan), ..submission(1, &spec) })));
+    assert!(net.mail.is_empty() && !net.provider(0).has_task(task_id(1)));
+}
