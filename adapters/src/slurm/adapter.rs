@@ -56,6 +56,12 @@ impl SlurmAdapter {
     /// What is wrong with `config`, or why Slurm cannot be reached.
     pub fn open(mut config: SlurmConfig, pools: Vec<PoolSpec>) -> BoxFuture<'static, Result<Arc<Self>, AdapterError>> {
         Box::pin(async move {
+            // a misspelt pool would run outside its reservation
+            let unknown = config.reservations.keys().find(|name| pools.iter().all(|pool| pool.name != **name));
+            if let Some(name) = unknown.filter(|_| !pools.is_empty()) {
+                let why = format!("config.reservations: there is no pool {name:?}: name one of this adapter's pools");
+                return Err(AdapterError::fatal(ReasonCode::InvalidTask, why));
+            }
             let before = config.owner.is_none().then_some(OWNER_BEFORE);
             let owner = config.owner.take().or_else(crate::plugin::owner).unwrap_or_else(|| OWNER_BEFORE.to_owned());
             config.owner = Some(owner.clone());

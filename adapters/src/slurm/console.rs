@@ -7,8 +7,11 @@ use super::config::SlurmConfig;
 use super::convert::Told;
 use crate::contract::{RunEnd, RunState};
 use cpi::reason::Reason;
-use nix::fcntl::OFlag;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use nix::fcntl::{OFlag, open, openat};
+use nix::sys::stat::Mode;
+use std::fs::File;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,10 +84,20 @@ impl Console {
     }
 }
 
+/// Goes folder by folder, as a job may have made any of them a link.
+fn open_without_links(path: &Path) -> Option<File> {
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let through = flags | OFlag::O_PATH | OFlag::O_DIRECTORY;
+    let mut folder = open(if path.is_absolute() { "/" } else { "." }, through, Mode::empty()).ok()?;
+    for name in path.parent()? {
+        folder = openat(&folder, name, through, Mode::empty()).ok()?;
+    }
+    openat(&folder, path.file_name()?, flags | OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()).ok().map(File::from)
+}
+
 /// The end of a file as one line.
 fn tail(path: &str) -> Option<String> {
-    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-    let file = std::fs::File::options().read(true).custom_flags(flags.bits()).open(path).ok()?;
+    let file = open_without_links(Path::new(path))?;
     let about = file.metadata().ok().filter(|about| about.is_file() && about.nlink() == 1)?;
     let mut bytes = [0; TAIL_BYTES];
     let count = file.read_at(&mut bytes, about.len().saturating_sub(TAIL_BYTES as u64)).ok()?;
@@ -107,12 +120,14 @@ mod tests {
     #[test]
     fn the_end_of_a_plain_file_is_read_and_no_link_or_pipe() {
         let dir = tempfile::tempdir().unwrap();
-        let at = |name: &str| dir.path().join(name).display().to_string();
+        let at = |name: &str| dir.path().canonicalize().unwrap().join(name).display().to_string();
         std::fs::write(at("plain"), format!("{}\x1blast\n", "x".repeat(1000))).unwrap();
         assert_eq!(tail(&at("plain")), Some(format!("{} last", "x".repeat(TAIL_BYTES - 6))));
         std::os::unix::fs::symlink(at("plain"), at("soft")).unwrap();
-        nix::unistd::mkfifo(at("pipe").as_str(), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        nix::unistd::mkfifo(at("pipe").as_str(), Mode::S_IRWXU).unwrap();
         assert_eq!((tail(&at("soft")), tail(&at("pipe"))), (None, None));
+        std::os::unix::fs::symlink(dir.path(), at("folder")).unwrap();
+        assert_eq!(tail(&at("folder/plain")), None);
         std::fs::hard_link(at("plain"), at("hard")).unwrap();
         assert_eq!(tail(&at("hard")), None);
     }

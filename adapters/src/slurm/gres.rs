@@ -32,6 +32,16 @@ pub(super) fn has_whole(server: &Server, chip_milli: u64) -> bool {
     chip_milli.is_multiple_of(1000) && divided.fold(server.total.chip_milli, u64::saturating_sub) >= chip_milli
 }
 
+/// `server` without its divided chips.
+pub(super) fn undivided(mut server: Server) -> Server {
+    for part in std::mem::take(&mut server.partitions) {
+        let each = u64::from(part.chip_milli);
+        server.total.chip_milli = server.total.chip_milli.saturating_sub(each * u64::from(part.total));
+        server.free.chip_milli = server.free.chip_milli.saturating_sub(each * u64::from(part.free));
+    }
+    server
+}
+
 /// The fewest equal parts of one server that are exactly `chip_milli` thousandths: how many, and their profile.
 pub(super) fn fewest<'a>(parts: impl Iterator<Item = &'a Partition>, chip_milli: u64) -> Option<(u64, &'a str)> {
     let exact = |part: &'a Partition| {

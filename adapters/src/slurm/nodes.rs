@@ -3,6 +3,7 @@
 use super::answers::{Node, Reservation};
 use super::config::SlurmConfig;
 use super::convert::Converter;
+use super::gres::undivided;
 use super::reservation;
 use super::rest::Rest;
 use crate::contract::AdapterError;
@@ -14,6 +15,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
+/// In the name of a class that is meant for parts of chips.
+const FOR_PARTS: &str = "-mig";
 /// Notes kept of what is left out.
 const NOTES_MAX: usize = 8;
 /// Servers under way to somebody who reads slowly.
@@ -94,7 +97,7 @@ impl Nodes {
         let (nodes, partitions) = (nodes?, partitions?);
         let up: BTreeMap<String, bool> =
             partitions.into_iter().map(|partition| (partition.name.clone(), partition.is_up())).collect();
-        let cluster = Arc::new(self.arrange(&nodes, &up, &reservations?)?);
+        let cluster = Arc::new(self.arrange(&nodes, &up, reservations.as_deref())?);
         lock(&self.notes).clone_from(&cluster.notes);
         *lock(&self.look) = Some((began, Arc::clone(&cluster)));
         Ok(cluster)
@@ -109,7 +112,7 @@ impl Nodes {
         &self,
         nodes: &[Node],
         partitions: &BTreeMap<String, bool>,
-        reservations: &[Reservation],
+        reservations: Result<&[Reservation], &AdapterError>,
     ) -> Result<Cluster, AdapterError> {
         let mut cluster = Cluster::default();
         let discovered = self.declared.is_empty();
@@ -131,8 +134,12 @@ impl Nodes {
             match self.config.reservations.get(&pool.name) {
                 None => self.fill(&mut cluster, &mut pool, nodes)?,
                 Some(name) => {
-                    let found = reservations.iter().find(|reservation| reservation.name == *name);
-                    if let Some(why) = reservation::closed(found, jiff::Timestamp::now().as_second()) {
+                    let found = reservations.unwrap_or_default().iter().find(|reservation| reservation.name == *name);
+                    let closed = match reservations {
+                        Ok(_) => reservation::closed(found, jiff::Timestamp::now().as_second()).map(str::to_owned),
+                        Err(error) => Some(format!("cannot be looked up: {error}")),
+                    };
+                    if let Some(why) = closed {
                         let why = format!("pool {}: reservation {name:?} {why}", pool.name);
                         cluster.notes.push(why.clone());
                         cluster.closed.insert(pool.name.clone(), why);
@@ -144,7 +151,7 @@ impl Nodes {
             }
             cluster.pools.push(pool);
         }
-        // a misspelt pool would run outside its reservation without a word
+        // discovered pools come and go, so a misspelt one cannot be refused
         for pool in self.config.reservations.keys() {
             if !cluster.pools.iter().any(|known| known.name == *pool) {
                 cluster.notes.push(format!("config.reservations: there is no pool {pool:?}"));
@@ -190,6 +197,13 @@ impl Nodes {
                     name
                 }
             };
+            if !server.partitions.is_empty() && !server.class.contains(FOR_PARTS) {
+                cluster.notes.push(format!(
+                    "{}: parts of chips are left out: they need a class with {FOR_PARTS} in its name",
+                    node.name
+                ));
+                server = undivided(server);
+            }
             *counts.entry(server.class.clone()).or_default() += 1;
             if !features.contains(&server.class.as_str()) {
                 plain.insert(server.class.clone());
@@ -255,11 +269,18 @@ fn changes(before: &Cluster, now: &Cluster) -> Vec<InventoryEvent> {
     gone.chain(new.map(|(_, server)| InventoryEvent::Server(server.clone()))).collect()
 }
 
-/// The class of a server: the one whose name it carries as a feature, else the largest of its chips that it can hold.
+/// The class of a server: the one whose name it carries as a feature, else the largest of its chips that it can hold. Parts of
+/// chips count only for a class that is meant for them.
 fn class_for<'a>(classes: &'a [ServerClass], server: &Server, features: &[&str]) -> Option<&'a ServerClass> {
-    let by_feature = classes.iter().find(|class| features.contains(&class.name.as_str()));
+    let (whole, divided) = (undivided(server.clone()).total, !server.partitions.is_empty());
+    let has_chips = |class: &ServerClass| {
+        if class.name.contains(FOR_PARTS) { divided } else { whole.chip_milli >= class.per_server.chip_milli }
+    };
+    let by_feature =
+        classes.iter().find(|class| features.contains(&class.name.as_str()) && (!divided || has_chips(class)));
     by_feature.or_else(|| {
-        let same = classes.iter().filter(|class| class.chip == server.chip);
+        let same =
+            classes.iter().filter(|class| class.chip == server.chip && (class.chip.is_none() || has_chips(class)));
         same.filter(|class| holds(&server.total, &class.per_server)).max_by_key(|class| {
             let shape = &class.per_server;
             (shape.chip_milli, shape.cpu_milli, shape.memory_bytes)
@@ -291,6 +312,9 @@ fn discovered_pool(partition: &str) -> PoolSpec {
 /// A class for nodes of this shape: `nva100s80-8`, `cpu-64`, and with the memory in GiB where that name is taken.
 fn discovered_class(classes: &[ServerClass], server: &Server, cpu_model: &str) -> ServerClass {
     let short = match &server.chip {
+        Some(chip) if !server.partitions.is_empty() => {
+            format!("{}{FOR_PARTS}-{}", chip.model.to_lowercase(), server.total.chip_milli / 1000)
+        }
         Some(chip) => format!("{}-{}", chip.model.to_lowercase(), server.total.chip_milli / 1000),
         None => format!("cpu-{}", server.total.cpu_milli / 1000),
     };
@@ -373,6 +397,22 @@ mod tests {
         assert_eq!((of(&server(8, 0), &[]), of(&server(64, 0), &[])), (None, Some("cpu-16")));
         let again = discovered_class(&classes, &server(16, 0), "");
         assert_eq!(again.name, "cpu-16-64g");
+    }
+
+    #[test]
+    fn parts_of_chips_do_not_add_up_to_whole_ones() {
+        let (whole, mut sliced) = (server(64, 2), server(64, 2));
+        sliced.partitions.push(crate::resources::Partition {
+            profile: "1g.6gb".into(),
+            chip_milli: 250,
+            total: 4,
+            free: 4,
+        });
+        let classes = [discovered_class(&[], &whole, ""), discovered_class(&[], &sliced, "")];
+        assert!(class_for(&classes[..1], &sliced, &["nva100s80-2"]).is_none());
+        assert_eq!(class_for(&classes, &sliced, &[]).unwrap().name, "nva100s80-mig-2");
+        assert_eq!(class_for(&classes, &whole, &[]).unwrap().name, "nva100s80-2");
+        assert_eq!(undivided(sliced), server(64, 1));
     }
 
     #[test]

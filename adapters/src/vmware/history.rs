@@ -4,11 +4,14 @@
 
 use super::soap::Soap;
 use super::xml::{Element, escaped, printable};
+use crate::host::lock;
 use jiff::{SignedDuration, Timestamp};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Events come from the vCenter's database, which may be slow; the verb that asks has to answer in time.
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
+/// No events are asked for so long after a query failed: a list would wait once for each machine.
+const SPARED_FOR: Duration = Duration::from_secs(30);
 /// The most that a vCenter gives at once.
 const EVENTS_MAX: u32 = 1000;
 /// How far back deletions are looked for.
@@ -60,6 +63,10 @@ impl Soap {
 
     /// The latest event of the first meaning that has any, as a sentence.
     async fn explain(&self, scope: &str, meanings: &[Meaning], is_it: impl Fn(&Element) -> bool) -> Option<String> {
+        let failed = *lock(&self.events_failed);
+        if failed.is_some_and(|at| at.elapsed() < SPARED_FOR) {
+            return None;
+        }
         let kinds: String = meanings
             .iter()
             .flat_map(|meaning| meaning.0)
@@ -73,7 +80,10 @@ impl Soap {
         });
         let answer = match tokio::time::timeout(TOLD_WITHIN, asked).await {
             Ok(Ok(answer)) => answer,
+            // a machine that went meanwhile says nothing of the database
+            Ok(Err(error)) if error.is("ManagedObjectNotFound") => return None,
             error => {
+                *lock(&self.events_failed) = Some(Instant::now());
                 tracing::debug!(?error, "the vCenter does not tell its events");
                 return None;
             }

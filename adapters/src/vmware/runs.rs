@@ -62,16 +62,22 @@ impl VmwareAdapter {
         }
     }
 
-    /// A run that has no machine: lost where somebody else is known to have deleted that, and else forgotten.
+    /// A run that has no machine: lost where somebody else is known to have deleted that, and else forgotten. One that had ended
+    /// before keeps that end.
     pub(super) async fn without_machine(&self, key: RunKey) -> Option<RunStatus> {
         let was_known = self.told().contains_key(&key);
         let why = if was_known { self.soap.why_gone(&tag_of(key)).await } else { None };
         let mut deleted = self.deleted();
-        if self.told().remove(&key).is_some()
-            && let Some(state) = why.map(lost)
-        {
-            deleted.insert(key, (Instant::now(), state.clone()));
-            let _ = self.events.send(RunEvent { key, state });
+        let told = self.told().remove(&key);
+        match (told, why.map(lost)) {
+            (Some(first @ RunState::Ended(_)), Some(_)) => {
+                deleted.insert(key, (Instant::now(), first));
+            }
+            (Some(_), Some(state)) => {
+                deleted.insert(key, (Instant::now(), state.clone()));
+                let _ = self.events.send(RunEvent { key, state });
+            }
+            _ => {}
         }
         deleted.get(&key).map(|(_, state)| RunStatus { key, state: state.clone() })
     }

@@ -59,13 +59,21 @@ struct Session {
 pub(super) struct Soap {
     pub(super) endpoint: Endpoint,
     pub(super) credentials: Credentials,
+    /// When a query for events failed last.
+    pub(super) events_failed: std::sync::Mutex<Option<std::time::Instant>>,
     config: Config,
     session: Mutex<Option<Session>>,
 }
 
 impl Soap {
     pub(super) fn new(config: Config, endpoint: Endpoint) -> Self {
-        Self { endpoint, credentials: Credentials::default(), config, session: Mutex::new(None) }
+        Self {
+            endpoint,
+            credentials: Credentials::default(),
+            events_failed: std::sync::Mutex::default(),
+            config,
+            session: Mutex::new(None),
+        }
     }
 
     /// The vCenter's own objects.

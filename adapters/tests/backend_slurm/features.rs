@@ -10,6 +10,17 @@ use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+/// Takes a change to the shared cluster back, also when a test fails.
+struct Undo<F: Fn()>(F);
+
+impl<F: Fn()> Drop for Undo<F> {
+    fn drop(&mut self) {
+        // a second panic would abort all tests
+        let undone = std::panic::catch_unwind(std::panic::AssertUnwindSafe(&self.0));
+        assert!(undone.is_ok() || std::thread::panicking(), "the cluster stays changed");
+    }
+}
+
 async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds().await {
@@ -51,6 +62,7 @@ async fn elements_of_an_array_are_found_cancelled_and_ended_alone() {
     let cluster = cluster();
     let foreign = ["--parsable", "--hold", "--array=1-500%3", "--comment=of somebody else", "--wrap", "true"];
     let foreign = slurm(&cluster, "sbatch", &foreign);
+    let _held = Undo(|| drop(slurm(&cluster, "scancel", &[foreign.trim()])));
     let lab = lab_with(&cluster, "arrays", true, json!({ "array_max": 8 })).await;
     let gate = lab.dir.path().join("gate");
     // two run, each on all of a node, and the others wait
@@ -98,7 +110,6 @@ async fn elements_of_an_array_are_found_cancelled_and_ended_alone() {
         }
     }
     assert_eq!(slurm(&cluster, "squeue", &["-h", "-r", "-j", foreign.trim()]).lines().count(), 500);
-    slurm(&cluster, "scancel", &[foreign.trim()]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,10 +123,13 @@ async fn a_quota_without_room_for_an_array_takes_some_of_its_runs() {
     let lab = lab_with(&cluster, "some", false, json!({ "array_max": 8 })).await;
     eventually("the queue is empty", async || slurm(&cluster, "squeue", &["-h"]).is_empty()).await;
     let limited = || slurm(&cluster, "scontrol", &["show", "assoc_mgr", "flags=assoc"]).contains("MaxSubmitJobs=2(");
+    let limit = Undo(|| {
+        limit_jobs(&cluster, -1);
+    });
     limit_jobs(&cluster, 2);
     eventually("the limit holds", async || limited()).await;
     let submitted = join_all((0..5).map(|_| lab.adapter.submit(request(&["sleep", "60"])))).await;
-    limit_jobs(&cluster, -1);
+    drop(limit);
     eventually("the limit is gone", async || !limited()).await;
     for run in submitted.iter().flatten() {
         lab.adapter.cancel(run.key, 0).await.expect("cancelled");
@@ -135,13 +149,20 @@ async fn a_pool_runs_in_its_reservation_and_is_cordoned_without() {
     assert_eq!(refused.reason.code, ReasonCode::PoolCordoned, "{refused}");
     let make = "create reservation reservationname=ours start=now duration=60 users=root nodes=n3,n5 flags=ignore_jobs";
     slurm(&cluster, "scontrol", &make.split(' ').collect::<Vec<_>>());
+    let reservation = Undo(|| {
+        // one that jobs use cannot be deleted
+        if std::thread::panicking() {
+            slurm(&cluster, "scancel", &["--reservation=ours"]);
+        }
+        slurm(&cluster, "scontrol", &["delete", "reservationname=ours"]);
+    });
     eventually("it is in force", async || slurm(&cluster, "scontrol", &["show", "node", "n5"]).contains("RESERVED"))
         .await;
     let own = servers(&lab, "main").await;
     lab.adapter.submit(asked.clone()).await.expect("submitted");
     let (end, place) = (end(&lab, asked.key).await, shown(&cluster, &asked.key, "%v %N"));
     eventually("its job is over", async || queued(&cluster, "reserved").is_empty()).await;
-    slurm(&cluster, "scontrol", &["delete", "reservationname=ours"]);
+    drop(reservation);
     let own: Vec<_> = own.iter().map(|server| (server.id.as_str(), server.schedulable)).collect();
     assert_eq!(own, [("n3", true), ("n5", true)]);
     assert_eq!((end.exit_code, place.as_str()), (Some(0), "ours n5"));
