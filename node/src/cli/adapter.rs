@@ -344,7 +344,7 @@ async fn test(context: &Context, args: &TestArgs) -> Result<Exit, CliError> {
         let count = |state: &str| cases.iter().filter(|case| case.state() == state).count();
         let shown = cases.iter().map(|case| {
             let chip = case.chip.map(ChipKind::code);
-            json!({ "case": case.case, "chip": chip, "state": case.state(), "failure": case.failure })
+            json!({ "case": case.case, "chip": chip, "state": case.state(), "failure": case.failure, "instead": case.instead })
         });
         let shown: Vec<Value> = shown.collect();
         let (held, not_offered, failed) = (count("held"), count("not_offered"), count("failed"));
@@ -393,6 +393,11 @@ fn tell(context: &Context, suite: &Value) -> Result<Exit, CliError> {
             }
         }
         _ => print(&context.output.document(suite)?)?,
+    }
+    for case in suite["cases"].as_array().into_iter().flatten() {
+        if let (Some(name), Some(instead)) = (case["case"].as_str(), case["instead"].as_str()) {
+            context.output.say(format!("{name} was tried by a substitute: {instead}"));
+        }
     }
     let count = |what: &str| suite[what].as_u64().unwrap_or_default();
     let (held, not_offered, failed) = (count("passed"), count("not_offered"), count("failed"));

@@ -91,5 +91,6 @@ fn case_view(result: CaseResult) -> CaseView {
         chip: result.chip.map(|kind| kind.code().to_owned()),
         state: result.state().to_owned(),
         failure: result.failure,
+        instead: result.instead.map(str::to_owned),
     }
 }

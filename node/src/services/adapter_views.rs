@@ -210,4 +210,7 @@ pub struct CaseView {
     pub state: String,
     /// What went wrong, where it did not hold.
     pub failure: Option<String>,
+    /// What was tried in its place, where the case itself could not be brought about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead: Option<String>,
 }
