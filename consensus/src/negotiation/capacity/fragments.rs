@@ -3,6 +3,9 @@
 //!
 //! Source: Weng et al., "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fragmentation Gradient Descent",
 //! USENIX ATC 2023. Shapes weigh by how often they were asked; the unit is thousandths of a chip.
+//!
+//! The paper asks what the next task could not use. Here the tasks after it count too: a server with eight free chips and cores
+//! for two loses six, although any one task still fits.
 
 use super::super::shape::Shape;
 use super::chips::{ServerFree, WHOLE};
@@ -41,12 +44,15 @@ impl Shapes {
         self.seen.iter().map(|seen| (&seen.shape, &seen.quantity))
     }
 
-    /// Free thousandths of chips on a server that the shapes could not use, summed over asks.
+    /// Free thousandths of chips on a server that the shapes could not use, and half of those that lack cores or memory in
+    /// the long run, summed over asks.
     pub fn unusable(&self, free: &ServerFree, chip: Option<&ChipModel>) -> u64 {
         if free.sum.chip_milli == 0 {
             return 0;
         }
         let largest = free.largest();
+        // By half, since tasks that are content with fewer cores may still come.
+        let starved = self.starved(&free.sum, chip) / 2;
         let of = |seen: &Seen| {
             let shape = &seen.quantity;
             if !largest.fits(shape) || !seen.shape.runs_on(chip) {
@@ -58,7 +64,23 @@ impl Shapes {
                 free.chips.iter().map(|chip| u64::from(*chip)).filter(|chip| *chip < least).sum()
             }
         };
-        self.seen.iter().filter(|seen| seen.quantity.chip_milli > 0).map(|seen| seen.count * of(seen)).sum()
+        self.seen.iter().filter(|seen| seen.quantity.chip_milli > 0).map(|seen| seen.count * (of(seen) + starved)).sum()
+    }
+
+    /// Free thousandths of chips that are left when the usual mix of shapes has used up the cores or the memory.
+    fn starved(&self, free: &Quantity, chip: Option<&ChipModel>) -> u64 {
+        let (mut chips, mut cpu, mut memory) = (0_u128, 0_u128, 0_u128);
+        for seen in self.seen.iter().filter(|seen| seen.quantity.chip_milli > 0 && seen.shape.runs_on(chip)) {
+            let times = |amount: u64| u128::from(amount) * u128::from(seen.count);
+            chips += times(seen.quantity.chip_milli);
+            cpu += times(seen.quantity.cpu_milli);
+            memory += times(seen.quantity.memory_bytes);
+        }
+        let fed_by = |free: u64, asked: u128| {
+            let milli = u128::from(free).saturating_mul(chips).checked_div(asked);
+            milli.and_then(|milli| u64::try_from(milli).ok()).unwrap_or(u64::MAX)
+        };
+        free.chip_milli.saturating_sub(fed_by(free.cpu_milli, cpu).min(fed_by(free.memory_bytes, memory)))
     }
 
     /// From two sums of [`Self::unusable`]: by how many thousandths of a chip the later is more fragmented, for the mean

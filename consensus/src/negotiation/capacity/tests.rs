@@ -138,7 +138,16 @@ fn a_task_that_would_strand_chips_costs_their_fragmentation() {
     let harmless = book.would_take(0, 0, &need(1_000, 0)).unwrap();
     let greedy = book.would_take(0, 0, &need(95_000, 0)).unwrap();
     assert_eq!(harmless.fragmentation, 0);
-    assert_eq!(greedy.fragmentation, 2_000 * 1024);
+    // Both chips are lost to the next task, and the one core that is left feeds an eighth of one.
+    assert_eq!(greedy.fragmentation, (2_000 + (2_000 - 125) / 2) * 1024);
+}
+
+#[test]
+fn chips_that_will_lack_cores_count_while_one_more_task_still_fits() {
+    let book = book(1, 8, &[need(8_000, 1_000)]);
+    let added = |cpu_milli| book.would_take(0, 0, &need(cpu_milli, 0)).unwrap().fragmentation;
+    assert_eq!(added(32_000), 0, "64 cores are enough for eight");
+    assert_eq!(added(80_000), 6_000 / 2 * 1024, "16 are enough for two");
 }
 
 proptest! {
