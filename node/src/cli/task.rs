@@ -146,7 +146,9 @@ pub enum TaskCommand {
         file: String,
     },
     /// Every place where a datum was, over the tasks that this node took in or is a custodian of.
-    #[command(after_help = "Example:\n  causeway task audit sha256:$(sha256sum < data.csv | cut -c-64) --all")]
+    #[command(
+        after_help = "Example:\n  causeway task audit sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824 --all"
+    )]
     Audit {
         /// The digest of an input, an output or a log: `sha256:` and 64 hexadecimal digits.
         digest: ContentDigest,

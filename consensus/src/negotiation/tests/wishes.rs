@@ -132,6 +132,8 @@ fn a_spread_outlasts_the_origins_restart() {
     let first: Vec<usize> = (0..12).map(|n| placed(&mut net, n, &shard(n)).unwrap()).collect();
     net.crash(0);
     net.start(0);
+    // Its tasks go on once their new epoch is on disk.
+    net.settle();
     net.gossip();
     for (n, first) in (0..).zip(first) {
         assert_ne!(placed(&mut net, n + 12, &shard(n)).unwrap(), first, "shard {n}");
