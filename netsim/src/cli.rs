@@ -243,7 +243,11 @@ pub fn run() -> anyhow::Result<bool> {
             Ok(true)
         }
         Verb::Compare { one, other } => {
-            print!("{}", evaluate::side_by_side(&read_report(&one)?, &read_report(&other)?));
+            let (mut left, mut right) = (read_report(&one)?, read_report(&other)?);
+            if left.title == right.title {
+                (left.title, right.title) = (one.display().to_string(), other.display().to_string());
+            }
+            print!("{}", evaluate::side_by_side(&left, &right));
             Ok(true)
         }
         Verb::Report { report, out } => {

@@ -80,7 +80,7 @@ pub fn summary(report: &Report) -> String {
 /// Two reports side by side.
 pub fn side_by_side(one: &Report, other: &Report) -> String {
     type Pick = fn(&Report) -> f64;
-    let rows: [(&str, Pick); 20] = [
+    let rows: [(&str, Pick); 21] = [
         ("tasks submitted", |r| r.tasks.submitted as f64),
         ("tasks placed", |r| r.tasks.placed as f64),
         ("tasks completed", |r| r.tasks.completed as f64),
@@ -98,6 +98,7 @@ pub fn side_by_side(one: &Report, other: &Report) -> String {
         ("messages per placement, p99", |r| r.messages_per_placement.p99),
         ("chips allocated at the end, %", |r| r.capacity.chips_allocated * 100.0),
         ("chips utilisation, %", |r| r.capacity.chips_utilisation * 100.0),
+        ("pooling rate, %", |r| r.capacity.pooling_rate * 100.0),
         ("cost, CNY", |r| r.cost),
         ("carbon, kg", |r| r.carbon_kg),
         ("fairness of waiting", |r| r.fairness_waiting),

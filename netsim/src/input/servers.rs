@@ -86,6 +86,7 @@ impl ServerRow {
 /// [`InputError`].
 pub fn read_servers(path: &Path, sites: &[Site]) -> Result<Vec<ServerRow>, InputError> {
     let table = Table::read(path, &["site", "cpu_milli", "memory_mib", "chip_model", "chips"])?;
+    table.refuse_misspelt(&["count", "class", "access"])?;
     let index: BTreeMap<&str, usize> = sites.iter().enumerate().map(|(i, site)| (site.id.as_str(), i)).collect();
     table
         .rows()

@@ -107,11 +107,13 @@ impl Table {
         let header = reader.headers().map_err(|error| broken(&error))?.clone();
         let named: BTreeMap<String, usize> =
             header.iter().enumerate().map(|(i, name)| (name.trim_start_matches('\u{feff}').to_owned(), i)).collect();
-        for column in columns {
-            if !named.contains_key(*column) {
-                let have = header.iter().collect::<Vec<_>>().join(", ");
-                return Err(InputError::Column { file: file.to_owned(), column: (*column).to_owned(), have });
+        let missing: Vec<&str> = columns.iter().copied().filter(|column| !named.contains_key(*column)).collect();
+        if let Some((column, others)) = missing.split_first() {
+            let mut have = header.iter().collect::<Vec<_>>().join(", ");
+            if !others.is_empty() {
+                have = format!("{have}; missing as well: {}", others.join(", "));
             }
+            return Err(InputError::Column { file: file.to_owned(), column: (*column).to_owned(), have });
         }
         let mut rows = Vec::new();
         for record in reader.records() {
@@ -124,6 +126,21 @@ impl Table {
             rows.push(record);
         }
         Ok(Self { file: file.to_owned(), columns: named, rows })
+    }
+
+    /// Refuses a column that is one slip of the hand away from an `optional` one: ignored, it would change results unnoticed.
+    ///
+    /// # Errors
+    /// [`InputError::Csv`] with both names.
+    pub fn refuse_misspelt(&self, optional: &[&str]) -> Result<(), InputError> {
+        for meant in optional.iter().filter(|meant| !self.has(meant)) {
+            let near = |name: &&String| strsim::damerau_levenshtein(&name.to_lowercase(), meant) <= 1;
+            if let Some(name) = self.columns.keys().find(near) {
+                let what = format!("column `{name}` is unknown; did you mean `{meant}`?");
+                return Err(InputError::Csv { file: self.file.clone(), line: 1, what });
+            }
+        }
+        Ok(())
     }
 
     /// Its rows in order.
@@ -192,5 +209,20 @@ impl Row<'_> {
         let expected = format!("a number from {least} to {most}");
         let value: f64 = self.number(column, &expected)?;
         if (least..=most).contains(&value) { Ok(value) } else { Err(self.wrong(column, expected)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_missing_columns_are_named_and_a_misspelt_one_is_not_ignored() {
+        let parse = |columns: &[&str]| Table::parse("v.csv", b"acess,country\n", columns);
+        let error = parse(&["site", "chips"]).unwrap_err().to_string();
+        assert!(error.contains("`site` is missing") && error.ends_with("missing as well: chips"), "{error}");
+        let table = parse(&[]).unwrap();
+        assert!(table.refuse_misspelt(&["count"]).is_ok());
+        assert!(table.refuse_misspelt(&["access"]).unwrap_err().to_string().contains("did you mean `access`"));
     }
 }

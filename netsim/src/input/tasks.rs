@@ -91,7 +91,11 @@ fn read_task(row: &Row<'_>, sites: &BTreeMap<&str, usize>) -> Result<TaskRow, In
         return Err(row.wrong("variants", "at most 8"));
     }
     let model = row.text("chip_model");
-    let residency = row.text("residency").split('|').filter(|text| !text.is_empty()).map(str::to_owned).collect();
+    let residency: Vec<String> =
+        row.text("residency").split('|').filter(|text| !text.is_empty()).map(str::to_owned).collect();
+    if residency.iter().any(|country| country.len() != 2) {
+        return Err(row.wrong("residency", "countries of two letters joined by `|`: sites have no provinces"));
+    }
     Ok(TaskRow {
         submit_s: row.within("submit_s", 0.0, 1e9)?,
         duration_s: row.within("duration_s", 0.0, 1e9)?,

@@ -91,7 +91,7 @@ async fn show(client: &Client, output: &Output, answer: &Value) -> Result<(), Cl
     let record = &answer["record"];
     output.list(&record["places"], &COLUMNS[2..], "region")?;
     let [task, by, at] = ["task", "stated_by", "at"].map(|field| text_at(record, field));
-    output.say(format!("task {task}: stated by {by} at {at}, signed with its key {key}"));
+    output.say(format!("task {task}: stated by {by} at {at}, signed with its key {key}: verified"));
     tell_gaps(output, record);
     Ok(())
 }
