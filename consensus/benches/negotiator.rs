@@ -1,6 +1,7 @@
 //! The negotiator alone, without network, disk and signatures: placements a second on one core, from the submission to the
 //! recorded end, and the memory of pending tasks.
 
+use consensus::custody::Durability;
 use consensus::negotiation::{
     Action, Input, Message, Need, NegotiationConfig, Negotiator, OwnPool, PersistId, RunNotice, RunOrder, RunOutcome,
     Scores, Submission, Wishes,
@@ -80,7 +81,10 @@ impl Regions {
     fn new(servers: u32) -> Self {
         let machine = |index: usize| {
             let me = MemberId(index as u64 + 1);
-            let mut machine = Negotiator::new(me, 1, NegotiationConfig::default(), Dictionary::first(), index as u64);
+            // The negotiation alone: nothing here carries the custodians' messages.
+            let mut config = NegotiationConfig::default();
+            config.custody.durability = Durability::Local;
+            let mut machine = Negotiator::new(me, 1, config, Dictionary::first(), index as u64);
             machine.handle(Now::default(), Input::Pools(vec![pool(if index == 0 { 0 } else { servers })]));
             machine
         };
@@ -142,10 +146,11 @@ fn placements(c: &mut Criterion) {
                 regions.now_ms = next / 50;
                 regions.feed(0, numbered(&template, next));
             }
+            // before any rate is printed
+            assert_eq!(regions.ended, next, "every task was placed and ended");
             began.elapsed()
         });
     });
-    assert_eq!(regions.ended, next, "every task was placed and ended");
     group.finish();
 }
 

@@ -1,6 +1,7 @@
 //! How many placements a second two machines make of each other without network and disk: the machine's own cost.
 
 use crate::testing::{place, pool, submission, task};
+use consensus::custody::Durability;
 use consensus::negotiation::{
     Action, Input, Message, NegotiationConfig, Negotiator, PersistId, RunNotice, RunOrder, RunOutcome,
 };
@@ -62,7 +63,10 @@ pub fn place_many(tasks: u64, regions: usize) -> Placed {
     for index in 0..regions {
         let me = MemberId(index as u64 + 1);
         let seed = index as u64;
-        let mut machine = Negotiator::new(me, 1, NegotiationConfig::default(), Dictionary::first(), seed);
+        // The negotiation alone: nothing here carries the custodians' messages.
+        let mut config = NegotiationConfig::default();
+        config.custody.durability = Durability::Local;
+        let mut machine = Negotiator::new(me, 1, config, Dictionary::first(), seed);
         let servers = if index == 0 { 0 } else { 64 };
         machine.handle(Now::default(), Input::Pools(vec![pool("p", servers, 0)]));
         pair.machines.push(machine);
@@ -87,4 +91,12 @@ pub fn place_many(tasks: u64, regions: usize) -> Placed {
         pair.feed(0, Input::Submit(Box::new(one)));
     }
     Placed { tasks: pair.ended, took: began.elapsed() }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn what_is_timed_is_placed_and_ended() {
+        assert_eq!(super::place_many(100, 5).tasks, 100);
+    }
 }
