@@ -36,7 +36,8 @@ do_up() {
   printf '[storage]\ndriver = "vfs"\nrunroot = "%s"\ngraphroot = "%s"\n' "$STATE/run" "$STATE/graph" >"$CONTAINERS_STORAGE_CONF"
   printf '[containers]\nnetns = "host"\n[engine]\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\nruntime = "runc"\n' >"$CONTAINERS_CONF"
   rm -f "$socket"
-  podman system service --time 0 "unix://$socket" >"$STATE/log" 2>&1 &
+  # conmon leaves a file `oom` where the service was started
+  env -C "$STATE" podman system service --time 0 "unix://$socket" >"$STATE/log" 2>&1 &
   printf '%s\n' $! >"$STATE/pid"
   until_true 30 podman --url "unix://$socket" version || { tail -n 5 "$STATE/log" >&2; do_down; die "it does not start"; }
   say "up at $socket"
