@@ -1,7 +1,8 @@
 //! Custody with real processes: a task outlives the node that took it in, and has one result.
 
-use cpi::ids::ContentDigest;
-use e2e::ring::{PATIENCE, Ring, RingOptions, ended, files_below, history, holds, output, shell_task, submit, until};
+use e2e::ring::{
+    PATIENCE, Ring, RingOptions, causeway, ended, files_below, history, holds, input, output, shell_task, submit, until,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -210,12 +211,8 @@ async fn inputs_and_results_can_be_read_on_no_disk_once_their_task_has_ended() {
     let mut ring = Ring::start(options()).await.expect("starts");
     let client = ring.client(0).expect("runs");
     let content = format!("{INPUT}\n").repeat(15_000);
-    let digest = ContentDigest::of(content.as_bytes());
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), &content).expect("writes");
-    client.upload(digest, file.path(), |_| {}).await.expect("the input is taken");
     let mut document = shell_task("sealed", "tr a-z A-Z < in > out; head -n 9 out", &["r1"]);
-    document["inputs"] = json!([{ "path": "in", "digest": digest.to_string(), "size_bytes": content.len() }]);
+    document["inputs"] = json!([input(&client, "in", content.as_bytes()).await.expect("is taken")]);
     let task = submit(&client, &document, "sealed").await.expect("is accepted");
     let done = ended(&client, task["id"].as_str().expect("an id"), PATIENCE).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
@@ -243,4 +240,34 @@ async fn inputs_and_results_can_be_read_on_no_disk_once_their_task_has_ended() {
         let whole = |file: &std::path::PathBuf| file.metadata().is_ok_and(|about| about.len() > content.len() as u64);
         assert!(kept.iter().any(whole), "node {at} has nothing sealed: {kept:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost() {
+    let mut ring = Ring::start(RingOptions { nodes: 3, ..options() }).await.expect("starts");
+    let provider = ring.nodes[1].data_dir.clone();
+    let pool = |verb| assert!(causeway(&provider, &["pool", verb, "main"]).expect("runs").status.success());
+    pool("cordon");
+    let (origin, keeper) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
+    let mut document = shell_task("copied", "cat in in > out", &["r1"]);
+    document["inputs"] = json!([input(&origin, "in", b"42").await.expect("is taken")]);
+    // who has the content already fetches nothing, and confirms all the same
+    input(&ring.client(2).expect("runs"), "in", b"42").await.expect("is taken");
+    freeze(&ring, 2, true);
+    let task = submit(&origin, &document, "copied").await.expect("is accepted");
+    assert_eq!(task["inputs_kept"], "unconfirmed", "{task}");
+    freeze(&ring, 2, false);
+    let id = task["id"].as_str().expect("it has an id");
+    let path = format!("/v1/tasks/{id}");
+    for client in [&origin, &keeper] {
+        let waits_copied = |task: Value| task["inputs_kept"] == "copied" && task["state"] == "pending";
+        until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(waits_copied) }).await.expect("is copied");
+    }
+
+    ring.nodes[0].kill().expect("dies");
+    pool("uncordon");
+    let done = ended(&keeper, id, PATIENCE).await.expect("ends");
+    assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
+    until(PATIENCE, || async { output(&keeper, &done, "out").await.is_ok() }).await.expect("its result comes here");
+    assert_eq!(output(&keeper, &done, "out").await.expect("is here"), b"4242");
 }

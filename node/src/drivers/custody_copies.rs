@@ -1,7 +1,8 @@
 //! Contents that a custodian keeps beside a task's record: its inputs while it is open, its results once it is closed.
 //!
 //! Copies are best effort and never hold a task up. A task whose contents are larger than [`COPIED_BYTES_MAX`] has them
-//! at its origin (inputs) or at whoever decided for it (results) alone; a submitter is told so.
+//! at its origin (inputs) or at whoever decided for it (results) alone; a submitter is told so. Inputs count as
+//! copied only once their custodians have confirmed it.
 
 use crate::drivers::negotiation::{ResultFetcher, TaskBoard};
 use consensus::negotiation::{FileRef, Record, TaskRecord};
@@ -59,14 +60,14 @@ impl Copies {
                 _ => None,
             });
             if let Some(files) = kept.and_then(|kept| inputs_to_copy(kept)) {
-                self.copy(custody.task, holder, files);
+                self.copy(custody.task, holder, files, vec![self.me, custody.origin]);
             }
             let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
             if let Some(outcome) = outcome {
                 let files: Vec<FileRef> = outcome.outputs.iter().chain(&outcome.logs).cloned().collect();
                 let bytes = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size_bytes));
                 if bytes <= COPIED_BYTES_MAX {
-                    self.copy(custody.task, holder, files);
+                    self.copy(custody.task, holder, files, Vec::new());
                 } else if board.task(custody.task).is_ok_and(|t| t.is_some()) {
                     tracing::info!(task_id = %custody.task, bytes, "results are too large to be copied");
                 }
@@ -74,25 +75,43 @@ impl Copies {
         }
     }
 
-    fn copy(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) {
+    /// Brings `files` here, then confirms that to each of `told`.
+    fn copy(&self, task: TaskId, from: MemberId, files: Vec<FileRef>, told: Vec<MemberId>) {
         if files.is_empty() {
             return;
         }
         let (fetcher, slots) = (Arc::clone(&self.fetcher), Arc::clone(&self.slots));
         tokio::spawn(async move {
-            let Ok(_slot) = slots.acquire().await else { return };
-            let mut pause = PAUSE;
-            for attempt in 1..=TRIES {
-                match fetcher.fetch_results(task, from, files.clone()).await {
-                    Ok(()) => return,
-                    Err(reason) => {
-                        tracing::debug!(task_id = %task, member = %from, attempt, %reason, "contents are not copied yet");
-                    }
+            let Ok(slot) = slots.acquire().await else { return };
+            let fetch = || async {
+                let fetched = fetcher.fetch_results(task, from, files.clone()).await;
+                if let Err(reason) = &fetched {
+                    tracing::debug!(task_id = %task, member = %from, %reason, "contents are not copied yet");
                 }
-                tokio::time::sleep(pause).await;
-                pause *= 2;
+                fetched.is_ok()
+            };
+            if !insist(fetch).await {
+                tracing::warn!(task_id = %task, member = %from, "contents of a kept task could not be copied");
+                return;
             }
-            tracing::warn!(task_id = %task, member = %from, "contents of a kept task could not be copied");
+            // an origin that does not answer holds no other copy up
+            drop(slot);
+            for member in told {
+                if !insist(|| fetcher.confirm_copy(task, member)).await {
+                    tracing::debug!(task_id = %task, %member, "a copy could not be confirmed");
+                }
+            }
         });
     }
+}
+
+/// Whether one of [`TRIES`] attempts succeeds.
+async fn insist<F: Future<Output = bool>>(attempt: impl Fn() -> F) -> bool {
+    for failed in 0..TRIES {
+        if attempt().await {
+            return true;
+        }
+        tokio::time::sleep(PAUSE * (1 << failed)).await;
+    }
+    false
 }

@@ -243,8 +243,9 @@ impl Placement {
         let (dictionary, release) = (Arc::clone(&parts.dictionary), parts.release.clone());
         tasks.spawn(follow_dictionary(dictionary, release, negotiation.clone(), stop.clone()));
 
-        let board = Arc::clone(negotiation.board());
-        let bulk = ArtifactServer::new(store.clone(), move |member, task| board.takes_part(member, task));
+        let (board, copies) = (Arc::clone(negotiation.board()), Arc::clone(negotiation.board()));
+        let bulk = ArtifactServer::new(store.clone(), move |member, task| board.takes_part(member, task))
+            .noting_copies(move |member, task| copies.note_copy(member, task));
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),
             members: members.clone(),

@@ -284,6 +284,7 @@ mod tests {
             summary: Summary { events, ..Summary::default() },
             durability: Durability::Quorum,
             past_runs: Vec::new(),
+            copies: [].into(),
         }
     }
 

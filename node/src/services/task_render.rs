@@ -10,8 +10,8 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
 
-/// A task as people see it, without its footprint.
-pub fn task_view(task: &BoardTask, members: &KnownMembers) -> TaskView {
+/// A task as people see it at the node `me`, without its footprint.
+pub fn task_view(task: &BoardTask, me: MemberId, members: &KnownMembers) -> TaskView {
     let (record, custody, summary) = (&task.record, &task.custody, &task.summary);
     let name = serde_json::from_slice::<TaskSpec>(&record.document).map_or_else(|_| String::new(), |spec| spec.name);
     let place = custody.binding.as_ref().map(|binding| PlaceView {
@@ -26,9 +26,15 @@ pub fn task_view(task: &BoardTask, members: &KnownMembers) -> TaskView {
     // A result is shown once enough custodians hold its digest.
     let end = custody.end.as_ref().filter(|_| summary.state.is_ended());
     let outcome = end.and_then(|end| end.outcome.as_ref());
+    // Any custodian may be the one that adopts the task. The origin hears from all; another knows of its own copy alone.
+    let is_copied = match me == custody.origin {
+        true => custody.custodians.iter().all(|member| *member == me || task.copies.contains(member)),
+        false => task.copies.contains(&me),
+    };
     let inputs = match inputs_to_copy(record) {
         Some(files) if files.is_empty() => "none",
-        Some(_) if custody.custodians.len() > 1 => "copied",
+        Some(_) if custody.custodians.len() > 1 && is_copied => "copied",
+        Some(_) if custody.custodians.len() > 1 => "unconfirmed",
         _ => "origin_only",
     };
     // While a lost custodian is replaced, the set before has to agree to everything, too.

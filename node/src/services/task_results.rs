@@ -130,6 +130,10 @@ impl ResultFetcher for ArtifactFetcher {
             Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
         }
     }
+
+    async fn confirm_copy(&self, task: TaskId, to: MemberId) -> bool {
+        self.send_receipt(to, task).await
+    }
 }
 
 fn why_not_fetched(error: &FetchError, path: &str) -> Reason {

@@ -156,8 +156,9 @@ pub struct TaskView {
     pub custodians: Vec<String>,
     /// The custodian that decides for it now.
     pub holder: String,
-    /// Where the inputs are kept: `none`, `copied` to the custodians, or `origin_only`: then the task may end as
-    /// `input_lost` if its origin is lost.
+    /// Where the inputs are kept: `none`; `copied` once all custodians have confirmed their copies (another custodian than the
+    /// origin speaks of its own); `unconfirmed` before that; `origin_only` where no copies are made. With the last two the task
+    /// may end as `input_lost` if its origin is lost.
     pub inputs_kept: String,
     /// Whether somebody asked to cancel it.
     pub cancel_requested: bool,

@@ -317,7 +317,7 @@ impl TaskService {
     }
 
     pub(super) fn view(&self, task: &BoardTask) -> TaskView {
-        TaskView { carbon: self.carbon(task), ..task_view(task, &self.parts.members) }
+        TaskView { carbon: self.carbon(task), ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
     }
 
     pub(super) fn find(&self, id: TaskId) -> Result<BoardTask, TaskError> {

@@ -11,7 +11,7 @@ mod tasks;
 pub use self::files::{Disk, files_below, holds};
 pub use self::options::{RingOptions, enterprise, identifier, identifier_of};
 pub use self::programs::{binary, causeway, command, kill_runs_below, processes_below};
-pub use self::tasks::{ended, history, output, shell_task, submit};
+pub use self::tasks::{ended, history, input, output, shell_task, submit};
 
 use self::options::{MeshPlace, config_text, detours};
 use crate::ports::Port;

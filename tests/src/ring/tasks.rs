@@ -2,6 +2,7 @@
 
 use super::{LOOK_EVERY, items};
 use anyhow::{Context as _, anyhow, bail};
+use cpi::ids::ContentDigest;
 use futures::future::BoxFuture;
 use node::cli::{CliError, Client, Extra};
 use serde_json::{Value, json};
@@ -18,6 +19,17 @@ pub fn shell_task(name: &str, script: &str, regions: &[&str]) -> Value {
         "max_runtime": "60s",
         "retry": { "max_attempts": 10 },
     })
+}
+
+/// Uploads `content` and returns it as an entry of a document's `inputs`.
+///
+/// # Errors
+/// The node does not take it.
+pub async fn input(client: &Client, path: &str, content: &[u8]) -> anyhow::Result<Value> {
+    let (digest, file) = (ContentDigest::of(content), tempfile::NamedTempFile::new()?);
+    std::fs::write(file.path(), content)?;
+    client.upload(digest, file.path(), |_| {}).await.map_err(|error| anyhow!("{error}"))?;
+    Ok(json!({ "path": path, "digest": digest.to_string(), "size_bytes": content.len() }))
 }
 
 /// Submits a document; a connection that breaks is an error, as it is for a person.

@@ -37,6 +37,8 @@ pub struct BoardTask {
     pub durability: Durability,
     /// Runs that this node saw end without their result counting, in their order.
     pub past_runs: Vec<Arc<EndedRun>>,
+    /// Custodians that confirmed to this node that they have its inputs. In memory only: what is forgotten is not promised.
+    pub copies: BTreeSet<MemberId>,
 }
 
 impl BoardTask {
@@ -97,7 +99,14 @@ impl Inner {
         let custody = Arc::new(CustodyRecord::submitted(id, Vec::new(), MemberId(0)));
         let summary = Summary { submitted: record.submitted, ..Summary::default() };
         let durability = Durability::Local;
-        let task = BoardTask { record: Arc::new(record), custody, summary, durability, past_runs: Vec::new() };
+        let task = BoardTask {
+            record: Arc::new(record),
+            custody,
+            summary,
+            durability,
+            past_runs: Vec::new(),
+            copies: BTreeSet::new(),
+        };
         self.tasks.insert(id, task);
         self.place(id, None, TaskState::Pending);
     }
@@ -152,7 +161,7 @@ impl TaskBoard {
         inner.place(record.task, None, summary.state);
         let durability = custody.quorum().durability();
         let (kept, held) = (Arc::new(record.clone()), Arc::new(custody.clone()));
-        let task = BoardTask { record: kept, custody: held, summary, durability, past_runs };
+        let task = BoardTask { record: kept, custody: held, summary, durability, past_runs, copies: BTreeSet::new() };
         if let Some(binding) = &custody.binding {
             inner.asked.entry(record.task).or_default().insert(binding.provider);
         }
@@ -228,6 +237,7 @@ impl TaskBoard {
                             // Adopted, claimed or kept for another: two disks have it.
                             task.durability = custody.quorum().durability();
                         }
+                        task.copies.retain(|member| custody.is_seated(*member));
                         task.custody = Arc::from(custody);
                     }
                     if ended {
@@ -292,6 +302,14 @@ impl TaskBoard {
         }
     }
 
+    /// Notes that a member has the inputs of a task. False where it is not known as a custodian of it.
+    pub fn note_copy(&self, member: MemberId, task: TaskId) -> bool {
+        let mut inner = self.write();
+        let Some(task) = inner.tasks.get_mut(&task).filter(|task| task.custody.is_seated(member)) else { return false };
+        task.copies.insert(member);
+        true
+    }
+
     /// Notes that a member was asked to commit, or was awarded: it may fetch the task's inputs.
     pub fn note_asked(&self, task: TaskId, member: MemberId) {
         self.write().asked.entry(task).or_default().insert(member);
@@ -340,7 +358,14 @@ impl TaskBoard {
         };
         let summary = self.records.summary(id)?.unwrap_or_default();
         let (durability, past_runs) = (custody.quorum().durability(), self.past_runs(&custody)?);
-        Ok(Some(BoardTask { record: Arc::new(record), custody: Arc::new(custody), summary, durability, past_runs }))
+        Ok(Some(BoardTask {
+            record: Arc::new(record),
+            custody: Arc::new(custody),
+            summary,
+            durability,
+            past_runs,
+            copies: BTreeSet::new(),
+        }))
     }
 
     fn past_runs(&self, custody: &CustodyRecord) -> Result<Vec<Arc<EndedRun>>, TaskRecordsError> {

@@ -16,6 +16,11 @@ pub trait ResultFetcher: Send + Sync {
     /// # Errors
     /// Why it could not; a retryable code is tried again.
     async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<(), Reason>;
+
+    /// Tells a member that the inputs of a task are kept here. Returns whether it noted that.
+    async fn confirm_copy(&self, _task: TaskId, _to: MemberId) -> bool {
+        false
+    }
 }
 
 /// Results that were brought here, or could not be.

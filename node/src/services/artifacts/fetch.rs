@@ -2,7 +2,7 @@
 
 use super::draft::{Draft, Turn};
 use super::error::PutError;
-use super::protocol::{Answer, Ask};
+use super::protocol::{Answer, Ask, Receipt};
 use super::store::ArtifactStore;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -165,6 +165,12 @@ impl ArtifactFetcher {
             running.remove(&digest);
         }
         fetched
+    }
+
+    /// Tells `member`, which may be this one, that the inputs of `task` are kept here. Returns whether it noted that.
+    pub async fn send_receipt(&self, member: MemberId, task: TaskId) -> bool {
+        let answer = async { self.opener.open_stream(member, Receipt(task).to_header()).await?.read_u8().await };
+        matches!(tokio::time::timeout(STALL, answer).await, Ok(Ok(1)))
     }
 
     /// Whether it is here and opens: one that was altered, or whose key is gone, is fetched again.

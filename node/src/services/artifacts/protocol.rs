@@ -7,6 +7,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// What the header of every artifact stream begins with, among the bulk streams of a node.
 pub(super) const TAG: &[u8] = b"artifact";
+/// What the header of a receipt begins with. A release that knows none takes it for an ask of another version, and drops it.
+const RECEIPT_TAG: &[u8] = b"artifact-kept";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
 
@@ -34,6 +36,20 @@ impl Ask {
 
     pub fn from_header(header: &[u8]) -> Result<Self, codec::CodecError> {
         codec::decode(VERSION, header.strip_prefix(TAG).unwrap_or_default(), HEADER_BYTES_MAX)
+    }
+}
+
+/// A custodian says that all inputs of a task are on its disk, and pinned. The answer is one byte: 1 where that was noted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Receipt(pub TaskId);
+
+impl Receipt {
+    pub fn to_header(self) -> bytes::Bytes {
+        [RECEIPT_TAG, &self.0.0].concat().into()
+    }
+
+    pub fn from_header(header: &[u8]) -> Option<Self> {
+        Some(Self(TaskId(header.strip_prefix(RECEIPT_TAG)?.try_into().ok()?)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The giving side: hands a content to a member that takes part in a task which names it.
 
-use super::protocol::{Answer, Ask};
+use super::protocol::{Answer, Ask, Receipt};
 use super::store::ArtifactStore;
 use crate::mesh::{BulkHandler, BulkStream};
 use async_trait::async_trait;
@@ -14,23 +14,37 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 const STALL: Duration = Duration::from_secs(60);
 
 type TakesPart = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
+type NoteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 
 /// Serves artifact streams.
 #[derive(Clone)]
 pub struct ArtifactServer {
     store: ArtifactStore,
     takes_part: Arc<TakesPart>,
+    note_copy: Arc<NoteCopy>,
 }
 
 impl ArtifactServer {
     /// `takes_part` says whether a member was asked for or awarded one of this origin's tasks: such a member may fetch
     /// what the task pins, beside the readers that the pin names.
     pub fn new(store: ArtifactStore, takes_part: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
-        Self { store, takes_part: Arc::new(takes_part) }
+        Self { store, takes_part: Arc::new(takes_part), note_copy: Arc::new(|_, _| false) }
+    }
+
+    /// Tells `note` of each member that says it keeps the inputs of a task; it answers whether that counts.
+    #[must_use]
+    pub fn noting_copies(self, note: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
+        Self { note_copy: Arc::new(note), ..self }
     }
 
     /// Serves one stream that `from` opened with `header`.
     pub async fn serve(&self, from: MemberId, header: &[u8], mut stream: impl AsyncRead + AsyncWrite + Unpin + Send) {
+        if let Some(Receipt(task)) = Receipt::from_header(header) {
+            // who hears no answer says it again
+            let _ = stream.write_u8((self.note_copy)(from, task).into()).await;
+            let _ = stream.shutdown().await;
+            return;
+        }
         let ask = match Ask::from_header(header) {
             Ok(ask) => ask,
             Err(error) => {
