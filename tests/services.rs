@@ -49,6 +49,21 @@ async fn a_key_is_one_task_also_after_a_restart_and_never_two_documents() {
     assert_eq!((items(&page).len(), &page["total"]), (1, &serde_json::json!(1)));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_names_its_origin_makes_no_second_task_elsewhere() {
+    let ring = Ring::start(RingOptions { nodes: 2, backend: "fake", ..RingOptions::default() }).await.expect("starts");
+    let (origin, other) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
+    for key in ["origin:m1:key", "origin:r0:key"] {
+        let first = id_of(&submit(&origin, &task("one"), key).await.expect("accepted"));
+        let Err(CliError::Problem(problem)) = submit(&other, &task("one"), key).await else { panic!("{key} is taken") };
+        let problem = serde_json::json!(problem);
+        assert_eq!(problem["reason"], "origin_unreachable", "{problem}");
+        assert!(problem["detail"].to_string().contains("belongs to r0"), "{problem}");
+        assert_eq!(id_of(&submit(&origin, &task("one"), key).await.expect("repeated")), first);
+    }
+    assert_eq!(list(&other, &[]).await.expect("a page")["total"], 0);
+}
+
 async fn list(client: &Client, query: &[(&str, &str)]) -> Result<Value, CliError> {
     client.get("/v1/tasks", query.iter().map(|(name, value)| (*name, Some((*value).to_owned()))).collect()).await
 }

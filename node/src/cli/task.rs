@@ -12,6 +12,7 @@ use super::task_show::{explain_text, plan_text, runs_text};
 use super::{Context, ListArgs, confirm};
 use crate::http::Code;
 use crate::services::task_regions::{check_regions, counts, names_regions};
+use crate::services::tasks::key_for_origin;
 use clap::{Args, Subcommand};
 use cpi::ids::ContentDigest;
 use cpi::task::TaskSpec;
@@ -222,7 +223,7 @@ pub struct RunArgs {
     /// Validate and plan only; nothing is submitted.
     #[arg(long)]
     dry_run: bool,
-    /// Repeats with the same key are the same task.
+    /// Repeats with the same key are the same task at one node. All other nodes refuse a key like `origin:REGION:TEXT`.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
 }
@@ -338,13 +339,14 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
     let (mut spec, _) = read_task(&arguments.file, context).await?;
     let uploads = digest_inputs(&mut spec, &arguments.file)?;
     let client = context.client()?;
+    let origin = own_member(&client).await?;
     if arguments.dry_run {
         let plan = client.post("/v1/plans", document_of(&spec)).await?;
         show_plan(output, &plan)?;
         return Ok(Exit::Ok);
     }
     upload_all(&client, output, uploads).await?;
-    let key = arguments.idempotency_key.unwrap_or_else(|| crate::trace::TraceId::random().to_string());
+    let key = arguments.idempotency_key.unwrap_or_else(|| new_key(origin.as_ref()));
     let submitted = post_task(&client, &spec, arguments.plan, &key).await.inspect_err(|error| {
         if may_be_taken(error) {
             output.say(format!(
@@ -372,6 +374,18 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
         _ => output.one(&task, STATUS, "id")?,
     }
     verdict(&task)
+}
+
+/// The member whose node this is; `None` while it has not heard of its own admission.
+async fn own_member(client: &Client) -> Result<Option<Value>, CliError> {
+    let page = client.list("/v1/members", vec![("limit", Some("1000".to_owned()))], true).await?;
+    Ok(page["items"].as_array().into_iter().flatten().find(|member| member["connection"] == "self").cloned())
+}
+
+/// A key that no other node takes. It names the member's id, which is never given again.
+pub(super) fn new_key(origin: Option<&Value>) -> String {
+    let key = crate::trace::TraceId::random().to_string();
+    origin.map(|origin| key_for_origin(&text_at(origin, "id"), &key)).unwrap_or(key)
 }
 
 /// Submits; a lost connection is tried again with the same key, which makes it the same task.

@@ -1,7 +1,8 @@
 //! Tasks: submitted, planned, read, explained, cancelled. Lists, results and retention have files of their own.
 //!
 //! A task belongs to the node that accepted it. Repeating a submission with the same key of the same principal gives the
-//! same task; the row of the key is on disk together with the task.
+//! same task; the row of the key is on disk together with the task. No other node knows of it: a key that names its origin
+//! is refused everywhere else.
 
 use super::artifacts::{ArtifactStore, PinOwner};
 use super::logs::LogService;
@@ -101,6 +102,15 @@ fn taken_in_by(id: TaskId) -> MemberId {
     MemberId(u64::from(u32::from_be_bytes([a, b, c, d])))
 }
 
+/// An idempotency key that only `origin`, a member's id or region, takes.
+pub fn key_for_origin(origin: &str, key: &str) -> String {
+    format!("origin:{origin}:{key}")
+}
+
+fn origin_of_key(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("origin:")?.split_once(':')?.0)
+}
+
 impl TaskService {
     /// A service over its parts.
     pub fn new(parts: TaskParts) -> Self {
@@ -128,6 +138,9 @@ impl TaskService {
         if idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
             return Err(TaskError::Key);
         }
+        if let Some(origin) = idempotency_key.as_deref().and_then(origin_of_key) {
+            self.check_origin(origin)?;
+        }
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| HandleError::Busy)?;
         let (service, principal) = (Arc::clone(self), principal.to_owned());
         let taking = async move {
@@ -147,6 +160,18 @@ impl TaskService {
         }
         let task = self.find(taken.task)?;
         Ok(Submitted { task: self.view(&task), created: taken.created })
+    }
+
+    /// Refuses the key of another origin: only that one knows whether it has made a task for it.
+    fn check_origin(&self, origin: &str) -> Result<(), TaskError> {
+        let (me, members) = (self.parts.mesh.me(), &self.parts.members);
+        let is_here = origin.parse::<MemberId>().map_or_else(|_| origin == members.region(me), |member| member == me);
+        if is_here {
+            return Ok(());
+        }
+        let region = origin.parse().map_or_else(|_| origin.to_owned(), |member| members.region(member));
+        let why = format!("the idempotency key belongs to {region}, and submissions are not forwarded: ask there");
+        Err(TaskError::Refused(Reason::new(ReasonCode::OriginUnreachable, why)))
     }
 
     /// Finds the task of an earlier submission under the same key, or brings a new one to disk.

@@ -335,3 +335,10 @@ fn every_example_of_the_help_is_taken() {
     walk(&Cli::command(), &mut seen);
     assert!(seen > 30, "{seen} examples were found");
 }
+
+#[test]
+fn a_key_that_is_made_up_names_its_origin() {
+    let key = || task::new_key(Some(&json!({ "id": "m7", "region": "dalian" })));
+    assert!(key().starts_with("origin:m7:"), "{}", key());
+    assert_ne!(key(), key());
+}

@@ -100,7 +100,7 @@ pub struct ListQuery {
 
 /// Submits a task; acknowledged means on disk.
 #[utoipa::path(post, path = "/v1/tasks", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
-    params(SubmitQuery, ("Idempotency-Key" = Option<String>, Header, description = "Repeats with the same key are the same task")),
+    params(SubmitQuery, ("Idempotency-Key" = Option<String>, Header, description = "Repeats with the same key are the same task at one node; all others refuse `origin:MEMBER:TEXT`")),
     responses(
         (status = 201, description = "Accepted", body = TaskView),
         (status = 200, description = "The key was used before: the earlier task; or a dry run", body = TaskView)))]
