@@ -4,7 +4,7 @@
 mod places;
 
 use e2e::openapi::{Api, Inventor, Request};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, submit};
+use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, input, items, shell_task, submit};
 use node::cli::{CliError, Client};
 use node::http::NodeFile;
 use node::http::auth::read_key;
@@ -402,4 +402,23 @@ async fn the_command_line_takes_chips_of_a_later_dictionary_release() {
     let plan = causeway(&folder, &["task", "plan", &wants]).expect("runs");
     let said = String::from_utf8_lossy(&plan.stdout);
     assert!(plan.status.code() == Some(0) && said.contains("chip_unavailable"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_input_teaches_the_speed_of_the_line_and_a_result_that_was_here_does_not() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+    let client = ring.client(0).expect("runs");
+    let long = input(&client, "in", &vec![0; 2 << 20]).await.expect("is taken");
+    let learned = async |document: &Value, key| {
+        let id = id_of(&submit(&client, document, key).await.expect("accepted"));
+        assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+        client.get(&format!("/v1/tasks/{id}/explain"), vec![]).await.expect("answers")["learned"][0].clone()
+    };
+    let same =
+        learned(&shell_task("same", &format!("head -c {} /dev/zero > out", long["size_bytes"]), &["r1"]), "same").await;
+    assert!(same["region"] == "r1" && same["bytes_per_s_max"].is_null(), "{same}");
+    let mut document = shell_task("long", "wc -c in > out", &["r1"]);
+    document["inputs"] = serde_json::json!([input(&client, "in", &vec![1; 2 << 20]).await.expect("is taken")]);
+    let moved = learned(&document, "long").await;
+    assert!(moved["bytes_per_s_max"].as_u64() > Some(0), "{moved}");
 }

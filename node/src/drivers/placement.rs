@@ -244,8 +244,10 @@ impl Placement {
         tasks.spawn(follow_dictionary(dictionary, release, negotiation.clone(), stop.clone()));
 
         let (board, copies) = (Arc::clone(negotiation.board()), Arc::clone(negotiation.board()));
+        let learner = negotiation.clone();
         let bulk = ArtifactServer::new(store.clone(), move |member, task| board.takes_part(member, task))
-            .noting_copies(move |member, task| copies.note_copy(member, task));
+            .noting_copies(move |member, task| copies.note_copy(member, task))
+            .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),
             members: members.clone(),

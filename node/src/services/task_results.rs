@@ -1,6 +1,6 @@
 //! What tasks leave: logs while they run and afterwards, outputs brought here and kept.
 
-use super::artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError};
+use super::artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, Transfer};
 use super::logs::ReadLogError;
 use super::task_error::TaskError;
 use super::task_views::LogPiece;
@@ -115,17 +115,21 @@ impl ResultFetcher for ArtifactFetcher {
         self.store().has(content)
     }
 
-    async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<(), Reason> {
+    async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<Transfer, Reason> {
+        let mut all = Transfer::default();
         for file in &files {
-            self.fetch(from, task, file.digest, file.size_bytes)
+            let one = self
+                .fetch(from, task, file.digest, file.size_bytes)
                 .await
                 .map_err(|error| why_not_fetched(&error, &file.path))?;
+            all.bytes += one.bytes;
+            all.took += one.took;
         }
         let store = self.store().clone();
         let digests: Vec<ContentDigest> = files.iter().map(|f| f.digest).collect();
         let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), digests, []));
         match pinned.await {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(())) => Ok(all),
             Ok(Err(error)) => Err(Reason::new(ReasonCode::DiskFull, error.to_string())),
             Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
         }

@@ -5,10 +5,11 @@ use super::control::{Control, Switch};
 use super::error::{HandleError, SubmitError};
 use super::scorer::Scorer;
 use super::views::{NegotiationGauges, PoolState, ProviderRun, QueueState};
+use crate::services::artifacts::Transfer;
 use crate::trace::TraceId;
 use arc_swap::ArcSwap;
 use consensus::custody::Durability;
-use consensus::negotiation::{Experience, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission};
+use consensus::negotiation::{Experience, Input, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission};
 use cpi::ids::{MemberId, TaskId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,8 +163,14 @@ impl NegotiationHandle {
     ///
     /// # Errors
     /// [`HandleError`].
-    pub async fn feed(&self, input: consensus::negotiation::Input) -> Result<(), HandleError> {
+    pub async fn feed(&self, input: Input) -> Result<(), HandleError> {
         self.send(&self.control, Control::Feed(Box::new(input))).await
+    }
+
+    /// Tells how fast something went to a member. A driver that is busy does without.
+    pub fn note_transfer(&self, member: MemberId, transfer: Transfer) {
+        let moved = Input::Moved { member, bytes: transfer.bytes, ms: transfer.took.as_millis() as u64 };
+        let _ = self.control.try_send(Control::Feed(Box::new(moved)));
     }
 
     async fn send(&self, queue: &mpsc::Sender<Control>, control: Control) -> Result<(), HandleError> {

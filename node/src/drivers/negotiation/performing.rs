@@ -91,13 +91,11 @@ impl Driver {
     pub(super) fn fetch(&self, attempt: Attempt, from: MemberId, files: Vec<FileRef>) {
         let results = Arc::clone(&self.results);
         let fetched = self.fetched.clone();
-        let bytes = files.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add);
         tokio::spawn(async move {
-            let begun = Instant::now();
             let result = results.fetch_results(attempt.task, from, files).await;
-            let moved = result.is_ok().then(|| (from, bytes, begun.elapsed().as_millis() as u64));
+            let moved = result.as_ref().ok().map(|moved| (from, moved.bytes, moved.took.as_millis() as u64));
             // A driver that stopped needs no answer.
-            let _ = fetched.send(Fetched { attempt, result, moved });
+            let _ = fetched.send(Fetched { attempt, result: result.map(drop), moved });
         });
     }
 

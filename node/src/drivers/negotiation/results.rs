@@ -1,5 +1,6 @@
 //! The results of runs, on their way to this origin.
 
+use crate::services::artifacts::Transfer;
 use async_trait::async_trait;
 use consensus::negotiation::{Attempt, FileRef};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -11,11 +12,11 @@ pub trait ResultFetcher: Send + Sync {
     /// Whether a content is in this region's store, whole.
     fn has(&self, content: &ContentDigest) -> bool;
 
-    /// Brings `files` of a run of `task` from `from`, verified and kept.
+    /// Brings `files` of a run of `task` from `from`, verified and kept. Returns what had to be moved for that.
     ///
     /// # Errors
     /// Why it could not; a retryable code is tried again.
-    async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<(), Reason>;
+    async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<Transfer, Reason>;
 
     /// Tells a member that the inputs of a task are kept here. Returns whether it noted that.
     async fn confirm_copy(&self, _task: TaskId, _to: MemberId) -> bool {
@@ -40,9 +41,9 @@ impl ResultFetcher for NoResults {
         false
     }
 
-    async fn fetch_results(&self, _: TaskId, _: MemberId, files: Vec<FileRef>) -> Result<(), Reason> {
+    async fn fetch_results(&self, _: TaskId, _: MemberId, files: Vec<FileRef>) -> Result<Transfer, Reason> {
         match files.first() {
-            None => Ok(()),
+            None => Ok(Transfer::default()),
             Some(file) => Err(Reason::new(ReasonCode::InputLost, format!("{} cannot be brought here", file.path))),
         }
     }

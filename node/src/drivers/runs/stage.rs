@@ -75,7 +75,7 @@ async fn fetch_from_any(
     let mut first = None;
     for member in lease.readers() {
         match fetcher.fetch(member, lease.key.task, digest, size_bytes_max).await {
-            Ok(()) => return Ok(()),
+            Ok(_) => return Ok(()),
             Err(error @ (FetchError::Unreachable { .. } | FetchError::Missing { .. } | FetchError::Denied { .. })) => {
                 first.get_or_insert_with(|| reason_of(&error));
             }

@@ -2,7 +2,7 @@
 
 use super::draft::{Draft, Turn};
 use super::error::PutError;
-use super::protocol::{Answer, Ask, Receipt};
+use super::protocol::{Answer, Ask, Receipt, TIMED_BYTES_MIN, Transfer};
 use super::store::ArtifactStore;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc};
 
 /// Transfers at once, over all members: each has its own window, and a member serves few at once.
@@ -116,7 +116,7 @@ impl Drop for Room {
 }
 
 enum Step {
-    Done,
+    Done(Transfer),
     Broke { came_bytes: u64, error: io::Error },
     Corrupt,
 }
@@ -140,7 +140,8 @@ impl ArtifactFetcher {
     }
 
     /// Brings `digest`, which `task` names, from `member` unless it is here. Verified and on disk when it returns. A member that
-    /// states more than `size_bytes_max` for it means something else, and gets nothing onto this disk.
+    /// states more than `size_bytes_max` for it means something else, and gets nothing onto this disk. Returns what came by the
+    /// stream that completed it: nothing where it was here.
     ///
     /// # Errors
     /// [`FetchError`]. What came of an interrupted transfer is kept and gone on with by the next call.
@@ -150,9 +151,9 @@ impl ArtifactFetcher {
         task: TaskId,
         digest: ContentDigest,
         size_bytes_max: u64,
-    ) -> Result<(), FetchError> {
+    ) -> Result<Transfer, FetchError> {
         if self.is_here(&digest).await {
-            return Ok(());
+            return Ok(Transfer::default());
         }
         if member == self.me {
             return Err(FetchError::Missing { member, digest });
@@ -190,19 +191,19 @@ impl ArtifactFetcher {
         digest: ContentDigest,
         size_bytes_max: u64,
         turn: Turn,
-    ) -> Result<(), FetchError> {
+    ) -> Result<Transfer, FetchError> {
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
         let (mut tries, mut wait, mut corrupt) = (0, BACK_OFF, false);
         let mut draft = None;
         loop {
             if self.is_here(&digest).await {
-                return Ok(());
+                return Ok(Transfer::default());
             }
             if draft.is_none() {
                 draft = Some(self.resume(digest, &turn).await?);
             }
             match self.step(member, task, digest, size_bytes_max, &mut draft).await? {
-                Step::Done => return Ok(()),
+                Step::Done(transfer) => return Ok(transfer),
                 Step::Corrupt if corrupt => return Err(FetchError::Corrupt { member, digest }),
                 // a partial file of long ago may have been the cause: once more from the beginning
                 Step::Corrupt => corrupt = true,
@@ -254,6 +255,7 @@ impl ArtifactFetcher {
     ) -> Result<Step, FetchError> {
         let offset = draft.as_ref().map_or(0, Draft::size_bytes);
         let header = Ask { task, digest, offset }.to_header();
+        let begun = Instant::now();
         let opening = tokio::time::timeout(STALL, async {
             let mut stream = self.opener.open_stream(member, header).await?;
             let answer = Answer::read(&mut stream).await?;
@@ -306,6 +308,15 @@ impl ArtifactFetcher {
             }
         }
         drop(chunks);
+        let transfer = Transfer { bytes: came_bytes, took: begun.elapsed() };
+        if came_bytes >= TIMED_BYTES_MIN && offset + came_bytes == size_bytes {
+            let arrived = async {
+                stream.write_u8(1).await?;
+                stream.shutdown().await
+            };
+            // an earlier release does not listen
+            let _ = tokio::time::timeout(STALL, arrived).await;
+        }
         let written = writer.await.map_err(broken_task)??;
         if let Some(error) = broken {
             *draft = Some(written);
@@ -314,7 +325,7 @@ impl ArtifactFetcher {
         let store = self.store.clone();
         let finished = tokio::task::spawn_blocking(move || written.finish(&store, Some(digest))).await;
         match finished.map_err(broken_task)? {
-            Ok(_) => Ok(Step::Done),
+            Ok(_) => Ok(Step::Done(transfer)),
             Err(PutError::Mismatch { .. }) => Ok(Step::Corrupt),
             Err(error) => Err(error.into()),
         }

@@ -1,8 +1,10 @@
-//! How a content crosses the mesh: a header that asks, a short answer, and the rest of the bytes.
+//! How a content crosses the mesh: a header that asks, a short answer, and the rest of the bytes. After a long one the
+//! taker sends one byte back, by which the giver knows how long it took; neither side depends on that.
 
 use consensus::codec;
 use cpi::ids::{ContentDigest, TaskId};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// What the header of every artifact stream begins with, among the bulk streams of a node.
@@ -11,6 +13,17 @@ pub(super) const TAG: &[u8] = b"artifact";
 const RECEIPT_TAG: &[u8] = b"artifact-kept";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
+/// From this length on the taker says when a stream has arrived. Shorter ones measure the round trip, not the line.
+pub(super) const TIMED_BYTES_MIN: u64 = 1 << 20;
+
+/// What really crossed a line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Transfer {
+    /// How much.
+    pub bytes: u64,
+    /// In what time, without waiting for its turn.
+    pub took: Duration,
+}
 
 /// Whether a bulk stream asks for an artifact.
 pub fn is_artifact_header(header: &[u8]) -> bool {

@@ -1,6 +1,6 @@
 //! The giving side: hands a content to a member that takes part in a task which names it.
 
-use super::protocol::{Answer, Ask, Receipt};
+use super::protocol::{Answer, Ask, Receipt, TIMED_BYTES_MIN, Transfer};
 use super::store::ArtifactStore;
 use crate::mesh::{BulkHandler, BulkStream};
 use async_trait::async_trait;
@@ -8,12 +8,14 @@ use bytes::Bytes;
 use cpi::ids::{MemberId, TaskId};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::Instant;
 
 /// A receiver that takes nothing for so long is given up.
 const STALL: Duration = Duration::from_secs(60);
 
 type TakesPart = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
+type NoteTransfer = dyn Fn(MemberId, Transfer) + Send + Sync;
 type NoteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 
 /// Serves artifact streams.
@@ -22,19 +24,31 @@ pub struct ArtifactServer {
     store: ArtifactStore,
     takes_part: Arc<TakesPart>,
     note_copy: Arc<NoteCopy>,
+    note_transfer: Arc<NoteTransfer>,
 }
 
 impl ArtifactServer {
     /// `takes_part` says whether a member was asked for or awarded one of this origin's tasks: such a member may fetch
     /// what the task pins, beside the readers that the pin names.
     pub fn new(store: ArtifactStore, takes_part: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
-        Self { store, takes_part: Arc::new(takes_part), note_copy: Arc::new(|_, _| false) }
+        Self {
+            store,
+            takes_part: Arc::new(takes_part),
+            note_copy: Arc::new(|_, _| false),
+            note_transfer: Arc::new(|_, _| ()),
+        }
     }
 
     /// Tells `note` of each member that says it keeps the inputs of a task; it answers whether that counts.
     #[must_use]
     pub fn noting_copies(self, note: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
         Self { note_copy: Arc::new(note), ..self }
+    }
+
+    /// Tells `note` of each long transfer that has arrived at a member.
+    #[must_use]
+    pub fn noting_transfers(self, note: impl Fn(MemberId, Transfer) + Send + Sync + 'static) -> Self {
+        Self { note_transfer: Arc::new(note), ..self }
     }
 
     /// Serves one stream that `from` opened with `header`.
@@ -85,7 +99,7 @@ impl ArtifactServer {
         };
         Answer::Here { size_bytes: content.size_bytes() }.write(stream).await?;
         content.skip_to(ask.offset);
-        let mut sent = 0;
+        let (mut sent, begun) = (0, Instant::now());
         while let Some(piece) = content.read().await? {
             tokio::time::timeout(STALL, stream.write_all(&piece))
                 .await
@@ -93,6 +107,10 @@ impl ArtifactServer {
             sent += piece.len() as u64;
         }
         stream.shutdown().await?;
+        // What is written may all lie in buffers yet: only the taker knows when it has come.
+        if sent >= TIMED_BYTES_MIN && matches!(tokio::time::timeout(STALL, stream.read_u8()).await, Ok(Ok(_))) {
+            (self.note_transfer)(from, Transfer { bytes: sent, took: begun.elapsed() });
+        }
         Ok(sent)
     }
 }

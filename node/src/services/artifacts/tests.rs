@@ -192,8 +192,12 @@ async fn a_fetch_goes_on_where_it_broke_off() {
     let fetcher = ArtifactFetcher::new(HERE, here.clone(), Arc::clone(&peer) as Arc<dyn StreamOpener>);
     // two who want the same thing make one transfer
     let (one, two) = tokio::join!(fetcher.fetch(THERE, TASK, digest, MAX), fetcher.fetch(THERE, TASK, digest, MAX));
-    one.unwrap();
-    two.unwrap();
+    assert_eq!(one.unwrap().bytes + two.unwrap().bytes, 400_000, "only the last stream was timed");
+    assert_eq!(
+        fetcher.fetch(THERE, TASK, digest, MAX).await.unwrap(),
+        Transfer::default(),
+        "what is here is not moved"
+    );
     assert_eq!(peer.streams.load(Ordering::SeqCst), 4, "three broken streams of 200,000 bytes and the rest");
     assert_eq!(read(&here, &digest).await, bytes);
     assert_eq!(files(&dir, "here"), 0);
@@ -394,4 +398,28 @@ fn results_keep_to_the_bounds_of_the_store() {
     assert_eq!(put(vec![1; 1000]).unwrap().size_bytes, 1000);
     assert!(matches!(put(vec![2; 501]), Err(PutError::StoreFull { bytes: 501, bytes_max: 1500 })));
     assert_eq!(put(vec![2; 500]).unwrap().size_bytes, 500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_is_timed_until_it_has_arrived_and_not_until_it_is_buffered() {
+    let dir = tempfile::tempdir().unwrap();
+    let there = store(&dir, "there");
+    let digest = there.put_bytes(content(3 << 20)).await.unwrap().digest;
+    there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
+    let (note, noted) = std::sync::mpsc::channel();
+    let server =
+        ArtifactServer::new(there, |_, _| false).noting_transfers(move |to, sent| note.send((to, sent)).unwrap());
+    let (header, took) = (Ask { task: TASK, digest, offset: 1 << 20 }.to_header(), Duration::from_secs(5));
+    for arrives in [true, false] {
+        let (mut ours, theirs) = tokio::io::duplex(4 << 20);
+        let taking = async move {
+            tokio::io::copy(&mut ours, &mut tokio::io::sink()).await.unwrap();
+            tokio::time::advance(took).await;
+            if arrives {
+                ours.write_u8(1).await.unwrap();
+            }
+        };
+        tokio::join!(server.serve(HERE, &header, theirs), taking);
+        assert_eq!(noted.try_recv().ok(), arrives.then_some((HERE, Transfer { bytes: 2 << 20, took })));
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::super::outgoing::Seal;
 use super::*;
+use crate::services::artifacts::Transfer;
 use consensus::codec;
 use consensus::envelope::{Envelope, StatementKind};
 use consensus::negotiation::{Attempt, ChipNeed, FileRef, Message, open_frame, seal_frames};
@@ -85,8 +86,8 @@ impl ResultFetcher for Shelf {
         *content == self.0
     }
 
-    async fn fetch_results(&self, _: TaskId, _: MemberId, _: Vec<FileRef>) -> Result<(), Reason> {
-        Ok(())
+    async fn fetch_results(&self, _: TaskId, _: MemberId, _: Vec<FileRef>) -> Result<Transfer, Reason> {
+        Ok(Transfer::default())
     }
 }
 
