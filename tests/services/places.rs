@@ -53,6 +53,7 @@ async fn a_datum_stays_where_it_may_be_and_that_is_proved_afterwards() {
     for (at, why) in [(0, "no active member"), (1, "unknown here")] {
         let (_, said) = words(&ring, at, 2, &["task", "run", &nobody]);
         assert!(said.contains(why), "{said}");
+        assert_eq!(said.contains("lies outside the task's residency (CN-LN)"), at == 0, "{said}");
     }
 
     // each leaves another region out, so no order of the ring gives these custodians by chance

@@ -340,6 +340,9 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
     let uploads = digest_inputs(&mut spec, &arguments.file)?;
     let client = context.client()?;
     let origin = own_member(&client).await?;
+    if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
+        output.say(warning);
+    }
     if arguments.dry_run {
         let plan = client.post("/v1/plans", document_of(&spec)).await?;
         show_plan(output, &plan)?;
@@ -380,6 +383,16 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
 async fn own_member(client: &Client) -> Result<Option<Value>, CliError> {
     let page = client.list("/v1/members", vec![("limit", Some("1000".to_owned()))], true).await?;
     Ok(page["items"].as_array().into_iter().flatten().find(|member| member["connection"] == "self").cloned())
+}
+
+/// Residency does not bind the origin: who submits outside of it is told before anything is sent there.
+fn residency_warning(spec: &TaskSpec, origin: &Value) -> Option<String> {
+    let [id, region, country, city] = ["id", "region", "country", "city"].map(|field| text_at(origin, field));
+    let residency = &spec.placement.residency;
+    (!cpi::residency::admits(residency, id.parse().ok()?, &country, &city)).then(|| {
+        let areas = residency.join(", ");
+        format!("warning: {region} lies outside the task's residency ({areas}), and as its origin keeps its inputs and results")
+    })
 }
 
 /// A key that no other node takes. It names the member's id, which is never given again.
