@@ -16,6 +16,7 @@ pub mod place;
 pub mod plugins;
 pub mod predict;
 pub mod resolve;
+pub mod thirty;
 pub mod writes;
 
 use serde_json::{Value, json};

@@ -1,13 +1,14 @@
 //! Placements: tasks submitted at one node at a steady rate, run in pools of the fake backend (or as local processes), and
 //! counted in the regions where they ran.
 
-use super::http::{Load, drive, request};
+use super::http::{Load, Loaded, drive, request};
 use super::predict::moment_ms;
 use super::resolve::door;
 use super::{in_three_places, scrape, series_sum, tails};
 use crate::ring::{Ring, RingOptions, items, shell_task};
 use anyhow::bail;
 use cpi::task::Durability;
+use node::cli::Client;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,55 @@ async fn runs(ring: &Ring) -> anyhow::Result<Vec<f64>> {
     Ok(all)
 }
 
+/// A task that does nothing and leaves nothing.
+pub(super) fn empty_task(durability: Option<Durability>) -> Value {
+    let mut document = shell_task("bench", "exit 0", &[]);
+    document["command"] = json!(["/bin/true"]);
+    document["outputs"] = json!([]);
+    if let Some(durability) = durability {
+        document["durability"] = json!(durability);
+    }
+    document
+}
+
+/// Submits `document` at one node again and again, each time as a new task.
+pub(super) async fn hand_in(ring: &Ring, at: usize, document: &Value, load: Load) -> anyhow::Result<Loaded> {
+    let (address, key) = door(ring, at)?;
+    let body = document.to_string();
+    let make = move |connection: usize, sent: u64| {
+        let idempotency = format!("bench-{connection}-{sent}");
+        Some(request("POST", "/v1/tasks", &key, &[("idempotency-key", &idempotency)], &body))
+    };
+    drive(address, load, make).await
+}
+
+/// Waits until a node has no open task.
+pub(super) async fn all_ended(client: &Client) -> anyhow::Result<()> {
+    let wait = Instant::now();
+    loop {
+        let open =
+            client.get("/v1/tasks", vec![("state", Some("open".to_owned())), ("limit", Some("1".to_owned()))]).await;
+        if open.is_ok_and(|page| items(&page).is_empty()) {
+            return Ok(());
+        }
+        if wait.elapsed() > Duration::from_secs(120) {
+            bail!("tasks are still open two minutes after the last submission");
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// The tasks that a node took in.
+pub(super) async fn all_tasks(client: &Client) -> anyhow::Result<Vec<Value>> {
+    let page = client.list("/v1/tasks", vec![("limit", Some("1000".to_owned()))], true).await;
+    Ok(items(&page.map_err(|error| anyhow::anyhow!("{error}"))?))
+}
+
+/// How long it took to decide where these tasks run.
+pub(super) fn decisions(tasks: &[&Value]) -> Value {
+    tails(tasks.iter().filter_map(|task| Some(u32::try_from(task["decided_ms"].as_u64()?).ok()? * 1000)).collect())
+}
+
 /// Submits at node 0 of three and waits until all have ended.
 ///
 /// # Errors
@@ -49,45 +99,22 @@ pub async fn run(placing: Placing) -> anyhow::Result<Value> {
         ..RingOptions::default()
     };
     let ring = Ring::start(options).await?;
-    let (address, key) = door(&ring, 0)?;
-    let mut document = shell_task("bench", "exit 0", &[]);
-    document["command"] = json!(["/bin/true"]);
-    document["outputs"] = json!([]);
+    let mut document = empty_task(placing.durability);
     if placing.only_elsewhere {
         document["resources"]["chips"] = json!({ "model": "NVH800S80", "count": 1 });
     }
-    if let Some(durability) = placing.durability {
-        document["durability"] = json!(durability);
-    }
-    let body = document.to_string();
-    let make = move |connection: usize, sent: u64| {
-        let idempotency = format!("bench-{connection}-{sent}");
-        Some(request("POST", "/v1/tasks", &key, &[("idempotency-key", &idempotency)], &body))
-    };
     let load = Load { connections: 64, time: Duration::from_secs(placing.seconds), rate: Some(placing.rate) };
     let before = runs(&ring).await?;
     let begin = Instant::now();
-    let submitted = drive(address, load, make).await?;
+    let submitted = hand_in(&ring, 0, &document, load).await?;
     if submitted.us.is_empty() {
         bail!("nothing was accepted: {:?}", submitted.example);
     }
     let client = ring.client(0)?;
-    let wait = Instant::now();
-    loop {
-        let open =
-            client.get("/v1/tasks", vec![("state", Some("open".to_owned())), ("limit", Some("1".to_owned()))]).await;
-        if open.is_ok_and(|page| items(&page).is_empty()) {
-            break;
-        }
-        if wait.elapsed() > Duration::from_secs(120) {
-            bail!("tasks are still open two minutes after the last submission");
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    all_ended(&client).await?;
     let seconds = begin.elapsed().as_secs_f64();
 
-    let page = client.list("/v1/tasks", vec![("limit", Some("1000".to_owned()))], true).await;
-    let tasks = items(&page.map_err(|error| anyhow::anyhow!("{error}"))?);
+    let tasks = all_tasks(&client).await?;
     let succeeded: Vec<&Value> = tasks.iter().filter(|task| task["state"] == "succeeded").collect();
     // counted where they ran, since the measurement began
     let mut ran: Vec<f64>;
@@ -101,8 +128,6 @@ pub async fn run(placing: Placing) -> anyhow::Result<Value> {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let elsewhere: f64 = ran[1..].iter().sum();
-    let decided: Vec<u32> =
-        succeeded.iter().filter_map(|task| Some(u32::try_from(task["decided_ms"].as_u64()?).ok()? * 1000)).collect();
     // The decision does not wait for other custodians' disks; the start of the run does.
     let started: Vec<u32> = succeeded
         .iter()
@@ -124,7 +149,7 @@ pub async fn run(placing: Placing) -> anyhow::Result<Value> {
         "ran_in_each_region": ran,
         "ran_elsewhere_per_second": elsewhere / seconds,
         "elsewhere_share": elsewhere / ran.iter().sum::<f64>().max(1.0),
-        "decision": tails(decided),
+        "decision": decisions(&succeeded),
         "submission_to_start": tails(started),
         "answer_to_submission": tails(submitted.us),
     }))

@@ -1,9 +1,11 @@
 //! Whole-program measurements: `bench resolve`, `place`, `spread`, `decide`, `local`, `flood`, `idle`, `swap`, `plugins`, `writes`,
-//! `etcd`, `gossip`, `predict`, `available`, `fifty`, `inventory`. Prints one JSON object.
+//! `etcd`, `gossip`, `predict`, `available`, `fifty`, `thirty`, `inventory`. Prints one JSON object.
 
 use cpi::task::Durability;
 use e2e::bench::place::Placing;
-use e2e::bench::{available, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, writes};
+use e2e::bench::{
+    available, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, thirty, writes,
+};
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
@@ -20,14 +22,15 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench etcd [CLIENTS] [SECONDS] [ROUNDS]  the same and etcd in turn
        bench available [SECONDS]              calls answered while one node after the other is killed
        bench fifty [NODES]                    a ring of fifty nodes, and a task from each that runs at its neighbour
+       bench thirty [PER_SECOND] [SECONDS] [RTT_MS]  thirty nodes, and tasks from all of them that run elsewhere
        bench gossip [NODES] [FLIPS]           how digests spread, beside the simulator's model
        bench predict [TASKS] [SEED]           one scenario on five real nodes and in the simulator
 
-place, spread, decide, local and flood take --durability local|quorum: whether the origin alone keeps the tasks, or two other
+place, spread, decide, local, flood and thirty take --durability local|quorum: whether the origin alone keeps the tasks, or two other
 regions, too. Without it they are kept as a node's defaults say.";
 
 /// Measurements whose tasks may say how they are kept.
-const WITH_TASKS: [&str; 5] = ["place", "spread", "decide", "local", "flood"];
+const WITH_TASKS: [&str; 6] = ["place", "spread", "decide", "local", "flood", "thirty"];
 
 /// Takes `--durability` out of the arguments. An error for another value, or for a measurement that has no use for it.
 fn durability(arguments: &mut Vec<String>) -> Result<Option<Durability>, ()> {
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
             Some("etcd") => etcd::against(or(1, 64) as usize, or(2, 20), or(3, 3)).await.map(Some),
             Some("available") => available::run(or(1, 45)).await.map(Some),
             Some("fifty") => fifty::run(or(1, 50).max(2) as usize).await.map(Some),
+            Some("thirty") => thirty::run(or(1, 1_050).max(1) as f64, or(2, 30), or(3, 0), durability).await.map(Some),
             Some("gossip") => gossip::run(or(1, 5).max(2) as usize, or(2, 60) as usize).await.map(Some),
             Some("predict") => predict::run(or(1, 300) as usize, or(2, 1)).await.map(Some),
             _ => Ok(None),

@@ -1,0 +1,72 @@
+//! Thirty real nodes with fake pools, and tasks handed in at all of them that must run in another region: how many the ring places
+//! in a second, how long it takes to decide, and what a placement costs in processor time.
+
+use super::http::Load;
+use super::idle::cpu_seconds;
+use super::place::{all_ended, all_tasks, decisions, empty_task, hand_in};
+use super::{in_three_places, tails};
+use crate::ring::{Ring, RingOptions};
+use anyhow::{Context as _, bail};
+use cpi::task::Durability;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+const NODES: usize = 30;
+/// To each node: enough for 35 submissions a second that take 400 ms each.
+const CONNECTIONS: usize = 16;
+
+/// Processor seconds of all nodes since their starts.
+fn processor_s(ring: &Ring) -> anyhow::Result<f64> {
+    ring.nodes.iter().map(|node| cpu_seconds(node.pid().context("a node has ended")?)).sum()
+}
+
+/// Submits `rate` tasks a second over all nodes, which are `rtt_ms` apart, and waits until all have ended.
+///
+/// # Errors
+/// A node does not start, a task does not end, or none succeeds.
+pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durability>) -> anyhow::Result<Value> {
+    let rtt = Duration::from_millis(rtt_ms);
+    let ring =
+        &Ring::start(RingOptions { nodes: NODES, backend: "fake", servers: 64, rtt, ..RingOptions::default() }).await?;
+    let clients = (0..NODES).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;
+    let load = Load { connections: CONNECTIONS, time: Duration::from_secs(seconds), rate: Some(rate / NODES as f64) };
+    let (before_s, begin) = (processor_s(ring)?, Instant::now());
+    let loads = (0..NODES).map(|at| async move {
+        let mut document = empty_task(durability);
+        document["placement"]["exclude_regions"] = json!([ring.nodes[at].region]);
+        // one after the other, or the ring would get thirty at a stroke and none between
+        tokio::time::sleep(Duration::from_secs_f64(at as f64 / rate)).await;
+        hand_in(ring, at, &document, load).await
+    });
+    let loads = try_join_all(loads).await?;
+    for client in &clients {
+        all_ended(client).await?;
+    }
+    let (took_s, used_s) = (begin.elapsed().as_secs_f64(), processor_s(ring)? - before_s);
+
+    let tasks: Vec<Value> = try_join_all(clients.iter().map(all_tasks)).await?.into_iter().flatten().collect();
+    let succeeded: Vec<&Value> = tasks.iter().filter(|task| task["state"] == "succeeded").collect();
+    let example = loads.iter().find_map(|load| load.example.as_ref());
+    if succeeded.is_empty() {
+        bail!("no task succeeded: {example:?} {:?}", tasks.first());
+    }
+    let answers_us: Vec<u32> = loads.iter().flat_map(|load| &load.us).copied().collect();
+    let refused: u64 = loads.iter().map(|load| load.errors).sum();
+    Ok(json!({
+        "nodes": NODES,
+        "rtt_ms": rtt_ms,
+        "asked_per_second": rate,
+        "submitted": answers_us.len(),
+        "refused": refused,
+        "example_of_refusal": example,
+        "succeeded": succeeded.len(),
+        "all_succeeded": refused == 0 && succeeded.len() == answers_us.len(),
+        "kept_in_three_places": in_three_places(&tasks),
+        "placed_per_second": succeeded.len() as f64 / took_s,
+        "decision": decisions(&succeeded),
+        "answer_to_submission": tails(answers_us),
+        "processor_ms_per_placement": used_s * 1000.0 / succeeded.len() as f64,
+        "cores_used": used_s / took_s,
+    }))
+}
