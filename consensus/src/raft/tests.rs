@@ -31,6 +31,8 @@ pub(super) struct Switch {
     pub cut: Mutex<BTreeSet<MemberId>>,
     /// Who neither answers nor is answered, though its lines look open.
     silent: Mutex<BTreeSet<MemberId>>,
+    /// Who is heard by all, and hears neither questions nor answers.
+    deaf: Mutex<BTreeSet<MemberId>>,
     /// Frames by who asked whom, and of what class.
     pub asked: Mutex<BTreeMap<(MemberId, MemberId, RaftClass), u64>>,
     /// Of every line, in ms.
@@ -63,7 +65,8 @@ impl RaftTransport for Line {
     ) -> Result<Bytes, TransportError> {
         let target = self.target(to).ok_or(TransportError::Unreachable(to))?;
         let is_silent = self.switch.silent.lock().unwrap().iter().any(|silent| [to, self.from].contains(silent));
-        if is_silent {
+        let is_deaf = |member| self.switch.deaf.lock().unwrap().contains(&member);
+        if is_silent || is_deaf(to) {
             tokio::time::sleep(deadline).await;
             return Err(TransportError::Timeout(to));
         }
@@ -74,6 +77,9 @@ impl RaftTransport for Line {
             tokio::time::sleep(half).await;
             let answer = target.serve(self.from, class, frame).await;
             tokio::time::sleep(half).await;
+            if is_deaf(self.from) {
+                std::future::pending::<()>().await;
+            }
             answer
         })
         .await;

@@ -30,7 +30,9 @@ impl Syncer {
             .name(name.to_owned())
             .spawn({
                 let path = path.clone();
-                move || run(&db, &path, &inbox, &flag)
+                move || {
+                    run(|| db.flush_wal(true).map_err(|error| StoreError::rocks(&path, &error)), &path, &inbox, &flag)
+                }
             })
             .map_err(|error| StoreError::folder(&path, &error))?;
         Ok(Self { waiters: Some(waiters), thread: Some(thread), failed })
@@ -68,22 +70,45 @@ impl Drop for Syncer {
     }
 }
 
-fn run(db: &DB, path: &std::path::Path, inbox: &Receiver<Waiter>, failed: &AtomicBool) {
+fn run(
+    mut sync: impl FnMut() -> Result<(), StoreError>,
+    path: &std::path::Path,
+    inbox: &Receiver<Waiter>,
+    failed: &AtomicBool,
+) {
     while let Ok(first) = inbox.recv() {
         let mut waiting = vec![first];
         waiting.extend(inbox.try_iter());
         let result = if failed.load(Ordering::Acquire) {
             Err(StoreError::Stopped)
         } else {
-            db.flush_wal(true).map_err(|error| {
+            sync().inspect_err(|error| {
                 // a second fsync after a failed one may report success for pages that were dropped
                 failed.store(true, Ordering::Release);
                 tracing::error!(path = %path.display(), %error, "sync failed; nothing more is written");
-                StoreError::rocks(path, &error)
             })
         };
         for waiter in waiting {
             waiter(result.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_that_failed_is_never_tried_again() {
+        let (waiters, inbox) = sync_channel(1);
+        let (failed, path) = (Arc::new(AtomicBool::new(false)), PathBuf::from("log"));
+        // as a kernel does it: the failure is told once
+        let mut disk = [Ok(()), Err(StoreError::DiskFull { path: path.clone() })].into_iter();
+        let flag = Arc::clone(&failed);
+        let thread = std::thread::spawn(move || run(|| disk.next().unwrap_or(Ok(())), &path, &inbox, &flag));
+        let syncer = Syncer { waiters: Some(waiters), thread: Some(thread), failed };
+        assert!(syncer.wait().is_ok() && !syncer.has_failed());
+        assert!(matches!(syncer.wait(), Err(StoreError::DiskFull { .. })) && syncer.has_failed());
+        assert!(matches!(syncer.wait(), Err(StoreError::Stopped)));
     }
 }

@@ -2,6 +2,8 @@
 
 use super::super::timers::{Timers, Turn};
 use super::*;
+use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use std::path::Path;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,4 +112,48 @@ async fn what_does_not_hold_is_refused_before_it_is_proposed() {
     assert!(matches!(ring.handle(1).propose(envelope, PATIENCE).await, Err(ProposeError::Rejected(_))));
     let snapshot = ring.handle(1).snapshot().await.unwrap();
     assert!(Path::new(&snapshot.0).exists() && snapshot.1 > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_heard_and_hears_nobody_is_replaced() {
+    let ring = Ring::of(3).await;
+    ring.voters(3).await;
+    let (leader, _) = settled(&ring, &[1, 2, 3]).await;
+    ring.switch.deaf.lock().unwrap().insert(MemberId(leader));
+    let others: Vec<u64> = (1..=3).filter(|member| *member != leader).collect();
+    ring.until("another leader", |ring| ring.leader(&others).is_some()).await;
+    assert!(registered(&ring.handle(others[0]).propose(ring.registration(2).0, PATIENCE).await.unwrap()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_of_voters_that_was_left_half_done_is_finished() {
+    let (ring, all) = (Ring::of(4).await, [1, 2, 3, 4]);
+    ring.until("seats", |ring| {
+        let status = ring.handle(1).status();
+        (status.voters.len(), status.learners.len()) == (3, 1)
+    })
+    .await;
+    let (leader, before) = settled(&ring, &all).await;
+    // the lowest goes: a leader that only saw one voter too many would drop the highest
+    let goes = before.into_iter().find(|voter| *voter != leader).unwrap();
+    let after: BTreeSet<u64> = all.into_iter().filter(|member| *member != goes).collect();
+    // the second step is its caller's, who is gone after the first
+    assert!(ring.handle(leader).inner.raft().change_membership(after.clone(), true).now_or_never().is_none());
+    ring.until("the new set alone", |ring| after.iter().all(|member| voter_sets(ring, *member) == [after.clone()]))
+        .await;
+}
+
+/// One set, or two while the voters change.
+fn voter_sets(ring: &Ring, member: u64) -> Vec<BTreeSet<u64>> {
+    let metrics = ring.handle(member).inner.raft().metrics().borrow_watched().clone();
+    metrics.membership_config.membership().get_joint_config().clone()
+}
+
+/// The leader and the voters, once the last change of those is committed.
+async fn settled(ring: &Ring, all: &[u64]) -> (u64, BTreeSet<u64>) {
+    ring.until("one set", |ring| all.iter().all(|member| voter_sets(ring, *member).len() == 1)).await;
+    ring.handle(1).propose(ring.registration(1).0, PATIENCE).await.unwrap();
+    ring.until("a leader", |ring| ring.leader(all).is_some()).await;
+    let leader = ring.leader(all).unwrap();
+    (leader, voter_sets(ring, leader).remove(0))
 }
