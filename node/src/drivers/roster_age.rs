@@ -4,7 +4,8 @@
 use super::negotiation::NegotiationHandle;
 use consensus::negotiation::Input;
 use consensus::raft::RegistryHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Between two looks; nothing else wakes for this.
@@ -17,18 +18,26 @@ pub async fn watch(
     age_max: Duration,
     stop: CancellationToken,
 ) {
+    let negotiation = &negotiation;
+    let tell = |own_only| async move { negotiation.feed(Input::OwnOnly(own_only)).await.is_ok() };
+    stop.run_until_cancelled(follow(|| registry.freshness().age_ms, tell, age_max)).await;
+}
+
+/// Tells of each change between too old and fresh; `tell` answers whether it was heard.
+async fn follow<F: Future<Output = bool>>(
+    age_ms: impl Fn() -> Option<u64>,
+    mut tell: impl FnMut(bool) -> F,
+    age_max: Duration,
+) {
     // a node that hears nothing after its start has the members as they were on its disk
     let (mut heard, mut own_only) = (Instant::now(), false);
     let mut timer = tokio::time::interval(LOOK_EVERY);
     loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = timer.tick() => {}
-        }
-        heard = last_word(heard, Instant::now(), registry.freshness().age_ms);
+        timer.tick().await;
+        heard = last_word(heard, Instant::now(), age_ms());
         let too_old = heard.elapsed() > age_max;
         // a machine that is busy is told at the next look
-        if too_old != own_only && negotiation.feed(Input::OwnOnly(too_old)).await.is_ok() {
+        if too_old != own_only && tell(too_old).await {
             own_only = too_old;
             match own_only {
                 true => tracing::warn!("no word from the registry for long: tasks of other regions are refused"),
@@ -47,6 +56,19 @@ fn last_word(before: Instant, now: Instant, age_ms: Option<u64>) -> Instant {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_region_serves_itself_alone_from_too_long_a_silence_until_the_next_word() {
+        let (start, mut told) = (Instant::now(), Vec::new());
+        let age_ms = || (!(35..200).contains(&start.elapsed().as_secs())).then_some(0);
+        let tell = |own_only| {
+            told.push((start.elapsed().as_secs(), own_only));
+            // busy the first time
+            std::future::ready(told.len() > 1)
+        };
+        let _ = tokio::time::timeout(Duration::from_secs(400), follow(age_ms, tell, Duration::from_secs(65))).await;
+        assert_eq!(told, [(100, true), (110, true), (200, false)]);
+    }
 
     #[test]
     fn silence_counts_from_the_last_word_and_not_from_the_last_look() {

@@ -66,9 +66,7 @@ impl MemberService {
             Some(peer) if peer.connected => "connected",
             _ => "away",
         };
-        // A key that was rotated out may be in other hands: proofs are checked by this list.
         let now = Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs());
-        let keys = record.signing_keys.iter().filter(|span| record.signs_with(&span.key, now));
         MemberView {
             id: record.member.to_string(),
             region: record.place.region.to_string(),
@@ -78,7 +76,7 @@ impl MemberService {
             role: seen.role(record).to_owned(),
             enterprise_codes: record.enterprises.clone(),
             addresses: record.addresses.clone(),
-            signing_keys: keys.map(|span| data_encoding::HEXLOWER.encode(&span.key)).collect(),
+            signing_keys: keys_in_force(record, now),
             connection: connection.to_owned(),
             rtt_ms: peer.and_then(|peer| peer.rtt_ms),
             rtt_p99_ms: peer.and_then(|peer| peer.rtt_p99_ms),
@@ -140,6 +138,12 @@ impl MemberService {
         let record = records.iter().find(|one| one.member == record.member).cloned().unwrap_or(record);
         Ok(self.view(&record, &self.seen(&records)))
     }
+}
+
+/// A key that was rotated out may be in other hands: proofs are checked by this list.
+fn keys_in_force(record: &MemberRecord, now: Timestamp) -> Vec<String> {
+    let keys = record.signing_keys.iter().filter(|span| record.signs_with(&span.key, now));
+    keys.map(|span| data_encoding::HEXLOWER.encode(&span.key)).collect()
 }
 
 fn motion_view(open: &OpenMotion) -> MotionView {
@@ -370,5 +374,36 @@ impl MemberPort for MemberService {
             need: tally.need,
             by: tally.by.iter().map(ToString::to_string).collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use consensus::registry::KeySpan;
+    use cpi::resource::RegionPlace;
+
+    #[test]
+    fn a_retired_key_is_listed_until_its_end_and_no_longer() {
+        let record = MemberRecord {
+            member: MemberId(1),
+            revision: 2,
+            place: RegionPlace { region: "dalian".parse().unwrap(), city: "G210200".into(), country: "CN".into() },
+            transport_keys: Vec::new(),
+            signing_keys: vec![
+                KeySpan { key: [2; 32], until: None },
+                KeySpan { key: [1; 32], until: Some(Timestamp(100)) },
+            ],
+            addresses: Vec::new(),
+            enterprises: Vec::new(),
+            standing: Standing::Active,
+            standing_reason: String::new(),
+            standing_changes: 0,
+            raft_id: 1,
+            admitted_at: Timestamp(1),
+            admitted_by: MemberId(1),
+        };
+        assert_eq!(keys_in_force(&record, Timestamp(99)), ["02".repeat(32), "01".repeat(32)]);
+        assert_eq!(keys_in_force(&record, Timestamp(100)), ["02".repeat(32)]);
     }
 }

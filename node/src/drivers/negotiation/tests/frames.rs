@@ -5,7 +5,9 @@ use super::*;
 use crate::services::artifacts::Transfer;
 use consensus::codec;
 use consensus::envelope::{Envelope, StatementKind};
-use consensus::negotiation::{Attempt, ChipNeed, FileRef, Message, open_frame, seal_frames};
+use consensus::negotiation::{
+    Ask, AskMode, Attempt, ChipNeed, FileRef, Limits, Message, Target, open_frame, seal_frames,
+};
 use cpi::ids::{ContentDigest, Epoch, Fence};
 use cpi::reason::Reason;
 
@@ -68,13 +70,50 @@ fn a_question_of_a_later_release_is_declined_and_the_rest_of_its_frame_is_taken(
     inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
     assert_eq!(queues.contracts.try_recv().unwrap().message, known);
     let (to, answer) = sent.0.lock().unwrap().pop().expect("an answer");
-    let verify = |envelope: &[u8]| {
-        let opened = Envelope::open(envelope, StatementKind::ProviderStatements, &FEDERATION);
-        opened.map(|envelope| envelope.body).map_err(|error| error.to_string())
-    };
     let answer = open_frame(origin, &answer, verify).unwrap().messages;
     let [Message::Decline(decline)] = &answer[..] else { panic!("{answer:?}") };
     assert_eq!((to, decline.task, decline.reason.code), (origin, attempt(2).task, ReasonCode::BackendUnsupported));
+}
+
+fn verify(envelope: &[u8]) -> Result<Vec<u8>, String> {
+    let opened = Envelope::open(envelope, StatementKind::ProviderStatements, &FEDERATION);
+    opened.map(|envelope| envelope.body).map_err(|error| error.to_string())
+}
+
+#[test]
+fn questions_are_shed_while_work_in_hand_still_gets_in() {
+    let (origin, me) = (MemberId(1), MemberId(2));
+    let (inbox, mut queues) = inbox(me, FEDERATION, members());
+    let sent = Arc::new(Sent::default());
+    let seal = Seal::new(Arc::new(key(me)), FEDERATION, 1);
+    assert!(queues.answer.set(inbox::Answering { peers: sent.clone(), seal, store: Arc::new(NoResults) }).is_ok());
+    let Submission { task, need, .. } = submission(1);
+    let fence = Fence { epoch: Epoch { counter: 1, member: origin }, attempt: 1 };
+    let targets = vec![Target { pool: "p".to_owned(), class: "s".to_owned(), variant: 0 }];
+    let ask = Ask {
+        task,
+        fence,
+        need,
+        targets,
+        limits: Limits::default(),
+        mode: AskMode::Quote,
+        ttl_ms: 1_000,
+        round: 1,
+        document: None,
+        custodians: Vec::new(),
+    };
+    let release = Message::Release(Attempt { task, fence });
+    let mut messages = vec![Message::Ask(Box::new(ask)); queues.questions.max_capacity() + 1];
+    messages.push(release.clone());
+    for frame in seal_frames(me, &messages, |body| body) {
+        inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
+    }
+    assert_eq!(queues.contracts.try_recv().unwrap().message, release);
+    let sent = sent.0.lock().unwrap();
+    assert_eq!(sent.len(), 1, "only the one too many is answered");
+    let answer = open_frame(origin, &sent[0].1, verify).unwrap().messages;
+    let [Message::Decline(decline)] = &answer[..] else { panic!("{answer:?}") };
+    assert!(decline.reason.code == ReasonCode::Busy && decline.retry_after_ms > 0, "{decline:?}");
 }
 
 /// Has one content.

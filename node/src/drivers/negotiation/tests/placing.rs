@@ -102,3 +102,19 @@ async fn a_second_submission_of_a_task_takes_nothing_from_the_first() {
     one.stop().await;
     two.stop().await;
 }
+
+#[tokio::test]
+async fn a_region_that_no_longer_knows_the_members_runs_its_own_tasks_only() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_hub, one, two) = pair(dir.path(), true).await;
+    two.handle.feed(Input::OwnOnly(true)).await.unwrap();
+    two.handle.submit(submission(1)).await.unwrap();
+    let own = until(&two, submission(1).task, |t| t.summary.state.is_ended()).await;
+    assert_eq!(own.summary.state, TaskState::Succeeded);
+    let Submission { document, need, wishes, deadline_ms, scores, .. } = submission(2);
+    let request = PlanRequest { plan: PlanId([2; 16]), document, need, wishes, deadline_ms, hold: false, scores };
+    let plan = one.handle.plan(request).await.unwrap();
+    assert!(plan.refusals.iter().any(|refusal| refusal.reason.code == ReasonCode::NoQuorum), "{plan:?}");
+    one.stop().await;
+    two.stop().await;
+}
