@@ -32,6 +32,8 @@ mod scoring;
 
 /// The backend lets this one wait for ever.
 const NEVER_STARTS: u64 = 404;
+/// How long each run says that it took.
+const RUN_MS: u64 = 600_000;
 const FEDERATION: Federation = Federation { id: [9; 32], epoch: 1 };
 
 /// Delivers frames between the regions of a test.
@@ -112,7 +114,7 @@ fn pool(servers: u32) -> OwnPool {
 /// Runs that end at once, or only when they are cancelled.
 async fn execute(hub: Hub, mut commands: mpsc::Receiver<RunCommand>, reports: mpsc::Sender<RunReport>, ends: bool) {
     let ended = |reason: Option<ReasonCode>| {
-        let outcome = RunOutcome { reason: reason.map(Into::into), ..RunOutcome::default() };
+        let outcome = RunOutcome { reason: reason.map(Into::into), wall_ms: RUN_MS, ..RunOutcome::default() };
         RunReportState::Ended(Box::new(outcome))
     };
     while let Some(command) = commands.recv().await {

@@ -1,6 +1,8 @@
 //! Tasks and plans that go to the other region, or stay where they were submitted.
 
 use super::*;
+use crate::services::task_explain::explain_view;
+use crate::services::task_render::task_view;
 use consensus::negotiation::{PlanRequest, TaskState};
 use cpi::ids::PlanId;
 
@@ -115,6 +117,42 @@ async fn a_region_that_no_longer_knows_the_members_runs_its_own_tasks_only() {
     let request = PlanRequest { plan: PlanId([2; 16]), document, need, wishes, deadline_ms, hold: false, scores };
     let plan = one.handle.plan(request).await.unwrap();
     assert!(plan.refusals.iter().any(|refusal| refusal.reason.code == ReasonCode::NoQuorum), "{plan:?}");
+    one.stop().await;
+    two.stop().await;
+}
+
+#[tokio::test]
+async fn a_task_that_a_full_pool_turned_away_is_explained_by_what_was_said_and_learned() {
+    let (dir, hub) = (tempfile::tempdir().unwrap(), Hub::default());
+    let one = start_region(&hub, MemberId(1), dir.path(), 0, true);
+    let mut two = start_region(&hub, MemberId(2), dir.path(), 1, true);
+    introduce(&one, &mut two).await;
+    one.handle.submit(submission(1)).await.unwrap();
+    until(&one, submission(1).task, |t| t.summary.state.is_ended()).await;
+    one.handle.feed(Input::Moved { member: MemberId(2), bytes: 8_000_000, ms: 2_000 }).await.unwrap();
+    // the region fills its pool itself, and no digest tells the origin: so it asks
+    let whole = serde_json::json!({ "name": "whole", "command": ["/bin/true"], "resources": { "cpu": 8 } });
+    let need = Need::of(&serde_json::from_value(whole).unwrap(), &Dictionary::first());
+    two.handle.submit(Submission { need, ..submission(NEVER_STARTS) }).await.unwrap();
+    until(&two, submission(NEVER_STARTS).task, |t| t.custody.binding.is_some()).await;
+    let id = submission(2).task;
+    one.handle.submit(submission(2)).await.unwrap();
+    let task = until(&one, id, |t| t.summary.state == TaskState::Pending && t.summary.reason.is_some()).await;
+
+    let (decisions, queue) = (one.handle.board().decisions(id, 10).unwrap(), one.handle.queue(id).await.unwrap());
+    let learned = one.handle.learned(vec![MemberId(2)]).await.unwrap();
+    let view = explain_view(&task_view(&task, MemberId(1), &members()), &decisions, queue, None, &learned, &members());
+    let [asked, answered] = &view.attempts.last().unwrap().proposals[..] else { panic!("{view:?}") };
+    assert_eq!([&asked.side, &answered.side, &answered.region], ["origin", "region", "region-2"]);
+    assert!(answered.text.starts_with("later: 0 before it, in "), "{answered:?}");
+    let queue = view.queue.unwrap();
+    assert_eq!((queue.before, queue.region.as_deref(), queue.position), (0, Some("region-2"), Some(0)));
+    let (earliest_s, latest_s) = (queue.start_in_s_min.unwrap(), queue.start_in_s_max.unwrap());
+    assert!(0 < earliest_s && earliest_s < latest_s && latest_s <= 3 * RUN_MS / 1000, "{queue:?}");
+    let known = &view.learned[0];
+    assert!(known.region == "region-2" && known.runs == 1 && known.wait_ms_max.is_some(), "{known:?}");
+    assert!((known.run_ms_min..=known.run_ms_max).contains(&Some(RUN_MS)), "{known:?}");
+    assert!((known.bytes_per_s_min..=known.bytes_per_s_max).contains(&Some(4_000_000)), "{known:?}");
     one.stop().await;
     two.stop().await;
 }
