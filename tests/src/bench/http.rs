@@ -124,6 +124,9 @@ async fn one(
             Some(between) => {
                 let share = between.mul_f64(number as f64 / load.connections as f64);
                 let due = begin + share + between.mul_f64(sent as f64);
+                if due >= begin + load.time {
+                    break;
+                }
                 tokio::time::sleep_until(due.into()).await;
                 due
             }
