@@ -122,7 +122,8 @@ async fn a_leader_that_is_heard_and_hears_nobody_is_replaced() {
     ring.switch.deaf.lock().unwrap().insert(MemberId(leader));
     let others: Vec<u64> = (1..=3).filter(|member| *member != leader).collect();
     ring.until("another leader", |ring| ring.leader(&others).is_some()).await;
-    assert!(registered(&ring.handle(others[0]).propose(ring.registration(2).0, PATIENCE).await.unwrap()));
+    let heir = ring.leader(&others).unwrap();
+    assert!(registered(&ring.handle(heir).propose(ring.registration(2).0, PATIENCE).await.unwrap()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
