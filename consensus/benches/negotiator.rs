@@ -1,9 +1,11 @@
-//! The negotiator alone, without network, disk and signatures: placements a second on one core, from the submission to the
-//! recorded end, and the memory of pending tasks.
+//! The negotiator alone, without network, disk and signatures: placements a second on one core, and the memory of pending tasks.
+//!
+//! A *placement* goes from the submission until the bound provider orders the start. A *life* goes on until the end is recorded
+//! and the lease settled. Both count the work of origin, provider and custodians together.
 
 use consensus::custody::Durability;
 use consensus::negotiation::{
-    Action, Input, Message, Need, NegotiationConfig, Negotiator, OwnPool, PersistId, RunNotice, RunOrder, RunOutcome,
+    Action, Attempt, Input, Need, NegotiationConfig, Negotiator, OwnPool, PersistId, RunNotice, RunOrder, RunOutcome,
     Scores, Submission, Wishes,
 };
 use consensus::time::{Monotonic, Now, Timestamp};
@@ -13,7 +15,7 @@ use cpi::resource::{
     ComputeClass, Firmness, GIB, PoolSpec, PriceList, Quantity, RegionPlace, ServerClass, VolumePlace,
 };
 use cpi::task::TaskSpec;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +26,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Tasks placed in one measured go.
 const TASKS: u64 = 2_000;
+/// Tasks that come in one millisecond of the machines' clock.
+const TASKS_PER_MS: u64 = 50;
 /// Regions, the origin included.
 const REGIONS: usize = 5;
 
@@ -75,86 +79,139 @@ fn numbered(template: &Submission, n: u64) -> Input {
     Input::Submit(Box::new(Submission { task: TaskId(id), ..template.clone() }))
 }
 
+/// Negotiators whose network, disks and runs take no time.
 struct Regions {
     machines: Vec<Negotiator>,
-    now_ms: u64,
-    ended: u64,
+    inboxes: Vec<VecDeque<Input>>,
+    submitted: u64,
+    /// Runs whose start was ordered, each with its region.
+    ordered: Vec<(usize, Attempt)>,
 }
 
 impl Regions {
-    fn new(servers: u32) -> Self {
+    /// The first is the origin and has no servers; the others have `servers` each.
+    fn new(servers: u32, durability: Durability) -> Self {
         let machine = |index: usize| {
-            let me = MemberId(index as u64 + 1);
-            // The negotiation alone: nothing here carries the custodians' messages.
             let mut config = NegotiationConfig::default();
-            config.custody.durability = Durability::Local;
-            let mut machine = Negotiator::new(me, 1, config, Dictionary::first(), index as u64);
+            config.custody.durability = durability;
+            let mut machine = Negotiator::new(MemberId(index as u64 + 1), 1, config, Dictionary::first(), index as u64);
             machine.handle(Now::default(), Input::Pools(vec![pool(if index == 0 { 0 } else { servers })]));
             machine
         };
-        let mut regions = Self { machines: (0..REGIONS).map(machine).collect(), now_ms: 0, ended: 0 };
-        for to in 0..REGIONS {
-            for about in 0..REGIONS {
-                let member = MemberId(about as u64 + 1);
-                regions.feed(to, Input::Member { member, place: place(about), active: true });
-                regions.feed(to, Input::Rtt { member, rtt_ms: Some(1) });
-                let digest = regions.machines[about].digest(1, u64::MAX);
-                regions.feed(to, Input::Digest(Arc::new(digest)));
-            }
-        }
+        let machines: Vec<Negotiator> = (0..REGIONS).map(machine).collect();
+        let news = |(index, machine): (usize, &Negotiator)| {
+            let member = machine.me();
+            [
+                Input::Member { member, place: place(index), active: true },
+                Input::Rtt { member, rtt_ms: Some(1) },
+                Input::Digest(Arc::new(machine.digest(1, u64::MAX))),
+            ]
+        };
+        let inboxes = (0..REGIONS).map(|_| machines.iter().enumerate().flat_map(news).collect()).collect();
+        let mut regions = Self { machines, inboxes, submitted: 0, ordered: Vec::new() };
+        regions.settle();
         regions
     }
 
-    /// Hands an input in and does all that follows from it, as if network and disk took no time.
-    fn feed(&mut self, index: usize, input: Input) {
-        let mut inbox: VecDeque<(usize, Input)> = VecDeque::from([(index, input)]);
-        while let Some((index, input)) = inbox.pop_front() {
-            let now = Now { mono: Monotonic(self.now_ms), wall: Timestamp(self.now_ms) };
-            self.machines[index].handle(now, input);
-            let mut written: Option<PersistId> = None;
-            let from = self.machines[index].me();
-            while let Some(action) = self.machines[index].poll_action() {
-                match action {
-                    Action::Persist { id, .. } => written = Some(id),
-                    Action::Send { to, message, .. } => {
-                        self.ended += u64::from(matches!(message, Message::EndAck(_)));
-                        inbox.push_back((to.0 as usize - 1, Input::Message { from, message }));
-                    }
-                    Action::Run { order: RunOrder::Start { attempt, .. }, .. } => {
-                        inbox.push_back((index, Input::Run(attempt, RunNotice::Started)));
-                        let outcome = RunOutcome { exit_code: Some(0), ..RunOutcome::default() };
-                        inbox.push_back((index, Input::Run(attempt, RunNotice::Ended(Box::new(outcome)))));
-                    }
-                    _ => {}
-                }
+    fn now(&self) -> Now {
+        let ms = self.submitted / TASKS_PER_MS;
+        Now { mono: Monotonic(ms), wall: Timestamp(ms) }
+    }
+
+    /// Sees `tasks` tasks to their ends, `at_once` of them at a time. Returns how much of the time went into placing them.
+    fn live(&mut self, template: &Submission, tasks: u64, at_once: u64) -> Duration {
+        let mut placing = Duration::ZERO;
+        for _ in 0..tasks / at_once {
+            let began = Instant::now();
+            for _ in 0..at_once {
+                self.submitted += 1;
+                self.inboxes[0].push_back(numbered(template, self.submitted));
             }
-            if let Some(up_to) = written {
-                inbox.push_back((index, Input::Persisted { up_to }));
+            self.settle();
+            placing += began.elapsed();
+            assert_eq!(self.ordered.len() as u64, at_once, "all were placed in that time");
+            for (index, attempt) in self.ordered.drain(..) {
+                let outcome = RunOutcome { exit_code: Some(0), ..RunOutcome::default() };
+                self.inboxes[index].push_back(Input::Run(attempt, RunNotice::Started));
+                self.inboxes[index].push_back(Input::Run(attempt, RunNotice::Ended(Box::new(outcome))));
+            }
+            self.settle();
+        }
+        // before any rate is printed
+        let stats = self.machines[0].origin_stats();
+        assert_eq!((stats.placed_elsewhere, stats.succeeded), (self.submitted, self.submitted));
+        assert!(self.machines.iter().all(|machine| machine.provider().leases().next().is_none()));
+        placing
+    }
+
+    /// Gives turns until nobody has anything to do.
+    fn settle(&mut self) {
+        let now = self.now();
+        for index in 0..REGIONS {
+            if self.machines[index].poll_timeout().is_some_and(|at| at <= now.mono) {
+                self.machines[index].handle_timeout(now);
+                self.turn(index, now);
             }
         }
+        while self.inboxes.iter().any(|inbox| !inbox.is_empty()) {
+            for index in 0..REGIONS {
+                if !self.inboxes[index].is_empty() {
+                    self.turn(index, now);
+                }
+            }
+        }
+    }
+
+    /// As a node's driver: takes all that waits, and has one sync for what that wrote.
+    fn turn(&mut self, index: usize, now: Now) {
+        let mut written = self.perform(index);
+        while let Some(input) = self.inboxes[index].pop_front() {
+            self.machines[index].handle(now, input);
+            written = self.perform(index).or(written);
+        }
+        self.inboxes[index].extend(written.map(|up_to| Input::Persisted { up_to }));
+    }
+
+    /// Does what a machine asks for, and gives the newest of its persists.
+    fn perform(&mut self, index: usize) -> Option<PersistId> {
+        let (machine, inboxes) = (&mut self.machines[index], &mut self.inboxes);
+        let (from, mut written) = (machine.me(), None);
+        while let Some(action) = machine.poll_action() {
+            match action {
+                Action::Persist { id, .. } => written = Some(id),
+                Action::Send { to, message, .. } => {
+                    inboxes[to.0 as usize - 1].push_back(Input::Message { from, message })
+                }
+                Action::Custody { to, message, .. } => {
+                    inboxes[to.0 as usize - 1].push_back(Input::Custody { from, message })
+                }
+                Action::Load { task } => inboxes[index].push_back(Input::Loaded { task, found: None }),
+                Action::Run { order: RunOrder::Start { attempt, .. }, .. } => self.ordered.push((index, attempt)),
+                _ => {}
+            }
+        }
+        written
     }
 }
 
 fn placements(c: &mut Criterion) {
     let mut group = c.benchmark_group("negotiator");
     group.throughput(Throughput::Elements(TASKS)).sample_size(20).measurement_time(Duration::from_secs(10));
+    group.sampling_mode(SamplingMode::Flat);
     let template = submission();
-    let mut regions = Regions::new(64);
-    let mut next = 0;
-    group.bench_function("placements", |bencher| {
-        bencher.iter_custom(|times| {
-            let began = Instant::now();
-            for _ in 0..times * TASKS {
-                next += 1;
-                // Fifty tasks a millisecond, so that timers and remembered answers are as in real life.
-                regions.now_ms = next / 50;
-                regions.feed(0, numbered(&template, next));
-            }
-            // before any rate is printed
-            assert_eq!(regions.ended, next, "every task was placed and ended");
-            began.elapsed()
+    for (name, at_once, durability) in [
+        ("overlapping", TASKS_PER_MS, Durability::Local),
+        ("one_by_one", 1, Durability::Local),
+        ("three_custodians", TASKS_PER_MS, Durability::Quorum),
+    ] {
+        let mut regions = Regions::new(64, durability);
+        group.bench_function(format!("placements/{name}"), |bencher| {
+            bencher.iter_custom(|times| regions.live(&template, times * TASKS, at_once));
         });
-    });
+        group.bench_function(format!("lives/{name}"), |bencher| {
+            bencher.iter(|| regions.live(&template, TASKS, at_once))
+        });
+    }
     group.finish();
 }
 
@@ -167,19 +224,15 @@ fn resident_kib() -> u64 {
 
 fn pending(_: &mut Criterion) {
     let template = submission();
-    // Nobody has a server: everything waits.
-    let mut regions = Regions::new(1);
+    // Nobody answers: everything waits.
+    let mut regions = Regions::new(1, Durability::Local);
     let whole = Quantity { cpu_milli: 8_000, memory_bytes: GIB, storage_bytes: GIB, chip_milli: 0 };
     let mut large = template.clone();
     large.need.variants[0].base = whole;
     let before = resident_kib();
     for n in 0..100_000 {
-        if n % 100 == 0 {
-            regions.now_ms += 1;
-        }
-        let index = 0;
-        let now = Now { mono: Monotonic(regions.now_ms), wall: Timestamp(regions.now_ms) };
-        let machine = &mut regions.machines[index];
+        regions.submitted += 1;
+        let (now, machine) = (regions.now(), &mut regions.machines[0]);
         machine.handle(now, numbered(&large, n));
         while machine.poll_action().is_some() {}
     }
@@ -188,5 +241,6 @@ fn pending(_: &mut Criterion) {
     println!("negotiator/pending: {} MiB for 100000 pending tasks", (resident_kib() - before) / 1024);
 }
 
-criterion_group!(benches, placements, pending);
+// Memory first, while none has been freed that could be used again.
+criterion_group!(benches, pending, placements);
 criterion_main!(benches);

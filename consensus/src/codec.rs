@@ -9,6 +9,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// The largest frame or record that is ever decoded, in bytes. Snapshots and artifacts are streams, not frames.
 pub const FRAME_BYTES_MAX: usize = 4 << 20;
+/// Room that an encoding begins with, so that small ones are never moved.
+const FIRST_BYTES: usize = 64;
 
 /// Why bytes were refused or a value could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +67,8 @@ pub enum CodecError {
 /// # Errors
 /// [`CodecError::Encode`] for types that bincode cannot write.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut out = vec![version];
+    let mut out = Vec::with_capacity(FIRST_BYTES);
+    out.push(version);
     bincode::serde::encode_into_std_write(value, &mut out, config::standard()).map_err(CodecError::Encode)?;
     Ok(out)
 }

@@ -10,4 +10,5 @@ pub mod operation;
 pub mod raft;
 pub mod registry;
 pub mod store;
+mod table;
 pub mod time;

@@ -4,6 +4,7 @@ use consensus::custody::{CustodyRecord, Found};
 use consensus::negotiation::{Attempt, LeaseRecord, PersistId, Record, Restored, RestoredTask, TaskRecord};
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// A disk with one sync at a time, as a log with group commit has.
 #[derive(Debug, Default)]
@@ -65,7 +66,7 @@ impl Disk {
     fn apply(&mut self, record: Record) {
         match record {
             Record::Task(task) | Record::Kept(task) => {
-                self.tasks.insert(task.task, *task);
+                self.tasks.insert(task.task, Arc::unwrap_or_clone(task));
             }
             Record::Custody(custody) => {
                 if custody.closed {
@@ -74,7 +75,7 @@ impl Disk {
                 } else {
                     self.first.entry(custody.task).or_insert_with(|| (*custody).clone());
                 }
-                self.custody.insert(custody.task, *custody);
+                self.custody.insert(custody.task, Arc::unwrap_or_clone(custody));
             }
             Record::Unseated(custody) => {
                 self.tasks.remove(&custody.task);
@@ -84,7 +85,7 @@ impl Disk {
             }
             Record::Event(_) | Record::Decision(_) | Record::Stay(_) | Record::EndedRun(_) => {}
             Record::Lease(lease) => {
-                self.leases.insert(lease.attempt, *lease);
+                self.leases.insert(lease.attempt, Arc::unwrap_or_clone(lease));
             }
             Record::LeaseSettled(attempt) => {
                 self.leases.remove(&attempt);

@@ -135,7 +135,7 @@ impl World {
             let task = task_id(PHANTOM + self.phantoms);
             let Some(pool) = self.nodes[other].pools.first().filter(|_| other != index) else { continue };
             let Some(class) = pool.spec.classes.first() else { continue };
-            let target = Target { variant: 0, pool: pool.spec.name.clone(), class: class.name.clone() };
+            let target = Target { variant: 0, pool: pool.spec.name.as_str().into(), class: class.name.as_str().into() };
             let epoch = Epoch { counter: 1, member: self.nodes[index].member };
             let ask = Ask {
                 task,

@@ -11,6 +11,7 @@ use consensus::negotiation::{Action, Input, Message, Record};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::Durability;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 impl World {
     pub(crate) fn perform(&mut self, index: usize) {
@@ -253,7 +254,8 @@ impl World {
                 for record in &mut records {
                     let Record::Custody(custody) = record else { continue };
                     let again = self.nodes[index].disk.custody(custody.task).is_some_and(|c| c.binding.is_some());
-                    if let Some(binding) = custody.binding.as_mut().filter(|_| again) {
+                    if let Some(binding) = Arc::make_mut(custody).binding.as_mut().filter(|_| again).map(Arc::make_mut)
+                    {
                         binding.provider = MemberId(binding.provider.0 % members + 1);
                     }
                 }
@@ -265,8 +267,8 @@ impl World {
                     if let Some(end) = &custody.end {
                         let mut other = (**custody).clone();
                         let digest = cpi::ids::ContentDigest::of(&end.digest.0);
-                        other.end = Some(consensus::custody::EndMark { digest, ..end.clone() });
-                        more.push(Record::Custody(Box::new(other)));
+                        other.end = Some(Arc::new(consensus::custody::EndMark { digest, ..(**end).clone() }));
+                        more.push(Record::Custody(Arc::new(other)));
                     }
                 }
                 records.extend(more);

@@ -5,6 +5,7 @@ use super::record::CustodyRecord;
 use crate::negotiation::{Attempt, PersistId, Record, RestoredTask, TaskEvent, TaskRecord};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::Durability;
+use std::sync::Arc;
 
 /// Something that happened.
 #[derive(Debug, Clone)]
@@ -12,9 +13,9 @@ pub enum Input {
     /// A task that this node holds has a new state. Whoever made it puts it on disk and then tells [`Input::Stored`].
     Step {
         /// The new state, one revision after the one before.
-        record: Box<CustodyRecord>,
+        record: Arc<CustodyRecord>,
         /// The task as it was handed in, with its first step.
-        task: Option<Box<TaskRecord>>,
+        task: Option<Arc<TaskRecord>>,
         /// What was told since the step before.
         events: Vec<TaskEvent>,
     },

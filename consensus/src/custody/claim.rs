@@ -9,6 +9,7 @@ use crate::negotiation::Record;
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Repeats slow down to so many times the first pause.
 const PAUSE_GROWTH_MAX: u64 = 4;
@@ -35,7 +36,7 @@ impl Custodian {
         let Some(counter) = kept.record.promised.counter.checked_add(1) else { return };
         let epoch = Epoch { counter, member: me };
         let (newest, others, after) = (kept.record.clone(), kept.others(me), kept.persist);
-        let claiming = Claiming { epoch, promises: BTreeSet::new(), newest: newest.clone(), heard: None, pause_ms };
+        let claiming = Claiming { epoch, promises: BTreeSet::new(), newest: (*newest).clone(), heard: None, pause_ms };
         self.turn(id, Role::Claiming(Box::new(claiming)));
         if others.is_empty() {
             // Nobody else to ask: the promise and the state that rests on it go to the own disk together.
@@ -46,7 +47,7 @@ impl Custodian {
             return;
         }
         for member in others {
-            let claim = Claim { boot, epoch, record: newest.clone(), task: None };
+            let claim = Claim { boot, epoch, record: (*newest).clone(), task: None };
             self.send(member, Message::Claim(Box::new(claim)), after);
         }
         self.arm(id, now.mono.plus_ms(pause_ms));
@@ -77,9 +78,9 @@ impl Custodian {
         }
         claiming.promises.insert(from);
         if kept.record.promised < epoch {
-            kept.record.promised = epoch;
+            Arc::make_mut(&mut kept.record).promised = epoch;
             let record = kept.record.clone();
-            let persist = self.persist(vec![Record::Custody(Box::new(record))], Some(Effect::Promised(id, epoch)));
+            let persist = self.persist(vec![Record::Custody(record)], Some(Effect::Promised(id, epoch)));
             if let Some(kept) = self.tasks.get_mut(&id) {
                 kept.persist = Some(persist);
             }
@@ -112,7 +113,8 @@ impl Custodian {
             record.revision = record.revision.saturating_add(1);
             (Effect::Own(id, record.revision), true)
         };
-        kept.record = record.clone();
+        let record = Arc::new(record);
+        kept.record = Arc::clone(&record);
         if holds {
             self.begin_holding(id, Some(writer).filter(|writer| *writer != me));
         } else {
@@ -121,7 +123,7 @@ impl Custodian {
         }
         self.share(now, &before, false);
         self.share(now, &record, true);
-        let persist = self.persist(vec![Record::Custody(Box::new(record))], Some(effect));
+        let persist = self.persist(vec![Record::Custody(record)], Some(effect));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
@@ -151,7 +153,7 @@ impl Custodian {
         let (pause_ms, epoch, after) = (claiming.pause_ms, claiming.epoch, *persist);
         let record = record.clone();
         for member in asked {
-            let claim = Claim { boot, epoch, record: record.clone(), task: None };
+            let claim = Claim { boot, epoch, record: (*record).clone(), task: None };
             self.send(member, Message::Claim(Box::new(claim)), after);
         }
         self.arm(id, now.mono.plus_ms(pause_ms));

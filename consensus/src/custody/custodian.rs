@@ -7,17 +7,19 @@ use super::message::Message;
 use super::ring::{self, Seat};
 use crate::negotiation::timers::Timers;
 use crate::negotiation::{Attempt, PersistId, Record, RestoredTask};
+use crate::table::Table;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// Tasks whose messages wait for the disk at once; beyond, messages are dropped and come again.
 const PARKED_MAX: usize = 4_096;
 /// Messages that wait for one task's rows.
 const PARKED_EACH_MAX: usize = 16;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Due {
     /// Signs of life, and who is silent.
     Scan,
@@ -66,7 +68,7 @@ pub struct Custodian {
     pub(super) me: MemberId,
     pub(super) boot: u64,
     pub(super) config: CustodyConfig,
-    pub(super) tasks: BTreeMap<TaskId, Kept>,
+    pub(super) tasks: Table<TaskId, Kept>,
     pub(super) members: BTreeMap<MemberId, Seat>,
     pub(super) peers: BTreeMap<MemberId, Peer>,
     /// Tasks to be claimed, and how many are being claimed.
@@ -79,7 +81,7 @@ pub struct Custodian {
     pub(super) unvouched: BTreeMap<TaskId, (MemberId, super::message::Write)>,
     effects: VecDeque<(PersistId, Effect)>,
     pub(super) timers: Timers<Due>,
-    out: VecDeque<Action>,
+    pub(super) out: VecDeque<Action>,
     last: PersistId,
     pub(super) stats: CustodyStats,
 }
@@ -91,7 +93,7 @@ impl Custodian {
             me,
             boot: seed,
             config,
-            tasks: BTreeMap::new(),
+            tasks: Table::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),
             queue: BTreeSet::new(),
@@ -121,7 +123,7 @@ impl Custodian {
             if holder == self.me || custody.custodians.len() < ring::CUSTODIANS {
                 self.queue.insert(id);
             }
-            self.insert(now, Some(Box::new(record)), custody, holder, None);
+            self.insert(now, Some(Arc::new(record)), custody, holder, None);
         }
         self.begin_claims(now);
     }
@@ -136,7 +138,7 @@ impl Custodian {
     /// Something happened.
     pub fn handle(&mut self, now: Now, input: Input) {
         match input {
-            Input::Step { record, task, events } => self.step(now, *record, task, events),
+            Input::Step { record, task, events } => self.step(now, record, task, events),
             Input::Stored { task, revision } => self.stored(now, task, revision),
             Input::Persisted { up_to } => self.persisted(now, up_to),
             Input::Message { from, message } => self.message(now, from, message),
@@ -174,6 +176,11 @@ impl Custodian {
         self.out.pop_front()
     }
 
+    /// Whether [`Self::poll_action`] has something.
+    pub fn has_actions(&self) -> bool {
+        !self.out.is_empty()
+    }
+
     /// When to call [`Self::handle_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Monotonic> {
@@ -199,7 +206,7 @@ impl Custodian {
 
     /// The newest state of a task in memory, perhaps ahead of the disk.
     pub fn record(&self, task: TaskId) -> Option<&super::CustodyRecord> {
-        self.tasks.get(&task).map(|kept| &kept.record)
+        self.tasks.get(&task).map(|kept| &*kept.record)
     }
 
     // ---- parts shared by the three roles
@@ -234,13 +241,14 @@ impl Custodian {
     pub(super) fn insert(
         &mut self,
         now: Now,
-        task: Option<Box<crate::negotiation::TaskRecord>>,
+        task: Option<Arc<crate::negotiation::TaskRecord>>,
         record: super::CustodyRecord,
         holder: MemberId,
         boot: Option<u64>,
     ) {
         let id = record.task;
         let role = Role::Following(Following { holder, boot, since: now.mono });
+        let record = Arc::new(record);
         let kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, wished: None };
         self.share(now, &kept.record, true);
         self.peers.entry(holder).or_default().followed.insert(id);
@@ -271,35 +279,31 @@ impl Custodian {
             Role::Following(following) => following.holder,
             _ => kept.record.holder(),
         };
-        let follows = matches!(kept.role, Role::Following(_));
-        let wished = if follows && by != self.me { kept.wished.take() } else { None };
-        let cancel = kept.record.cancel.clone();
+        let wished = kept.wished.take_if(|_| matches!(kept.role, Role::Following(_)) && by != self.me);
         kept.due = None;
-        match &kept.role {
-            Role::Following(following) => {
-                self.peers.entry(following.holder).or_default().followed.insert(id);
-            }
+        let record = Arc::clone(&kept.record);
+        self.leave(&record, before, by, wished);
+        match &self.tasks[&id].role {
+            Role::Following(_) => drop(self.peers.entry(by).or_default().followed.insert(id)),
             Role::Claiming(_) => self.claiming += 1,
-            Role::Holding(_) if kept.record.origin != self.me => {
-                self.adopted.insert(id);
-            }
+            Role::Holding(_) if record.origin != self.me => drop(self.adopted.insert(id)),
             Role::Holding(_) => {}
         }
-        let holder = match &kept.role {
-            Role::Following(following) => Some(following.holder),
-            _ => None,
-        };
+    }
+
+    /// Cleans up after a role that a task has no longer. `by` decides for it now, and hears who `wished` it ended.
+    fn leave(&mut self, record: &super::CustodyRecord, role: Role, by: MemberId, wished: Option<String>) {
+        let id = record.task;
         self.timers.disarm(Due::Task(id));
-        if let Some(principal) = wished {
+        if let Some(principal) = wished.filter(|_| by != self.me) {
             self.send(by, Message::Cancel { task: id, principal }, None);
         }
-        match before {
-            Role::Following(following) if Some(following.holder) != holder => {
+        match role {
+            Role::Following(following) => {
                 if let Some(peer) = self.peers.get_mut(&following.holder) {
                     peer.followed.remove(&id);
                 }
             }
-            Role::Following(_) => {}
             Role::Claiming(_) => self.claiming = self.claiming.saturating_sub(1),
             Role::Holding(held) => {
                 self.adopted.remove(&id);
@@ -307,9 +311,9 @@ impl Custodian {
                 if held.working {
                     self.stats.superseded += 1;
                     self.act(Action::Superseded { task: id, by });
-                    if let Some(cancel) = cancel.filter(|_| by != self.me) {
+                    if let Some(cancel) = record.cancel.as_ref().filter(|_| by != self.me) {
                         // The wish may not have counted: it is said again to whom it concerns now.
-                        self.send(by, Message::Cancel { task: id, principal: cancel.principal }, None);
+                        self.send(by, Message::Cancel { task: id, principal: cancel.principal.clone() }, None);
                     }
                 }
             }
@@ -318,17 +322,10 @@ impl Custodian {
 
     /// Forgets a task; its rows stay on disk.
     pub(super) fn forget(&mut self, now: Now, id: TaskId) {
-        let Some(kept) = self.tasks.get(&id) else { return };
-        let (record, holder) = (kept.record.clone(), kept.record.holder());
-        // A role that needs no timers and no index: leaving the old one cleans up after it.
-        self.turn(id, Role::Following(Following { holder, boot: None, since: now.mono }));
+        let Some(Kept { record, role, wished, .. }) = self.tasks.swap_remove(&id) else { return };
+        self.leave(&record, role, record.holder(), wished);
         self.share(now, &record, false);
-        if let Some(peer) = self.peers.get_mut(&holder) {
-            peer.followed.remove(&id);
-        }
-        self.timers.disarm(Due::Answer(id));
         self.queue.remove(&id);
-        self.tasks.remove(&id);
     }
 
     /// Deletes the copy of a task whose seat here another took. Its origin keeps what its people may ask for. A mark
@@ -419,7 +416,7 @@ impl Custodian {
                 }
                 Some(found) => {
                     let holder = found.custody.holder();
-                    self.insert(now, Some(Box::new(found.record.clone())), found.custody.clone(), holder, None);
+                    self.insert(now, Some(Arc::new(found.record.clone())), found.custody.clone(), holder, None);
                     self.about(now, from, message);
                 }
                 None => self.about_new(now, from, message),

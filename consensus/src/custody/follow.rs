@@ -8,6 +8,7 @@ use super::record::CustodyRecord;
 use crate::negotiation::{Attempt, Record};
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
+use std::sync::Arc;
 
 /// A follower that heard nothing of one task for so many times the patience for a silent holder asks after it.
 const ENQUIRE_PATIENCES: u64 = 20;
@@ -42,7 +43,7 @@ impl Custodian {
         let Some(kept) = self.tasks.get_mut(&id) else { return };
         if !kept.is_custodian(from) && kept.record.promised.member != from {
             // It has no seat any more, or one that this custodian has not heard of: then one that it knows will tell.
-            let (record, after) = (Box::new(kept.record.clone()), kept.persist);
+            let (record, after) = (Box::new((*kept.record).clone()), kept.persist);
             self.send(from, Message::Told { record }, after);
             return;
         }
@@ -65,9 +66,9 @@ impl Custodian {
         }
         let mut record = write.record;
         record.promised = record.written;
-        let before = std::mem::replace(&mut kept.record, record);
+        let before = std::mem::replace(&mut kept.record, Arc::new(record));
         if kept.task.is_none() {
-            kept.task = write.task.map(Box::new);
+            kept.task = write.task.map(Arc::new);
         }
         let record = kept.record.clone();
         self.turn(id, Role::Following(Following { holder: from, boot: Some(write.boot), since: now.mono }));
@@ -78,8 +79,8 @@ impl Custodian {
         self.queue.remove(&id);
         let done = record.closed || !record.is_seated(me);
         let (written, revision, events) = (record.written, record.revision, record.events);
-        let mut records: Vec<Record> = write.events.into_iter().map(Record::Event).collect();
-        records.push(Record::Custody(Box::new(record)));
+        let mut records: Vec<Record> = write.events.into_iter().map(Box::new).map(Record::Event).collect();
+        records.push(Record::Custody(record));
         let persist = self.persist(records, done.then_some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
@@ -100,7 +101,7 @@ impl Custodian {
                 let before = self.tasks.len();
                 // What the claimant has is what its holder wrote once: kept as if that had come late.
                 let holder = claim.record.holder();
-                self.take_over(now, holder, claim.boot, claim.record.clone(), claim.task.clone().map(Box::new), None);
+                self.take_over(now, holder, claim.boot, claim.record.clone(), claim.task.clone().map(Arc::new), None);
                 if self.tasks.len() > before {
                     self.claimed(now, from, *claim);
                 } else if claim.task.is_none() {
@@ -127,7 +128,7 @@ impl Custodian {
 
     fn take_written(&mut self, now: Now, from: MemberId, write: Write) {
         let Write { boot, record, task, events } = write;
-        self.take_over(now, from, boot, record, task.map(Box::new), Some(events));
+        self.take_over(now, from, boot, record, task.map(Arc::new), Some(events));
     }
 
     /// Keeps a first state back until another custodian says that it promised its epoch.
@@ -176,7 +177,7 @@ impl Custodian {
         holder: MemberId,
         boot: u64,
         mut record: CustodyRecord,
-        task: Option<Box<crate::negotiation::TaskRecord>>,
+        task: Option<Arc<crate::negotiation::TaskRecord>>,
         events: Option<Vec<crate::negotiation::TaskEvent>>,
     ) {
         let id = record.task;
@@ -197,8 +198,8 @@ impl Custodian {
         record.promised = record.written;
         let mut records = vec![Record::Kept(task.clone())];
         let told = events.is_some();
-        records.extend(events.unwrap_or_default().into_iter().map(Record::Event));
-        records.push(Record::Custody(Box::new(record.clone())));
+        records.extend(events.unwrap_or_default().into_iter().map(Box::new).map(Record::Event));
+        records.push(Record::Custody(Arc::new(record.clone())));
         let closed = record.closed;
         let (written, revision, events) = (record.written, record.revision, record.events);
         self.insert(now, Some(task), record, holder, told.then_some(boot));
@@ -249,13 +250,13 @@ impl Custodian {
         let id = claim.record.task;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
         if kept.record.closed || !kept.record.is_seated(from) {
-            let (record, after) = (Box::new(kept.record.clone()), kept.persist);
+            let (record, after) = (Box::new((*kept.record).clone()), kept.persist);
             self.send(from, Message::Told { record }, after);
             return;
         }
         let again = kept.record.promised == claim.epoch;
         if again {
-            let (record, after) = (Box::new(kept.record.clone()), kept.persist);
+            let (record, after) = (Box::new((*kept.record).clone()), kept.persist);
             self.send(from, Message::Promise { task: id, epoch: claim.epoch, record }, after);
             return;
         }
@@ -266,7 +267,7 @@ impl Custodian {
         };
         let lives = self.holder_lives(now, from, &claim.record);
         let Some(kept) = self.tasks.get_mut(&id) else { return };
-        if lives || claim.epoch < floor || kept.record.promise(claim.epoch).is_err() {
+        if lives || claim.epoch < floor || Arc::make_mut(&mut kept.record).promise(claim.epoch).is_err() {
             let after = kept.persist;
             self.send(from, Message::Refused { task: id, promised: floor }, after);
             return;
@@ -274,11 +275,15 @@ impl Custodian {
         let record = kept.record.clone();
         self.turn(id, Role::Following(Following { holder: from, boot: Some(claim.boot), since: now.mono }));
         self.queue.remove(&id);
-        let persist = self.persist(vec![Record::Custody(Box::new(record.clone()))], None);
+        let persist = self.persist(vec![Record::Custody(Arc::clone(&record))], None);
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
-        self.send(from, Message::Promise { task: id, epoch: claim.epoch, record: Box::new(record) }, Some(persist));
+        self.send(
+            from,
+            Message::Promise { task: id, epoch: claim.epoch, record: Box::new((*record).clone()) },
+            Some(persist),
+        );
     }
 
     /// Whether somebody is known here to decide for a task whom `claimant` calls silent: this node itself, or a holder that
@@ -338,13 +343,13 @@ impl Custodian {
             Role::Holding(_) if promised <= kept.record.written => return,
             _ => {}
         }
-        if kept.record.promise(promised).is_err() {
+        if Arc::make_mut(&mut kept.record).promise(promised).is_err() {
             return;
         }
         let held = matches!(kept.role, Role::Holding(_));
         let record = kept.record.clone();
         self.turn(id, Role::Following(Following { holder: by, boot: None, since: now.mono }));
-        let persist = self.persist(vec![Record::Custody(Box::new(record))], None);
+        let persist = self.persist(vec![Record::Custody(record)], None);
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
@@ -369,12 +374,13 @@ impl Custodian {
             return;
         }
         record.promised = record.written.max(kept.record.promised);
-        let before = std::mem::replace(&mut kept.record, record.clone());
+        let record = Arc::new(record);
+        let before = std::mem::replace(&mut kept.record, Arc::clone(&record));
         let holder = record.promised.member;
         self.turn(id, Role::Following(Following { holder, boot: None, since: now.mono }));
         self.share(now, &before, false);
         self.share(now, &record, true);
-        let persist = self.persist(vec![Record::Custody(Box::new(record))], Some(Effect::Closed(id)));
+        let persist = self.persist(vec![Record::Custody(record)], Some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }

@@ -13,6 +13,7 @@ use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// Repeats slow down to so many times the first pause.
 const PAUSE_GROWTH_MAX: u64 = 16;
@@ -26,24 +27,27 @@ impl Custodian {
     pub(super) fn step(
         &mut self,
         now: Now,
-        record: CustodyRecord,
-        task: Option<Box<TaskRecord>>,
+        record: Arc<CustodyRecord>,
+        task: Option<Arc<TaskRecord>>,
         events: Vec<TaskEvent>,
     ) {
         let id = record.task;
-        if !self.tasks.contains_key(&id) {
+        let (me, history_ms) = (self.me, self.config.history_every_ms);
+        let Some(kept) = self.tasks.get_mut(&id) else {
             if task.is_some() {
                 self.take_in(now, record, task, events);
             }
             return;
-        }
-        let (me, history_ms) = (self.me, self.config.history_every_ms);
-        let Some(kept) = self.tasks.get_mut(&id) else { return };
+        };
         let Role::Holding(holding) = &mut kept.role else { return };
         if record.written != kept.record.written || record.revision <= kept.record.revision {
             return;
         }
         let before = std::mem::replace(&mut kept.record, record);
+        if holding.others.is_empty() && kept.record.seats().eq([me]) {
+            // Kept here alone: there is nobody to tell.
+            return;
+        }
         let urgent = kept.record.differs(&before);
         let mut left = Vec::new();
         if kept.record.custodians != before.custodians || kept.record.former != before.former {
@@ -67,7 +71,7 @@ impl Custodian {
             self.share(now, &after, true);
             for member in left {
                 self.stats.reseated += 1;
-                self.send(member, Message::Told { record: Box::new(after.clone()) }, None);
+                self.send(member, Message::Told { record: Box::new((*after).clone()) }, None);
             }
         }
         if !urgent {
@@ -76,7 +80,7 @@ impl Custodian {
     }
 
     /// A task is taken in here.
-    fn take_in(&mut self, now: Now, record: CustodyRecord, task: Option<Box<TaskRecord>>, events: Vec<TaskEvent>) {
+    fn take_in(&mut self, now: Now, record: Arc<CustodyRecord>, task: Option<Arc<TaskRecord>>, events: Vec<TaskEvent>) {
         let id = record.task;
         let mut holding = Holding { base: record.revision, working: true, fresh: true, ..Holding::default() };
         for seat in record.seats().filter(|m| *m != self.me) {
@@ -103,7 +107,7 @@ impl Custodian {
             return;
         }
         holding.own = holding.own.max(Some(revision));
-        let urgent = holding.pause_ms == 0;
+        let urgent = holding.pause_ms == 0 && !holding.others.is_empty();
         self.count(now, id);
         if urgent {
             self.spread(now, id, false);
@@ -177,7 +181,7 @@ impl Custodian {
             Role::Claiming(claiming) => {
                 let epoch = claiming.epoch;
                 let task = task.as_deref().cloned();
-                Message::Claim(Box::new(super::message::Claim { boot, epoch, record: record.clone(), task }))
+                Message::Claim(Box::new(super::message::Claim { boot, epoch, record: (**record).clone(), task }))
             }
             _ => return,
         };
@@ -217,41 +221,38 @@ impl Custodian {
         holding.counted = Some(reached);
         let floor = holding.others.values().map(|c| c.events).min().unwrap_or(record.events);
         events.retain(|e| e.seq > floor);
-        let mut actions = Vec::new();
         if !holding.working {
             // Adopted, and most custodians know: from here on this node decides.
             let Some(as_handed_in) = task.clone() else { return };
             holding.working = true;
-            let (custody, events, state) = (record.clone(), record.events, record.state);
+            self.stats.adopted += 1;
+            let (custody, events, state) = ((**record).clone(), record.events, record.state);
             if holding.others.is_empty() {
                 *task = None;
             }
-            let restored = Box::new(RestoredTask { record: *as_handed_in, custody, events, state });
-            actions.push(Action::Adopted { task: restored, from: holding.from });
+            let restored =
+                Box::new(RestoredTask { record: Arc::unwrap_or_clone(as_handed_in), custody, events, state });
+            self.out.push_back(Action::Adopted { task: restored, from: holding.from });
             if let Some(principal) = wished.take() {
-                actions.push(Action::Cancel { task: id, principal });
+                self.out.push_back(Action::Cancel { task: id, principal });
             }
         } else {
             if first && holding.fresh {
                 let durability = durability_of(record.custodians.len());
-                actions.push(Action::Durable { task: id, durability });
+                self.out.push_back(Action::Durable { task: id, durability });
             }
-            actions.push(Action::Counted { task: id, revision: reached });
+            self.out.push_back(Action::Counted { task: id, revision: reached });
         }
         if holding.joint.is_some_and(|joint| joint <= reached) {
             holding.joint = None;
-            actions.push(Action::Reseat { task: id, custodians: record.custodians.clone(), former: None });
+            self.out.push_back(Action::Reseat { task: id, custodians: record.custodians.clone(), former: None });
         }
         if first {
             self.timers.disarm(Due::Answer(id));
         }
-        for action in actions {
-            if matches!(action, Action::Adopted { .. }) {
-                self.stats.adopted += 1;
-            }
-            self.act(action);
+        if record.closed {
+            self.close_if_done(now, id);
         }
-        self.close_if_done(now, id);
     }
 
     /// Lets a closed task go once all custodians have its end, or after a while.
@@ -261,6 +262,8 @@ impl Custodian {
         if !record.closed || holding.counted != Some(record.revision) {
             return;
         }
+        // The origin part let go of it when it closed it: it is lost to nobody.
+        holding.working = false;
         if holding.others.values().all(|c| c.revision == Some(record.revision)) {
             self.forget(now, id);
         } else {

@@ -6,14 +6,15 @@ use crate::negotiation::{PersistId, TaskEvent, TaskRecord};
 use crate::time::Monotonic;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// A task that is not closed, or whose close is not known to all yet.
 #[derive(Debug)]
 pub(super) struct Kept {
     /// As it was handed in. Left out where nobody else will ever need it.
-    pub task: Option<Box<TaskRecord>>,
+    pub task: Option<Arc<TaskRecord>>,
     /// The newest state, perhaps not on disk yet.
-    pub record: CustodyRecord,
+    pub record: Arc<CustodyRecord>,
     /// The newest lines of history, for custodians that lack them.
     pub events: VecDeque<TaskEvent>,
     /// What this node is to the task.
@@ -161,9 +162,8 @@ impl Holding {
     pub fn reached(&self, me: MemberId, record: &CustodyRecord) -> Option<u64> {
         let most = |set: &[MemberId]| {
             let have = |m: &MemberId| if *m == me { self.own } else { self.others.get(m).and_then(|c| c.revision) };
-            let mut revisions: Vec<u64> = set.iter().filter_map(have).collect();
-            revisions.sort_unstable_by(|a, b| b.cmp(a));
-            revisions.get(set.len() / 2).copied()
+            let counts = |revision: &u64| set.iter().filter(|m| have(m) >= Some(*revision)).count() > set.len() / 2;
+            set.iter().filter_map(have).filter(counts).max()
         };
         let reached = most(&record.custodians)?;
         match &record.former {

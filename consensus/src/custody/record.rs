@@ -8,8 +8,10 @@ use crate::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use std::sync::Arc;
 
-/// What a custodian knows of a task.
+/// What a custodian knows of a task. Every step makes a new one: its large parts never change, and are shared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CustodyRecord {
     /// The task.
@@ -35,11 +37,11 @@ pub struct CustodyRecord {
     /// Runs that were bound so far, the present one included.
     pub runs: u32,
     /// Who runs it now.
-    pub binding: Option<Binding>,
+    pub binding: Option<Arc<Binding>>,
     /// Set once the submitter wants it ended.
     pub cancel: Option<CancelMark>,
     /// Set once, at the end. It counts once most disks have it.
-    pub end: Option<EndMark>,
+    pub end: Option<Arc<EndMark>>,
     /// Set once the end counted: nothing more will happen, and no epoch is promised any more.
     pub closed: bool,
 }
@@ -58,7 +60,7 @@ pub struct Binding {
     /// The agreed price per hour in millionths of the currency.
     pub price_hour_micro: u64,
     /// ISO 4217.
-    pub currency: String,
+    pub currency: SmolStr,
     /// When it was bound, by this custodian's clock, for people.
     pub at: Timestamp,
 }
@@ -149,7 +151,7 @@ impl CustodyRecord {
 
     /// What stays of a closed task once it is removed: who kept it, and that and how it ended.
     pub fn tombstone(&self) -> Self {
-        let end = self.end.clone().map(|end| EndMark { outcome: None, ..end });
+        let end = self.end.as_ref().map(|end| Arc::new(EndMark { outcome: None, reason: end.reason.clone(), ..**end }));
         Self { binding: None, cancel: None, end, ..self.clone() }
     }
 
@@ -201,7 +203,7 @@ impl CustodyRecord {
         }
         self.fence = binding.fence;
         self.runs = self.runs.saturating_add(1);
-        self.binding = Some(binding);
+        self.binding = Some(Arc::new(binding));
         Ok(())
     }
 
@@ -236,7 +238,7 @@ impl CustodyRecord {
         {
             return Err(EndError::Fenced { asked, bound });
         }
-        self.end = Some(mark);
+        self.end = Some(Arc::new(mark));
         Ok(())
     }
 }

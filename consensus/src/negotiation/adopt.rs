@@ -3,7 +3,7 @@
 use super::message::{Adopt, Message, Progress};
 use super::outbox::Outbox;
 use super::provider::{Due, Provider};
-use super::record::{LeasePhase, Record};
+use super::record::LeasePhase;
 use crate::time::Now;
 use cpi::ids::MemberId;
 
@@ -22,12 +22,11 @@ impl Provider {
                 return;
             }
             let changes = lease.record.epoch != adopt.epoch || lease.record.custodians != adopt.custodians;
-            lease.record.origin = from;
-            lease.record.epoch = adopt.epoch;
-            lease.record.custodians = adopt.custodians;
+            let record = lease.record_mut();
+            (record.origin, record.epoch, record.custodians) = (from, adopt.epoch, adopt.custodians);
             let phase = lease.record.phase;
             if changes && phase != LeasePhase::Accepted {
-                lease.persist = out.persist(vec![Record::Lease(Box::new(lease.record.clone()))]);
+                lease.write(out);
             }
             if before != from {
                 if let Some(account) = self.accounts.get_mut(&before) {

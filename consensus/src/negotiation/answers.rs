@@ -2,6 +2,7 @@
 
 use super::message::{AskMode, Attempt, Decline};
 use crate::time::Monotonic;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long answers are remembered: longer than any ask lives on the way.
@@ -28,6 +29,8 @@ pub struct Answers {
 impl Answers {
     /// What is remembered of an attempt.
     pub fn get(&self, attempt: &Attempt) -> Option<&Remembered> {
+        // Ids sort by age, and most asks are for a task that is younger than all that ended.
+        self.by_attempt.last_key_value().filter(|(youngest, _)| *youngest >= attempt)?;
         self.by_attempt.get(attempt)
     }
 
@@ -39,11 +42,13 @@ impl Answers {
     /// Remembers an answer, and forgets what is too old. A release is never overwritten.
     pub fn remember(&mut self, now: Monotonic, attempt: Attempt, answer: Remembered) {
         self.forget(now);
-        if self.is_released(&attempt) {
-            return;
-        }
-        if self.by_attempt.insert(attempt, answer).is_none() {
-            self.order.push_back((now.plus_ms(REMEMBERED_MS), attempt));
+        match self.by_attempt.entry(attempt) {
+            Entry::Occupied(known) if matches!(known.get(), Remembered::Released) => {}
+            Entry::Occupied(mut known) => *known.get_mut() = answer,
+            Entry::Vacant(unknown) => {
+                unknown.insert(answer);
+                self.order.push_back((now.plus_ms(REMEMBERED_MS), attempt));
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::resource::{Firmness, Quantity};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// The terms of a score, each 0 (best) to 1,000 (worst).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -82,7 +83,7 @@ pub struct Ranked {
     /// By its price list, per hour in millionths.
     pub price_hour_micro: u64,
     /// ISO 4217.
-    pub currency: String,
+    pub currency: SmolStr,
     /// Round trip, 0 for this region itself.
     pub rtt_ms: u32,
     /// How sure its offers are.

@@ -6,6 +6,7 @@ use crate::codec::{self, CodecError};
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ChipModel, ClassStatus, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// The largest digest on the wire, in bytes, signature included by the driver's bound.
 pub const DIGEST_BYTES_MAX: usize = 2048;
@@ -51,7 +52,7 @@ pub struct Digest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolDigest {
     /// Its name.
-    pub name: String,
+    pub name: SmolStr,
     /// What it is sold as.
     pub class: ComputeClass,
     /// How sure its offers are.
@@ -80,7 +81,7 @@ pub struct PoolDigest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassDigest {
     /// Its name.
-    pub name: String,
+    pub name: SmolStr,
     /// Its accelerator.
     pub chip: Option<ChipModel>,
     /// What one empty server has.
@@ -137,7 +138,7 @@ impl ClassDigest {
     /// The same as people see it.
     pub fn status(&self) -> ClassStatus {
         ClassStatus {
-            class: self.name.clone(),
+            class: self.name.to_string(),
             chip: self.chip.clone(),
             total: self.total(),
             free: self.free,

@@ -98,7 +98,7 @@ impl Origin {
             _ => binding.map(|b| (b.provider, Attempt { task: id, fence: b.fence })),
         };
         let actor = Actor::Origin(self.me);
-        task.tell(now, actor, EventKind::Ended, state, end.reason, member, target, String::new());
+        task.tell(now, actor, EventKind::Ended, state, end.reason.clone(), member, target, String::new());
         task.custody.closed = true;
         let persist = out.persist(task.take_records());
         if let Some((to, attempt)) = ack {
@@ -152,7 +152,7 @@ impl Origin {
     }
 
     pub(super) fn forget(&mut self, now: Now, id: TaskId) {
-        self.tasks.remove(&id);
+        self.tasks.swap_remove(&id);
         self.hindsight.left(now.mono, id);
         self.timers.disarm(Due::Task(id));
     }

@@ -16,6 +16,7 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Retry;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl Origin {
     /// Takes a task in, to be kept by `custodians`; this member is the first of them.
@@ -42,7 +43,7 @@ impl Origin {
         };
         self.directory.demand_mut().count(&submission.need);
         let need_digest = submission.need.digest();
-        let mut task = Task {
+        let mut task = Box::new(Task {
             need_digest,
             deadline_at: submission.deadline_ms.map(|ms| now.mono.plus_ms(ms)),
             custody: CustodyRecord::submitted(id, custodians, self.me),
@@ -68,7 +69,7 @@ impl Origin {
             wishes: submission.wishes,
             document: submission.document,
             retry: submission.retry,
-        };
+        });
         let record = TaskRecord {
             task: id,
             principal: submission.principal.clone(),
@@ -77,7 +78,7 @@ impl Origin {
             need: task.need.clone(),
             submitted: now.wall,
         };
-        task.unwritten.push(Record::Task(Box::new(record)));
+        task.unwritten.push(Record::Task(Arc::new(record)));
         let actor = Actor::Principal(submission.principal);
         task.tell(now, actor, EventKind::Submitted, TaskState::Pending, None, None, None, String::new());
         let persist = out.persist(task.take_records());
@@ -120,7 +121,7 @@ impl Origin {
         let age_ms = now.wall.0.saturating_sub(record.submitted.0);
         let deadline_at = deadline.map(|d| now.mono.plus_ms(d.ms.saturating_sub(age_ms)));
         let need_digest = record.need.digest();
-        let mut task = Task {
+        let mut task = Box::new(Task {
             need: record.need,
             need_digest,
             wishes,
@@ -146,7 +147,7 @@ impl Origin {
             inquired: None,
             promised: None,
             scores: Scores::NotAsked,
-        };
+        });
         let me = self.me;
         if task.custody.end.is_some() {
             self.tasks.insert(id, task);

@@ -13,6 +13,7 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::{admits, cleared, province};
 use cpi::resource::Quantity;
+use std::cell::OnceCell;
 
 /// Which clause keeps a region out, and why.
 pub(super) type Refusal = (Clause, Reason);
@@ -21,12 +22,13 @@ fn refuse(question: &Question<'_>, clause: Clause, code: ReasonCode, detail: imp
     (clause, if question.verbose { Reason::new(code, detail()) } else { code.into() })
 }
 
-/// The shapes of each way of a task, worked out once for all regions.
-pub(super) struct Ways(Vec<Vec<Shape>>);
+/// The shapes of each way of a task, worked out once for all regions, and only if one of them tells of shapes.
+#[derive(Default)]
+pub(super) struct Ways(OnceCell<Vec<Vec<Shape>>>);
 
 impl Ways {
-    pub(super) fn of(need: &Need) -> Self {
-        Self(need.variants.iter().map(Shape::of_way).collect())
+    fn of(&self, need: &Need) -> &[Vec<Shape>] {
+        self.0.get_or_init(|| need.variants.iter().map(Shape::of_way).collect())
     }
 }
 
@@ -77,7 +79,7 @@ pub(super) fn judge(
     let told_of: Vec<ToldOfWay<'_>> = if digest.shapes.is_empty() {
         Vec::new()
     } else {
-        ways.0.iter().map(|shapes| ToldOfWay::new(&digest.shapes, shapes)).collect()
+        ways.of(question.need).iter().map(|shapes| ToldOfWay::new(&digest.shapes, shapes)).collect()
     };
     let mut position = 0u32;
     for pool in &digest.pools {
@@ -106,7 +108,7 @@ pub(super) fn judge(
                                     ranked.quantity = quantity;
                                     ranked.price_hour_micro = price;
                                     ranked.total_micro = total_micro(question, member, region, price);
-                                    ranked.currency.clone_from(&pool.price.currency);
+                                    ranked.currency = pool.price.currency.as_str().into();
                                     ranked.firmness = pool.firmness;
                                     ranked.terms = raw_terms(question, member, region, &wanted, fragmentation);
                                     ranked.left = left;
@@ -126,7 +128,7 @@ pub(super) fn judge(
                                     terms: raw_terms(question, member, region, &wanted, fragmentation),
                                     left,
                                     price_hour_micro: price,
-                                    currency: pool.price.currency.clone(),
+                                    currency: pool.price.currency.as_str().into(),
                                     rtt_ms: if member == question.me { 0 } else { region.rtt_ms.unwrap_or(0) },
                                     firmness: pool.firmness,
                                     slots,

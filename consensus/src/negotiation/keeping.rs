@@ -76,50 +76,50 @@ impl Negotiator {
     }
 
     /// Carries steps to the custodian and its wishes back, until both are quiet.
+    #[inline]
     pub(super) fn settle_custody(&mut self, now: Now) {
-        loop {
-            let (steps, own) = (self.out.take_steps(), self.out.take_own());
-            let quiet = steps.is_empty() && own.is_empty();
-            for message in own {
-                self.custody_message(now, self.me(), message);
+        while self.out.has_for_custodian() || self.keeping.custodian.has_actions() {
+            self.exchange_with_custodian(now);
+        }
+    }
+
+    /// Carries all that waits to the custodian, and one of its wishes back.
+    #[inline(never)]
+    fn exchange_with_custodian(&mut self, now: Now) {
+        while let Some(message) = self.out.pop_own() {
+            self.custody_message(now, self.me(), message);
+        }
+        while let Some(step) = self.out.pop_step() {
+            self.keeping.stepped(now, step);
+        }
+        let Some(action) = self.keeping.custodian.poll_action() else { return };
+        match action {
+            custody::Action::Persist { id, records } => {
+                let persist = self.out.keep(records);
+                self.keeping.persists.push_back((persist, id));
             }
-            for step in steps {
-                self.keeping.stepped(now, step);
+            custody::Action::Send { to, message, after } => {
+                let after = after.and_then(|own| self.keeping.waits_for(own));
+                self.out.push(Action::Custody { to, message: Box::new(message), after });
             }
-            let Some(action) = self.keeping.custodian.poll_action() else {
-                if quiet {
-                    return;
-                }
-                continue;
-            };
-            match action {
-                custody::Action::Persist { id, records } => {
-                    let persist = self.out.keep(records);
-                    self.keeping.persists.push_back((persist, id));
-                }
-                custody::Action::Send { to, message, after } => {
-                    let after = after.and_then(|own| self.keeping.waits_for(own));
-                    self.out.push(Action::Custody { to, message: Box::new(message), after });
-                }
-                custody::Action::Load { task } => self.out.push(Action::Load { task }),
-                custody::Action::Durable { task, durability } => {
-                    self.out.push(Action::Durable { task, durability });
-                }
-                custody::Action::Counted { task, revision } => {
-                    self.origin.counted(now, task, revision, &mut self.out);
-                }
-                custody::Action::Adopted { task, from } => self.origin.restore(now, *task, from, &mut self.out),
-                custody::Action::Superseded { task, .. } => self.origin.give_up_task(now, task, &mut self.out),
-                custody::Action::Reseat { task, custodians, former } => {
-                    self.origin.reseat(now, task, custodians, former, &mut self.out);
-                }
-                custody::Action::Settle { to, attempt, after } => {
-                    let after = after.and_then(|own| self.keeping.waits_for(own));
-                    self.out.push(Action::Send { to, message: Message::EndAck(attempt), after });
-                }
-                custody::Action::Cancel { task, principal } => {
-                    self.origin.cancel(now, task, principal, &mut self.out);
-                }
+            custody::Action::Load { task } => self.out.push(Action::Load { task }),
+            custody::Action::Durable { task, durability } => {
+                self.out.push(Action::Durable { task, durability });
+            }
+            custody::Action::Counted { task, revision } => {
+                self.origin.counted(now, task, revision, &mut self.out);
+            }
+            custody::Action::Adopted { task, from } => self.origin.restore(now, *task, from, &mut self.out),
+            custody::Action::Superseded { task, .. } => self.origin.give_up_task(now, task, &mut self.out),
+            custody::Action::Reseat { task, custodians, former } => {
+                self.origin.reseat(now, task, custodians, former, &mut self.out);
+            }
+            custody::Action::Settle { to, attempt, after } => {
+                let after = after.and_then(|own| self.keeping.waits_for(own));
+                self.out.push(Action::Send { to, message: Message::EndAck(attempt), after });
+            }
+            custody::Action::Cancel { task, principal } => {
+                self.origin.cancel(now, task, principal, &mut self.out);
             }
         }
     }
@@ -128,10 +128,8 @@ impl Negotiator {
     /// end a run whose task is being claimed. The provider says it again. Runs of such tasks are taken out of a question
     /// for renewal, and come back beside it.
     pub(super) fn unless_unclaimed(&self, message: Message) -> Option<(Message, Vec<Attempt>)> {
-        let kept = |task| {
-            let record = self.keeping.custodian.record(task);
-            record.is_some_and(|record| !record.closed) && !self.origin.has(task)
-        };
+        let kept =
+            |task| !self.origin.has(task) && self.keeping.custodian.record(task).is_some_and(|record| !record.closed);
         match message {
             Message::Accepted(_) | Message::Progress(..) | Message::Ended(_) | Message::Gone(..)
                 if message.attempt().is_some_and(|attempt| kept(attempt.task)) =>

@@ -8,15 +8,17 @@
 use super::action::PersistId;
 use super::amount::total_of;
 use super::capacity::Slot;
-use super::record::LeaseRecord;
+use super::outbox::Outbox;
+use super::record::{LeaseRecord, Record};
 use crate::time::Monotonic;
 use cpi::resource::Quantity;
+use std::sync::Arc;
 
 /// One lease in memory.
 #[derive(Debug, Clone)]
 pub struct Lease {
     /// What is on disk.
-    pub record: LeaseRecord,
+    pub record: Arc<LeaseRecord>,
     /// Where its capacity is taken; `None` once given back, or if the pool is gone since a restart.
     pub slot: Option<Slot>,
     /// Where it has capacity if it runs on several servers and some of them are gone; `None` while it has all.
@@ -46,6 +48,16 @@ pub struct Lease {
 }
 
 impl Lease {
+    /// The record, to change it. One that is on its way to the disk stays as it was.
+    pub(super) fn record_mut(&mut self) -> &mut LeaseRecord {
+        Arc::make_mut(&mut self.record)
+    }
+
+    /// Asks for the record on disk as it is now.
+    pub(super) fn write(&mut self, out: &mut Outbox) {
+        self.persist = out.keep(vec![Record::Lease(Arc::clone(&self.record))]);
+    }
+
     /// What it takes of the class of its slot.
     pub fn taken(&self) -> Option<(Slot, Quantity)> {
         let quantity = match &self.left {

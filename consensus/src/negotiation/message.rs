@@ -14,6 +14,7 @@ use cpi::reason::Reason;
 use cpi::resource::{Firmness, Quantity};
 use cpi::task::MEMORY_BYTES_MIN;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// The most places that one ask names.
 pub const TARGETS_MAX: usize = 16;
@@ -86,7 +87,7 @@ pub struct Offer {
     /// Per hour, in millionths of the currency.
     pub price_hour_micro: u64,
     /// ISO 4217.
-    pub currency: String,
+    pub currency: SmolStr,
     /// Expected start from the award.
     pub start_in_ms: u64,
     /// How sure it is.
@@ -190,7 +191,7 @@ pub struct Accepted {
     /// Per hour, in millionths of the currency.
     pub price_hour_micro: u64,
     /// ISO 4217.
-    pub currency: String,
+    pub currency: SmolStr,
     /// How sure it is.
     pub firmness: Firmness,
     /// The lease's time to live; renewed by the provider.

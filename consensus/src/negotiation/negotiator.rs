@@ -178,6 +178,7 @@ impl Negotiator {
     }
 
     /// The next thing to do.
+    #[inline]
     #[must_use]
     pub fn poll_action(&mut self) -> Option<Action> {
         self.out.pop()
@@ -229,7 +230,7 @@ impl Negotiator {
             let stops = self.provider.stops_in(index as u16);
             let identifiers = spec.identifiers.iter().filter_map(|text| Some(Cpi::parse(text).ok()?.stable_key()));
             let classes = spec.classes.iter().enumerate().map(|(class, c)| ClassDigest {
-                name: c.name.clone(),
+                name: c.name.as_str().into(),
                 chip: c.chip.clone(),
                 per_server: c.per_server,
                 servers: c.servers,
@@ -239,7 +240,7 @@ impl Negotiator {
                 chip_parts: with_abilities(book.chips_free(index as u16, class as u16).1, volumes, gangs, stops),
             });
             PoolDigest {
-                name: spec.name.clone(),
+                name: spec.name.as_str().into(),
                 class: spec.class,
                 firmness: spec.firmness,
                 commands,

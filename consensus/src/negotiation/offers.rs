@@ -122,7 +122,7 @@ impl Origin {
     pub(super) fn declined(&mut self, now: Now, from: MemberId, decline: Decline, out: &mut Outbox) {
         let id = decline.task;
         self.heard(now, from, id);
-        let Some(task) = self.tasks.get_mut(&id) else {
+        let Some(task) = self.tasks.get_mut(&id).map(Box::as_mut) else {
             self.plan_declined(now, from, decline, out);
             return;
         };

@@ -17,6 +17,7 @@ use super::spread::Spreader;
 use super::stay::Stay;
 use super::task::{Phase, Task};
 use super::timers::Timers;
+use crate::table::Table;
 use crate::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, PlanId, TaskId};
@@ -32,7 +33,7 @@ const ROUNDS_PER_CALL: usize = 64;
 const WOKEN_BY_DIGEST: usize = 64;
 
 /// What is due at an origin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Due {
     /// Look at the queue.
     Pump,
@@ -72,7 +73,7 @@ pub struct Origin {
     pub(super) me: MemberId,
     pub(super) config: NegotiationConfig,
     pub(super) directory: Directory,
-    pub(super) tasks: BTreeMap<TaskId, Task>,
+    pub(super) tasks: Table<TaskId, Box<Task>>,
     pub(super) ready: BTreeSet<(u8, TaskId)>,
     pub(super) waiting: BTreeSet<(u8, TaskId)>,
     pub(super) placing: usize,
@@ -93,7 +94,7 @@ impl Origin {
             me,
             config,
             directory: Directory::new(me, dictionary),
-            tasks: BTreeMap::new(),
+            tasks: Table::default(),
             ready: BTreeSet::new(),
             waiting: BTreeSet::new(),
             placing: 0,
@@ -174,7 +175,7 @@ impl Origin {
     /// Begins rounds while there is room for more.
     pub(super) fn pump(&mut self, now: Now, out: &mut Outbox) {
         for _ in 0..ROUNDS_PER_CALL {
-            if self.placing >= self.config.placing_max {
+            if self.ready.is_empty() || self.placing >= self.config.placing_max {
                 return;
             }
             let Some((_, id)) = self.ready.pop_first() else { return };
@@ -194,7 +195,7 @@ impl Origin {
         for rank in self.waiting.iter().take(WOKEN_BY_DIGEST) {
             let Some(task) = self.tasks.get(&rank.1) else { continue };
             let question = question(&self.directory, &self.config, self.me, task, now, false);
-            let Ok(fit) = judge(&question, &Ways::of(&task.need), member, region) else { continue };
+            let Ok(fit) = judge(&question, &Ways::default(), member, region) else { continue };
             room = room.min(fit.slots.max(1));
             woken.push(*rank);
             if woken.len() as u32 >= room {
@@ -238,7 +239,7 @@ impl Origin {
     /// Enough custodians have this revision of a task on disk: bindings and ends take effect.
     pub fn counted(&mut self, now: Now, id: TaskId, revision: u64, out: &mut Outbox) {
         match self.tasks.get(&id).map(|task| &task.phase) {
-            Some(Phase::Binding(_, wanted)) if *wanted <= revision => self.take_effect(now, id, out),
+            Some(Phase::Binding(_, wanted)) if *wanted <= revision => self.take_effect(id, out),
             Some(Phase::Ending(wanted, _)) if *wanted <= revision => self.close(now, id, out),
             _ => {}
         }

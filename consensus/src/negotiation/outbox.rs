@@ -8,14 +8,15 @@ use super::record::TaskRecord;
 use crate::custody::{self, CustodyRecord};
 use cpi::ids::MemberId;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Actions not taken yet, and the numbering of persists.
 #[derive(Debug, Default)]
 pub struct Outbox {
     actions: VecDeque<Action>,
     last: PersistId,
-    steps: Vec<Step>,
-    to_own_custodian: Vec<custody::Message>,
+    steps: VecDeque<Step>,
+    to_own_custodian: VecDeque<custody::Message>,
 }
 
 /// A new state of a held task, for its custodians.
@@ -23,8 +24,8 @@ pub struct Outbox {
 pub(super) struct Step {
     /// The persist that puts it on the own disk.
     pub persist: PersistId,
-    pub record: Box<CustodyRecord>,
-    pub task: Option<Box<TaskRecord>>,
+    pub record: Arc<CustodyRecord>,
+    pub task: Option<Arc<TaskRecord>>,
     pub events: Vec<TaskEvent>,
 }
 
@@ -41,28 +42,33 @@ impl Outbox {
                 _ => None,
             });
             let events = records.iter().filter_map(|r| match r {
-                Record::Event(event) if record.custodians.len() > 1 => Some(event.clone()),
+                Record::Event(event) if record.custodians.len() > 1 => Some((**event).clone()),
                 _ => None,
             });
             let persist = PersistId(self.last.0 + 1);
-            self.steps.push(Step { persist, events: events.collect(), record, task });
+            self.steps.push_back(Step { persist, events: events.collect(), record, task });
         }
         self.keep(records)
     }
 
-    /// The steps since the last call.
-    pub(super) fn take_steps(&mut self) -> Vec<Step> {
-        std::mem::take(&mut self.steps)
+    /// Whether something waits for the custodian of this node.
+    pub(super) fn has_for_custodian(&self) -> bool {
+        !self.steps.is_empty() || !self.to_own_custodian.is_empty()
+    }
+
+    /// The oldest step that was not taken yet.
+    pub(super) fn pop_step(&mut self) -> Option<Step> {
+        self.steps.pop_front()
     }
 
     /// Says something to the custodian of this node itself.
     pub(super) fn tell_own_custodian(&mut self, message: custody::Message) {
-        self.to_own_custodian.push(message);
+        self.to_own_custodian.push_back(message);
     }
 
-    /// What was said to it since the last call.
-    pub(super) fn take_own(&mut self) -> Vec<custody::Message> {
-        std::mem::take(&mut self.to_own_custodian)
+    /// The oldest that was said to it and not taken yet.
+    pub(super) fn pop_own(&mut self) -> Option<custody::Message> {
+        self.to_own_custodian.pop_front()
     }
 
     /// Asks for records on disk that are no step.
@@ -98,6 +104,7 @@ impl Outbox {
     }
 
     /// The next action.
+    #[inline]
     pub fn pop(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }

@@ -92,7 +92,9 @@ impl Origin {
 
     /// Does the next thing of a round: awards, asks the next, waits, or gives the round up.
     pub(super) fn advance(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), compare, .. }) = self.tasks.get(&id) else { return };
+        let Some(Task { phase: Phase::Placing(round), compare, .. }) = self.tasks.get(&id).map(Box::as_ref) else {
+            return;
+        };
         if round.is_awarding() {
             return;
         }
@@ -223,7 +225,7 @@ impl Origin {
 
     /// The time of those who have not answered is over.
     pub(super) fn round_due(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id) else { return };
+        let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id).map(Box::as_mut) else { return };
         if let Some((member, _)) = round.best_offer(self.config.tie_permille * 10).filter(|_| !round.is_awarding()) {
             // Others had less than their full time: they are not silent yet.
             self.award(now, id, member, out);
@@ -265,7 +267,7 @@ impl Origin {
 
     /// The mesh could not take an ask: the region counts as silent.
     pub(super) fn peer_busy(&mut self, now: Now, id: TaskId, member: MemberId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id) else { return };
+        let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id).map(Box::as_mut) else { return };
         let Some(asked) = round.asked.get_mut(&member) else { return };
         if asked.standing == Standing::Waiting {
             asked.standing = Standing::Silent;

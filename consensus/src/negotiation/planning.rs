@@ -198,7 +198,7 @@ impl Origin {
             member: candidate.member,
             target: offer.target.clone(),
             price_hour_micro: offer.price_hour_micro,
-            currency: offer.currency.clone(),
+            currency: offer.currency.to_string(),
             hold_ms: offer.hold_ms,
         });
         let result = PlanResult {

@@ -22,7 +22,7 @@ pub struct Ranking {
 /// Ranks `regions` for the question.
 pub fn rank<'a>(question: &Question<'_>, regions: impl Iterator<Item = (&'a MemberId, &'a Region)>) -> Ranking {
     let mut ranking = Ranking::default();
-    let ways = Ways::of(question.need);
+    let ways = Ways::default();
     ranking.candidates.reserve(regions.size_hint().0.min(DECISION_REGIONS_MAX));
     for (&member, region) in regions {
         match judge(question, &ways, member, region) {

@@ -17,6 +17,8 @@ use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::{Firmness, Quantity};
 use cpi::task::TaskSpec;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use std::sync::Arc;
 
 /// A task as it was handed in. Written once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +82,7 @@ pub struct LeaseRecord {
     /// Price per hour in millionths.
     pub price_hour_micro: u64,
     /// ISO 4217.
-    pub currency: String,
+    pub currency: SmolStr,
     /// Digest of the need that was asked, for repeating the acceptance.
     pub need: cpi::ids::ContentDigest,
     /// Whether the run goes on when the lease lapses.
@@ -110,26 +112,26 @@ pub enum LeasePhase {
     Ended,
 }
 
-/// One row of a node's durable records, written whole.
+/// One row of a node's durable records, written whole. What the machine goes on using is shared with it, not copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// A task.
-    Task(Box<TaskRecord>),
+    Task(Arc<TaskRecord>),
     /// A task of another origin that this node keeps.
-    Kept(Box<TaskRecord>),
+    Kept(Arc<TaskRecord>),
     /// A custodian's record of a task.
-    Custody(Box<CustodyRecord>),
+    Custody(Arc<CustodyRecord>),
     /// This node keeps a task of another origin no longer: delete all its rows but this, by which later words about the
     /// task are judged.
     Unseated(Box<CustodyRecord>),
     /// A line of a task's history.
-    Event(TaskEvent),
+    Event(Box<TaskEvent>),
     /// How an attempt was decided.
     Decision(Box<Decision>),
     /// A region that had a task.
     Stay(Box<Stay>),
     /// A lease at this provider.
-    Lease(Box<LeaseRecord>),
+    Lease(Arc<LeaseRecord>),
     /// The lease of an attempt is settled: delete its row.
     LeaseSettled(Attempt),
     /// A run that another one follows, or that ended its task without a result. Kept by this node alone.

@@ -266,7 +266,7 @@ impl Region {
     /// Takes over fresh figures from a decline.
     pub fn update(&mut self, updates: &[ClassUpdate]) {
         for update in updates {
-            let target = Target { variant: 0, pool: update.pool.clone(), class: update.class.clone() };
+            let target = Target { variant: 0, pool: update.pool.as_str().into(), class: update.class.as_str().into() };
             if let Some(class) = self.class_mut(&target) {
                 class.free = update.free;
                 class.largest_fit = update.largest_fit;

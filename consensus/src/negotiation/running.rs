@@ -20,7 +20,7 @@ const FETCHES_MAX: u32 = 8;
 
 impl Origin {
     /// Enough disks have the binding: the provider may start.
-    pub(super) fn take_effect(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
+    pub(super) fn take_effect(&mut self, id: TaskId, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let bound = match std::mem::replace(&mut task.phase, Phase::Ready) {
             Phase::Binding(bound, _) => bound,
@@ -37,7 +37,6 @@ impl Origin {
             out.send(bound.provider, Message::Adopt(task.adoption(bound.fence)));
         }
         task.phase = Phase::Bound(bound);
-        let _ = now;
         self.rearm(id);
     }
 
@@ -217,7 +216,7 @@ impl Origin {
         // A bound run that the provider does not list: said again, and it answers that it knows of none.
         let Some(mine) = self.by_provider.get(&from) else { return };
         for id in mine.difference(&seen) {
-            if let Some(Task { phase: Phase::Bound(bound), .. }) = self.tasks.get(id) {
+            if let Some(Task { phase: Phase::Bound(bound), .. }) = self.tasks.get(id).map(Box::as_ref) {
                 out.send(from, Message::Bound(Attempt { task: *id, fence: bound.fence }));
             }
         }
@@ -348,7 +347,7 @@ impl Origin {
     fn conclude(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Phase::Collecting(bound, outcome) = &task.phase else { return };
-        let (bound, outcome) = (bound.clone(), (**outcome).clone());
+        let (bound, outcome) = ((**bound).clone(), (**outcome).clone());
         let attempt = Attempt { task: id, fence: bound.fence };
         let stopping = task.custody.cancel.is_some() || task.expired;
         if let Some(reason) = outcome.reason.clone().filter(|_| !stopping && may_cure(task, &outcome))
@@ -461,10 +460,10 @@ fn fetch(id: TaskId, fence: cpi::ids::Fence, from: MemberId, outcome: &RunOutcom
 }
 
 fn in_words(outcome: &RunOutcome) -> String {
-    let how = match (outcome.exit_code, outcome.signal) {
-        (Some(code), _) => format!("exit code {code}"),
-        (None, Some(signal)) => format!("signal {signal}"),
-        (None, None) => "did not run to an exit".to_owned(),
-    };
-    format!("{how} after {} ms, {} ms of processor time", outcome.wall_ms, outcome.cpu_ms)
+    let RunOutcome { wall_ms, cpu_ms, .. } = outcome;
+    match (outcome.exit_code, outcome.signal) {
+        (Some(code), _) => format!("exit code {code} after {wall_ms} ms, {cpu_ms} ms of processor time"),
+        (None, Some(signal)) => format!("signal {signal} after {wall_ms} ms, {cpu_ms} ms of processor time"),
+        (None, None) => format!("did not run to an exit after {wall_ms} ms, {cpu_ms} ms of processor time"),
+    }
 }

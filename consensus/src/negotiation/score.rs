@@ -11,7 +11,6 @@ use super::shape::{ToldOfClass, steps, term_of};
 use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use cpi::task::Objective;
-use std::collections::BTreeMap;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -146,27 +145,27 @@ const PRICE_ALONE: u32 = 500;
 
 /// Fills in the terms that compare candidates, and the scores.
 pub(super) fn score(question: &Question<'_>, candidates: &mut [Ranked]) {
-    let prices = price_terms(candidates);
     let weights = weights_for(question.weights, question.wishes.objective);
-    for (candidate, price) in candidates.iter_mut().zip(prices) {
-        candidate.terms.price = price;
+    set_price_terms(candidates);
+    for candidate in candidates {
         candidate.score = weighted(&weights, &candidate.terms);
     }
 }
 
-/// Each candidate's price against the cheapest in its currency: nobody here knows rates of exchange.
-fn price_terms(candidates: &[Ranked]) -> Vec<u32> {
-    let mut currencies: BTreeMap<&str, (u64, usize)> = BTreeMap::new();
-    for candidate in candidates {
-        let (cheapest, count) = currencies.entry(candidate.currency.as_str()).or_insert((u64::MAX, 0));
-        *cheapest = candidate.total_micro.min(*cheapest);
-        *count += 1;
+/// Each candidate's price against the cheapest in its currency: nobody here knows rates of exchange. Leaves them by currency.
+fn set_price_terms(candidates: &mut [Ranked]) {
+    let same = |a: &Ranked, b: &Ranked| a.currency == b.currency;
+    let is_mixed = candidates.chunk_by(same).nth(1).is_some();
+    if is_mixed {
+        candidates.sort_by_cached_key(|candidate| candidate.currency.clone());
     }
-    let term = |candidate: &Ranked| match currencies[candidate.currency.as_str()] {
-        (_, 1) if currencies.len() > 1 => PRICE_ALONE,
-        (cheapest, _) => permille(candidate.total_micro - cheapest, candidate.total_micro),
-    };
-    candidates.iter().map(term).collect()
+    for rivals in candidates.chunk_by_mut(same) {
+        let cheapest = rivals.iter().map(|candidate| candidate.total_micro).min().unwrap_or(0);
+        let is_alone = is_mixed && rivals.len() == 1;
+        for Ranked { terms, total_micro, .. } in rivals {
+            terms.price = if is_alone { PRICE_ALONE } else { permille(*total_micro - cheapest, *total_micro) };
+        }
+    }
 }
 
 /// The weighted mean of the terms, in tenths of a permille so that close candidates differ.
@@ -220,7 +219,7 @@ mod tests {
             terms: Terms::default(),
             left: 0,
             price_hour_micro: total_micro,
-            currency: currency.to_owned(),
+            currency: currency.into(),
             rtt_ms: 0,
             firmness: Firmness::Held,
             slots: 1,
@@ -232,8 +231,12 @@ mod tests {
     #[test]
     fn prices_are_compared_within_a_currency_only() {
         let terms = |prices: &[(u64, &str)]| {
-            let candidates: Vec<Ranked> = prices.iter().map(|(price, currency)| candidate(*price, currency)).collect();
-            price_terms(&candidates)
+            let mut candidates: Vec<Ranked> =
+                prices.iter().map(|(price, currency)| candidate(*price, currency)).collect();
+            set_price_terms(&mut candidates);
+            let term =
+                |(price, _): &(u64, &str)| candidates.iter().find(|c| c.total_micro == *price).unwrap().terms.price;
+            prices.iter().map(term).collect::<Vec<u32>>()
         };
         assert_eq!(terms(&[(400, "CNY"), (100, "CNY"), (200, "CNY")]), [750, 0, 500]);
         // as a number the price in euros is the lowest by far

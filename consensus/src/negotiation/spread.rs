@@ -107,7 +107,7 @@ mod tests {
             terms: Terms::default(),
             left: 0,
             price_hour_micro: 0,
-            currency: String::new(),
+            currency: "".into(),
             rtt_ms: 0,
             firmness: Firmness::Held,
             slots,

@@ -17,6 +17,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use cpi::task::Retry;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Where the machine is with a task.
 #[derive(Debug)]
@@ -166,11 +167,13 @@ impl Task {
         self.events += 1;
         self.state = state;
         let mut detail = detail;
-        if let Some((cut, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX) {
+        if detail.len() > DETAIL_CHARS_MAX
+            && let Some((cut, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX)
+        {
             detail.truncate(cut);
         }
         let fence = (self.custody.fence.attempt > 0).then_some(self.custody.fence);
-        self.unwritten.push(Record::Event(TaskEvent {
+        self.unwritten.push(Record::Event(Box::new(TaskEvent {
             task: self.custody.task,
             seq: self.events,
             at: now.wall,
@@ -182,7 +185,7 @@ impl Task {
             member,
             target,
             detail,
-        }));
+        })));
     }
 
     /// Notes the end of its bound run, whose result does not count. `collected` says that the run's files are here.
@@ -213,7 +216,7 @@ impl Task {
         self.custody.events = self.events;
         self.custody.state = self.state;
         let mut records = std::mem::take(&mut self.unwritten);
-        records.push(Record::Custody(Box::new(self.custody.clone())));
+        records.push(Record::Custody(Arc::new(self.custody.clone())));
         records
     }
 

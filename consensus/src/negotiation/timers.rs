@@ -1,28 +1,30 @@
 //! Timers of a machine: ordered, at most one per key, cheap to move.
 
+use crate::table::Table;
 use crate::time::Monotonic;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::hash::Hash;
 
 /// What is due when.
 #[derive(Debug, Clone)]
 pub struct Timers<K> {
     due: BTreeSet<(Monotonic, K)>,
-    of: BTreeMap<K, Monotonic>,
+    of: Table<K, Monotonic>,
 }
 
-impl<K: Ord + Copy> Default for Timers<K> {
+impl<K: Ord + Hash + Copy> Default for Timers<K> {
     fn default() -> Self {
-        Self { due: BTreeSet::new(), of: BTreeMap::new() }
+        Self { due: BTreeSet::new(), of: Table::default() }
     }
 }
 
-impl<K: Ord + Copy> Timers<K> {
+impl<K: Ord + Hash + Copy> Timers<K> {
     /// Sets the key's timer; an earlier setting of the same key is replaced.
     pub fn arm(&mut self, key: K, at: Monotonic) {
-        if let Some(old) = self.of.insert(key, at)
-            && old != at
-        {
-            self.due.remove(&(old, key));
+        match self.of.insert(key, at) {
+            Some(old) if old == at => return,
+            Some(old) => drop(self.due.remove(&(old, key))),
+            None => {}
         }
         self.due.insert((at, key));
     }
@@ -43,7 +45,7 @@ impl<K: Ord + Copy> Timers<K> {
 
     /// Forgets the key's timer.
     pub fn disarm(&mut self, key: K) {
-        if let Some(old) = self.of.remove(&key) {
+        if let Some(old) = self.of.swap_remove(&key) {
             self.due.remove(&(old, key));
         }
     }
@@ -60,7 +62,7 @@ impl<K: Ord + Copy> Timers<K> {
             return None;
         }
         self.due.pop_first();
-        self.of.remove(&key);
+        self.of.swap_remove(&key);
         Some(key)
     }
 }

@@ -1,6 +1,6 @@
 //! Bytes, decimal and binary.
 
-use super::{Decimal, ParseAmountError, number_or_text, refuse, split_unit};
+use super::{Amount, Decimal, ParseAmountError, number_or_text, refuse, split_unit};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
@@ -23,6 +23,12 @@ impl FromStr for ByteSize {
             .and_then(|(number, factor)| number.times(factor))
             .map(Self)
             .ok_or_else(|| refuse("an amount of bytes", text, BYTES_EXPECTED))
+    }
+}
+
+impl Amount for ByteSize {
+    fn of_whole(bytes: u64) -> Option<Self> {
+        Some(Self(bytes))
     }
 }
 

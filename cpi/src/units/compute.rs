@@ -1,6 +1,6 @@
 //! Compute by dense peak at one precision.
 
-use super::{Decimal, ParseAmountError, number_or_text, refuse, split_unit};
+use super::{Amount, Decimal, ParseAmountError, number_or_text, refuse, split_unit};
 use crate::measures::{Measures, Precision};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -52,6 +52,8 @@ impl FromStr for ComputeAmount {
         read().ok_or_else(|| refuse("an amount of compute", text, COMPUTE_EXPECTED))
     }
 }
+
+impl Amount for ComputeAmount {}
 
 impl fmt::Display for ComputeAmount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,6 +1,6 @@
 //! Cores in thousandths.
 
-use super::{Decimal, ParseAmountError, number_or_text, refuse, split_unit};
+use super::{Amount, Decimal, ParseAmountError, number_or_text, refuse, split_unit};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
@@ -36,6 +36,12 @@ impl FromStr for CpuAmount {
             .and_then(|(number, factor)| number.times(factor))
             .map(|milli| Self { milli })
             .ok_or_else(|| refuse("an amount of cores", text, CPU_EXPECTED))
+    }
+}
+
+impl Amount for CpuAmount {
+    fn of_whole(cores: u64) -> Option<Self> {
+        cores.checked_mul(1000).map(|milli| Self { milli })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Durations in milliseconds.
 
-use super::{Decimal, ParseAmountError, number_or_text, refuse};
+use super::{Amount, Decimal, ParseAmountError, number_or_text, refuse};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
@@ -47,6 +47,12 @@ impl FromStr for DurationText {
     type Err = ParseAmountError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         duration_ms(text).map(|ms| Self { ms }).ok_or_else(|| refuse("a duration", text, DURATION_EXPECTED))
+    }
+}
+
+impl Amount for DurationText {
+    fn of_whole(seconds: u64) -> Option<Self> {
+        seconds.checked_mul(1000).map(|ms| Self { ms })
     }
 }
 

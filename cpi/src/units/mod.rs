@@ -73,19 +73,27 @@ fn refuse(what: &'static str, text: &str, expected: &'static str) -> ParseAmount
     ParseAmountError { what, text: text.chars().take(40).collect(), expected }
 }
 
-/// Reads a number or a text by `FromStr`; numbers are handed on as their shortest decimal text.
+/// What documents give as a number or as a text.
+trait Amount: FromStr<Err = ParseAmountError> {
+    /// What the text of this whole number is read as, without making the text; `None` leaves it to the text.
+    fn of_whole(_number: u64) -> Option<Self> {
+        None
+    }
+}
+
+/// Reads a number or a text by `FromStr`; numbers that are not whole, or too large, are handed on as their shortest decimal text.
 struct NumberOrText<T> {
     expected: &'static str,
     value: std::marker::PhantomData<T>,
 }
 
-impl<T: FromStr<Err = ParseAmountError>> de::Visitor<'_> for NumberOrText<T> {
+impl<T: Amount> de::Visitor<'_> for NumberOrText<T> {
     type Value = T;
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.expected)
     }
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<T, E> {
-        number.to_string().parse().map_err(E::custom)
+        T::of_whole(number).map_or_else(|| self.visit_str(&number.to_string()), Ok)
     }
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<T, E> {
         number.to_string().parse().map_err(E::custom)
@@ -98,7 +106,7 @@ impl<T: FromStr<Err = ParseAmountError>> de::Visitor<'_> for NumberOrText<T> {
     }
 }
 
-fn number_or_text<'de, T: FromStr<Err = ParseAmountError>, D: Deserializer<'de>>(
+fn number_or_text<'de, T: Amount, D: Deserializer<'de>>(
     deserializer: D,
     expected: &'static str,
 ) -> Result<T, D::Error> {

@@ -56,3 +56,16 @@ fn documents_hold_numbers_or_texts() {
     let error = serde_json::from_str::<ByteSize>(r#""8 gigs""#).unwrap_err().to_string();
     assert!(error.contains("8 gigs") && error.contains("GiB"), "{error}");
 }
+
+#[test]
+fn a_whole_number_is_read_as_its_text_is() {
+    fn same<T: Amount + serde::de::DeserializeOwned + PartialEq + fmt::Debug>(number: u64) {
+        let text = number.to_string();
+        assert_eq!(serde_json::from_str::<T>(&text).ok(), text.parse().ok(), "{text}");
+    }
+    for number in [0, 1, 3_600, u64::MAX / 1000, u64::MAX / 1000 + 1, u64::MAX] {
+        same::<ByteSize>(number);
+        same::<CpuAmount>(number);
+        same::<DurationText>(number);
+    }
+}

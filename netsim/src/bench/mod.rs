@@ -1,11 +1,10 @@
-//! Benchmarks of the simulator: the machine alone, decisions over real WANs, a dying region, a GPU trace, a queue, size.
+//! Benchmarks of the simulator: decisions over real WANs, a dying region, a GPU trace, a queue, size.
 
 pub mod decision;
 pub mod failover;
 pub mod federation;
 pub mod global;
 pub mod learned;
-pub mod machine;
 pub mod openb;
 pub mod queue;
 pub mod scale;
@@ -17,15 +16,6 @@ use std::time::Duration;
 /// What can be run.
 #[derive(Debug, Subcommand)]
 pub enum Bench {
-    /// Placements a second that the machines make without network and disk.
-    Machine {
-        /// Tasks.
-        #[arg(long, default_value_t = 300_000)]
-        tasks: u64,
-        /// Regions, the origin included.
-        #[arg(long, default_value_t = 5)]
-        regions: usize,
-    },
     /// Decision time over a WAN of real distances, with one region down and 1 % of all messages lost.
     Decision {
         /// The folder with sites.csv, sites_rtt.csv and skyplane/.
@@ -164,12 +154,6 @@ impl Bench {
     /// For people.
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Machine { tasks, regions } => {
-                let placed = machine::place_many(tasks, regions.max(2));
-                let rate = placed.tasks as f64 / placed.took.as_secs_f64();
-                println!("{} placements in {:.2} s: {rate:.0} per second", placed.tasks, placed.took.as_secs_f64());
-                Ok(())
-            }
             Self::Decision { data, wan, factor, tasks, per_second, seeds, compare, fair, report } => {
                 decision::run(&decision::Ask { data, wan, factor, tasks, per_second, seeds, compare, fair, report })
             }

@@ -83,7 +83,7 @@ impl PoolWatch {
             let Ok(region) = members.region(pool.member).parse() else { continue };
             let status = Status {
                 region,
-                pool: digest.name.clone(),
+                pool: digest.name.to_string(),
                 age_ms: pool.age_ms,
                 cordoned: digest.cordoned || pool.draining,
                 queue: u64::from(digest.queue),
@@ -91,7 +91,7 @@ impl PoolWatch {
                     .classes
                     .iter()
                     .map(|class| ClassStatus {
-                        class: class.name.clone(),
+                        class: class.name.to_string(),
                         chip: class.chip.clone(),
                         total: class.total(),
                         free: class.free,

@@ -73,12 +73,12 @@ pub fn plan_view(plan: &PlanResult, members: &KnownMembers, filter: Option<&Filt
         OfferView {
             region: members.region(planned.member),
             member: planned.member.to_string(),
-            pool: offer.target.pool.clone(),
-            class: offer.target.class.clone(),
+            pool: offer.target.pool.to_string(),
+            class: offer.target.class.to_string(),
             variant: offer.target.variant,
             price_hour_micro: offer.price_hour_micro,
             cost_max_micro: u64::try_from(cost).unwrap_or(u64::MAX),
-            currency: offer.currency.clone(),
+            currency: offer.currency.to_string(),
             start_in_ms: offer.start_in_ms,
             firmness: match offer.firmness {
                 Firmness::Held => "held",

@@ -134,7 +134,7 @@ impl PoolService {
         PoolView {
             region: self.members.region(pool.member),
             member: pool.member.to_string(),
-            name: digest.name.clone(),
+            name: digest.name.to_string(),
             backend: pool.backend.clone(),
             class: match digest.class {
                 ComputeClass::General => "GC",
@@ -163,7 +163,7 @@ impl PoolService {
                 .classes
                 .iter()
                 .map(|class| ClassView {
-                    name: class.name.clone(),
+                    name: class.name.to_string(),
                     chip_model: class.chip.as_ref().map(|c| c.model.clone()),
                     chip_kind: class.chip.as_ref().map(|c| kind(c.kind).to_owned()),
                     servers: class.servers,

@@ -17,11 +17,11 @@ pub fn task_view(task: &BoardTask, me: MemberId, members: &KnownMembers) -> Task
     let place = custody.binding.as_ref().map(|binding| PlaceView {
         region: members.region(binding.provider),
         member: binding.provider.to_string(),
-        pool: binding.target.pool.clone(),
-        class: binding.target.class.clone(),
+        pool: binding.target.pool.to_string(),
+        class: binding.target.class.to_string(),
         variant: binding.target.variant,
         price_hour_micro: binding.price_hour_micro,
-        currency: binding.currency.clone(),
+        currency: binding.currency.to_string(),
     });
     // A result is shown once enough custodians hold its digest.
     let end = custody.end.as_ref().filter(|_| summary.state.is_ended());
@@ -150,7 +150,7 @@ pub fn event_view(index: Option<u64>, event: &TaskEvent, members: &KnownMembers)
         reason: event.reason.as_ref().map(Into::into),
         fence: event.fence.map(|fence| fence.to_string()),
         region: event.member.map(|member| members.region(member)),
-        pool: event.target.as_ref().map(|target| target.pool.clone()),
+        pool: event.target.as_ref().map(|target| target.pool.to_string()),
         detail: event.detail.clone(),
     }
 }

@@ -1,6 +1,7 @@
 //! The stand-in for the origin part: it takes tasks in and makes their steps.
 
 use super::*;
+use std::sync::Arc;
 
 impl Net {
     /// The stand-in for the origin part takes a task in.
@@ -17,13 +18,13 @@ impl Net {
     }
 
     pub(super) fn write_step(&mut self, index: usize, record: CustodyRecord, task: Option<TaskRecord>) {
-        let mut records = vec![Record::Custody(Box::new(record.clone()))];
-        records.extend(task.clone().map(|t| Record::Task(Box::new(t))));
+        let mut records = vec![Record::Custody(Arc::new(record.clone()))];
+        records.extend(task.clone().map(|t| Record::Task(Arc::new(t))));
         self.nodes[index].cache.apply(&records);
         let (at, life) = (self.sync_at(index), self.nodes[index].life);
         let (id, revision) = (record.task, record.revision);
         self.at(at, Event::Stored { node: index, life, task: id, revision, records });
-        let step = Input::Step { record: Box::new(record), task: task.map(Box::new), events: Vec::new() };
+        let step = Input::Step { record: Arc::new(record), task: task.map(Arc::new), events: Vec::new() };
         self.feed(index, step);
     }
 

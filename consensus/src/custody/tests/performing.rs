@@ -40,6 +40,10 @@ impl Net {
                 }
                 Action::Counted { task, revision } => {
                     self.nodes[index].counted.insert(task, revision);
+                    // The origin part forgets by itself what it closed.
+                    self.nodes[index]
+                        .working
+                        .retain(|id, held| !(*id == task && held.closed && held.revision == revision));
                     let record = self.nodes[index].machine.as_ref().and_then(|m| m.record(task)).cloned();
                     // The newest state may be ahead of what counts; only an equal one is a fact.
                     if let Some(record) = record.filter(|r| r.revision == revision) {

@@ -2,6 +2,7 @@
 
 use super::super::Action;
 use super::*;
+use std::sync::Arc;
 
 /// A task of node 0, its custodians, and a node that keeps no copy of it.
 fn kept_by_three(seed: u64) -> (Net, TaskId, Vec<usize>, usize) {
@@ -143,9 +144,9 @@ fn history_goes_out_though_its_timer_came_before_the_own_disk_had_it() {
     let id = task_id(1);
     let mut record = CustodyRecord::submitted(id, (1..=3).map(MemberId).collect(), MemberId(1));
     let step =
-        |record: &CustodyRecord, task| Input::Step { record: Box::new(record.clone()), task, events: Vec::new() };
+        |record: &CustodyRecord, task| Input::Step { record: Arc::new(record.clone()), task, events: Vec::new() };
     record.revision = 1;
-    machine.handle(now(0), step(&record, Some(Box::new(task_record(id, &[])))));
+    machine.handle(now(0), step(&record, Some(Arc::new(task_record(id, &[])))));
     machine.handle(now(10), Input::Stored { task: id, revision: 1 });
     for member in [2, 3] {
         let message = Message::Written { task: id, written: record.written, revision: 1, events: 0 };

@@ -173,7 +173,7 @@ impl ClassBook {
         let (stranded, left) = left_behind(&self.per_server, &free.sum, need);
         if self.per_server.chip_milli == 0 || shapes.is_empty() {
             // Without shapes, chips without cores or memory are what nobody can use.
-            let part = parts_to_try(free, need).pop()?;
+            let part = parts_to_try(free, need).last()?;
             let at = part.and_then(|part| free.chips.iter().position(|chip| *chip == part));
             free.choose(need.chip_milli, at)?;
             return Some((Cost { steps: 0, left: stranded * 10_000 + left }, 0, part));
@@ -240,15 +240,11 @@ impl ClassBook {
 }
 
 /// Which free parts of chips are worth a try for the part of a chip in `need`: each distinct one once.
-fn parts_to_try(shape: &ServerFree, need: &Quantity) -> Vec<Option<u16>> {
+fn parts_to_try(shape: &ServerFree, need: &Quantity) -> impl Iterator<Item = Option<u16>> {
     let rest = (need.chip_milli % u64::from(WHOLE)) as u16;
-    if rest == 0 || shape.chips.is_empty() {
-        return vec![None];
-    }
-    let mut parts: Vec<Option<u16>> =
-        shape.chips.iter().filter(|free| **free >= rest).map(|free| Some(*free)).collect();
-    parts.dedup();
-    parts
+    let chips = if rest == 0 { &[][..] } else { &shape.chips[..] };
+    let distinct = chips.chunk_by(u16::eq).map(|equal| equal[0]);
+    distinct.filter(move |free| *free >= rest).map(Some).chain(chips.is_empty().then_some(None))
 }
 
 /// How bad what remains on a server is: chips left without cores or memory, then the remainder itself.

@@ -33,7 +33,9 @@ const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, 
 
 /// Refuses a document that asks for more than the need beside it: the need is judged, and the run follows the document.
 fn is_covered(need: &Need, document: &[u8]) -> Result<(), Refusal> {
-    match serde_json::from_slice::<TaskSpec>(document) {
+    // As a text, so that its characters are checked at once and not word by word.
+    let text = str::from_utf8(document).map_err(serde::de::Error::custom);
+    match text.and_then(serde_json::from_str::<TaskSpec>) {
         Ok(task) if need.covers(&task) => Ok(()),
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the document asks for more than the need that came with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("the document that came with the need: {error}"))),
@@ -324,7 +326,7 @@ impl Provider {
             target: fit.target,
             quantity: fit.quantity,
             price_hour_micro: fit.price,
-            currency: spec.price.currency.clone(),
+            currency: spec.price.currency.as_str().into(),
             start_in_ms: fit.start_in_ms,
             firmness: spec.firmness,
             hold_ms,

@@ -263,8 +263,8 @@ impl Provider {
         for variant in 0..wanted.need.variants.len() {
             for spec in self.book.specs() {
                 for class in &spec.classes {
-                    let pool = spec.name.clone();
-                    let target = Target { variant: variant as u16, pool, class: class.name.clone() };
+                    let pool = spec.name.as_str().into();
+                    let target = Target { variant: variant as u16, pool, class: class.name.as_str().into() };
                     if !targets.contains(&target) && self.fit(wanted, &target, rng).is_ok() {
                         return Some(target);
                     }

@@ -20,6 +20,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use cpi::task::OnPartition;
 use rand_chacha::ChaCha8Rng;
+use std::sync::Arc;
 
 /// The longest pause between repeats of an end, in ms.
 const RESEND_MS_MAX: u64 = 60_000;
@@ -48,7 +49,7 @@ impl Provider {
         out: &mut Outbox,
     ) {
         let spec = self.book.pool(slot.pool);
-        let record = LeaseRecord {
+        let record = Arc::new(LeaseRecord {
             attempt,
             lease: LeaseId(random_id(rng)),
             origin,
@@ -58,7 +59,7 @@ impl Provider {
             quantity: terms.quantity,
             firmness: spec.firmness,
             price_hour_micro: terms.price,
-            currency: spec.price.currency.clone(),
+            currency: spec.price.currency.as_str().into(),
             need: need.digest(),
             finish_on_partition: need.on_partition == OnPartition::Finish,
             custodians,
@@ -66,8 +67,8 @@ impl Provider {
             document,
             phase: LeasePhase::Accepted,
             outcome: None,
-        };
-        let persist = out.persist(vec![Record::Lease(Box::new(record.clone()))]);
+        });
+        let persist = out.keep(vec![Record::Lease(Arc::clone(&record))]);
         out.run_after(persist, RunOrder::Prepare(Box::new(record.grant(self.config.lease_ttl_ms))));
         let until = now.mono.plus_ms(self.config.lease_ttl_ms);
         let lease = Lease {
@@ -117,9 +118,9 @@ impl Provider {
         match lease.record.phase {
             LeasePhase::Accepted => {
                 // The lease stays as long as it was: its origin counts from the acceptance, however late this word comes.
-                lease.record.phase = LeasePhase::Started;
+                lease.record_mut().phase = LeasePhase::Started;
                 lease.starting = Some(now.mono);
-                lease.persist = out.persist(vec![Record::Lease(Box::new(lease.record.clone()))]);
+                lease.write(out);
                 out.run_after(lease.persist, RunOrder::Start { attempt, until: lease.until });
             }
             LeasePhase::Bound | LeasePhase::Started => {}
@@ -256,11 +257,10 @@ impl Provider {
             self.settle(now, attempt, out);
             return;
         }
-        lease.record.phase = LeasePhase::Ended;
-        lease.record.outcome = Some(outcome);
-        lease.record.document = Bytes::new();
+        let record = lease.record_mut();
+        (record.phase, record.outcome, record.document) = (LeasePhase::Ended, Some(outcome), Bytes::new());
         lease.ended_at = now.mono;
-        lease.persist = out.persist(vec![Record::Lease(Box::new(lease.record.clone()))]);
+        lease.write(out);
         self.timers.disarm(Due::Lapse(attempt));
         self.timers.arm(Due::Resend(attempt), now.mono.plus_ms(lease.resend_ms));
         self.say_ended(attempt, out);
@@ -275,7 +275,7 @@ impl Provider {
         }
         self.timers.disarm(Due::Lapse(attempt));
         self.timers.disarm(Due::Resend(attempt));
-        let persist = out.persist(vec![Record::LeaseSettled(attempt)]);
+        let persist = out.keep(vec![Record::LeaseSettled(attempt)]);
         if lease.record.phase != LeasePhase::Ended {
             out.run(RunOrder::Cancel(attempt));
         }

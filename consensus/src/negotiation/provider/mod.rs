@@ -36,6 +36,7 @@ use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use shared::Others;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use waitlist::Waitlist;
 
 pub use signal::Signal;
@@ -57,7 +58,7 @@ pub struct OwnPool {
     pub stops_on_lapse: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Due {
     Hold(Attempt),
     Lapse(Attempt),
@@ -305,7 +306,7 @@ impl Provider {
             let Some(lease) = self.leases.get_mut(&attempt) else { continue };
             let shared = self.book.pool(slot.pool).firmness == Firmness::Estimate;
             if shared {
-                lease.slot = take_anywhere(&mut self.book, slot, &mut lease.record);
+                lease.slot = take_anywhere(&mut self.book, slot, lease.record_mut());
             }
             // What is left of several servers is still in use, and must not be offered.
             if lease.slot.is_none() && !lease.record.seats.others.is_empty() {
@@ -410,7 +411,7 @@ impl Provider {
             self.leases.insert(
                 attempt,
                 Lease {
-                    record,
+                    record: Arc::new(record),
                     slot: None,
                     left: None,
                     persist: Default::default(),

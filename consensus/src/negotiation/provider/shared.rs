@@ -26,7 +26,7 @@ impl Others {
     pub fn count(&mut self, book: &mut CapacityBook, pool: &str, class: &str) {
         self.slots.clear();
         self.missing = (0..).zip(self.taken.iter().copied()).collect();
-        let target = Target { variant: 0, pool: pool.to_owned(), class: class.to_owned() };
+        let target = Target { variant: 0, pool: pool.into(), class: class.into() };
         if let Some((pool, class)) = book.find(&target) {
             self.count_missing(book, pool, class);
         }

@@ -306,11 +306,11 @@ impl Net {
         }
         let disk = &mut self.nodes[index].disk;
         match record {
-            Record::Task(task) => drop(disk.tasks.insert(task.task, *task)),
-            Record::Custody(custody) => drop(disk.custody.insert(custody.task, *custody)),
+            Record::Task(task) => drop(disk.tasks.insert(task.task, Arc::unwrap_or_clone(task))),
+            Record::Custody(custody) => drop(disk.custody.insert(custody.task, Arc::unwrap_or_clone(custody))),
             Record::Event(event) => drop(disk.events.insert(event.task, (event.seq, event.state))),
             Record::Stay(stay) => disk.stays.push(*stay),
-            Record::Lease(lease) => drop(disk.leases.insert(lease.attempt, *lease)),
+            Record::Lease(lease) => drop(disk.leases.insert(lease.attempt, Arc::unwrap_or_clone(lease))),
             Record::LeaseSettled(attempt) => drop(disk.leases.remove(&attempt)),
             Record::EndedRun(run) => disk.ended_runs.push(*run),
             _ => {}

@@ -96,7 +96,7 @@ fn a_renewal_waits_for_no_disk_and_names_the_instant_of_its_question() {
         task: other.task,
         fence: attempt.fence,
         need: other.need,
-        targets: vec![crate::negotiation::Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() }],
+        targets: vec![crate::negotiation::Target { variant: 0, pool: "p".into(), class: "s".into() }],
         limits: crate::negotiation::Limits::default(),
         mode: crate::negotiation::AskMode::CommitIf,
         ttl_ms: 1_000,
@@ -157,7 +157,7 @@ fn a_result_that_is_lost_after_the_deadline_brings_no_further_run() {
             Action::Persist { records, .. } => {
                 for record in records {
                     if let Record::Custody(custody) = record {
-                        end = custody.end;
+                        end = custody.end.as_deref().cloned();
                     }
                 }
             }
@@ -321,7 +321,7 @@ fn a_full_disk_at_the_origin_costs_no_run_that_is_over() {
         if let Action::Persist { records, .. } = action {
             for record in records {
                 if let Record::Custody(custody) = record {
-                    end = custody.end;
+                    end = custody.end.as_deref().cloned();
                 }
             }
         }

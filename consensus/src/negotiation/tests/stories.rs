@@ -72,7 +72,7 @@ fn another_of_the_tasks_own_ways_is_proposed_and_taken() {
         task: one.task,
         fence: cpi::ids::Fence { epoch: cpi::ids::Epoch { counter: 1, member: MemberId(1) }, attempt: 1 },
         need: one.need,
-        targets: vec![Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() }],
+        targets: vec![Target { variant: 0, pool: "p".into(), class: "s".into() }],
         limits: Limits::default(),
         mode: AskMode::Quote,
         ttl_ms: 1_000,
@@ -137,7 +137,7 @@ fn a_region_commits_to_no_document_that_asks_for_more_than_it_judged() {
             change(&mut spec);
             let document = submission(n, &spec).document;
             let fence = cpi::ids::Fence { epoch: cpi::ids::Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
-            let target = Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() };
+            let target = Target { variant: 0, pool: "p".into(), class: "s".into() };
             let ask = Ask {
                 task: judged.task,
                 fence,
@@ -215,7 +215,7 @@ fn what_is_contended_is_given_by_turns_of_the_origins() {
                 attempt: n as u32,
             },
             need: one.need,
-            targets: vec![Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() }],
+            targets: vec![Target { variant: 0, pool: "p".into(), class: "s".into() }],
             limits: Limits::default(),
             mode: AskMode::Hold { ttl_ms: 3_000 },
             ttl_ms: 1_000,

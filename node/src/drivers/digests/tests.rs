@@ -48,7 +48,7 @@ fn digest(member: u64, incarnation: u64) -> Digest {
     let price =
         PriceList { currency: "CNY".to_owned(), cpu_core_hour_micro: 1, memory_gib_hour_micro: 1, chip_hour_micro: 1 };
     let pool = PoolDigest {
-        name: "main".to_owned(),
+        name: "main".into(),
         class: ComputeClass::General,
         firmness: Firmness::Held,
         commands: true,

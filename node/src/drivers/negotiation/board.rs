@@ -217,10 +217,10 @@ impl TaskBoard {
         let mut inner = self.write();
         for record in records {
             match record {
-                Record::Task(record) => inner.begin(*record),
+                Record::Task(record) => inner.begin(Arc::unwrap_or_clone(record)),
                 Record::Kept(record) => {
                     inner.kept.insert(record.task);
-                    inner.begin(*record);
+                    inner.begin(Arc::unwrap_or_clone(record));
                 }
                 Record::Custody(custody) => {
                     let id = custody.task;
@@ -238,7 +238,7 @@ impl TaskBoard {
                             task.durability = custody.quorum().durability();
                         }
                         task.copies.retain(|member| custody.is_seated(*member));
-                        task.custody = Arc::from(custody);
+                        task.custody = custody;
                     }
                     if ended {
                         inner.asked.remove(&id);
@@ -271,7 +271,7 @@ impl TaskBoard {
                     }
                     let index = inner.next_index;
                     inner.next_index += 1;
-                    let event = Arc::new(event);
+                    let event = Arc::new(*event);
                     inner.events.push_back((index, Arc::clone(&event)));
                     if inner.events.len() > EVENTS_KEPT {
                         inner.events.pop_front();

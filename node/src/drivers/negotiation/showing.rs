@@ -101,8 +101,8 @@ impl Driver {
             .map(|lease| ProviderRun {
                 attempt: lease.record.attempt,
                 origin: lease.record.origin,
-                pool: lease.record.target.pool.clone(),
-                class: lease.record.target.class.clone(),
+                pool: lease.record.target.pool.to_string(),
+                class: lease.record.target.class.to_string(),
                 server: lease.record.server,
                 quantity: lease.record.quantity,
                 phase: lease.record.phase,

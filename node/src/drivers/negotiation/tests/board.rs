@@ -3,6 +3,7 @@
 use super::*;
 use consensus::negotiation::{Attempt, TaskState};
 use cpi::ids::{Epoch, Fence};
+use std::sync::Arc;
 
 #[test]
 fn whoever_adopted_a_task_may_fetch_what_its_run_left_also_after_a_restart() {
@@ -18,13 +19,13 @@ fn whoever_adopted_a_task_may_fetch_what_its_run_left_also_after_a_restart() {
         attempt,
         lease: LeaseId([1; 16]),
         origin,
-        target: Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() },
+        target: Target { variant: 0, pool: "p".into(), class: "s".into() },
         server: 0,
         seats: Seats::default(),
         quantity: Quantity::default(),
         firmness: Firmness::Held,
         price_hour_micro: 0,
-        currency: "CNY".to_owned(),
+        currency: "CNY".into(),
         need: need.digest(),
         finish_on_partition: false,
         custodians: vec![MemberId(1), MemberId(3), MemberId(4)],
@@ -33,10 +34,10 @@ fn whoever_adopted_a_task_may_fetch_what_its_run_left_also_after_a_restart() {
         phase: LeasePhase::Started,
         outcome: None,
     };
-    board.show(vec![Record::Lease(Box::new(lease(MemberId(1))))]);
+    board.show(vec![Record::Lease(Arc::new(lease(MemberId(1))))]);
     assert!(!board.takes_part(MemberId(4), task));
     // The custodians changed since the run began, and a new one adopts the task.
-    board.show(vec![Record::Lease(Box::new(lease(MemberId(4))))]);
+    board.show(vec![Record::Lease(Arc::new(lease(MemberId(4))))]);
     assert!(board.takes_part(MemberId(4), task));
     let restarted = TaskBoard::new(records);
     restarted.restore_leases(&[lease(MemberId(4))]);
@@ -69,11 +70,11 @@ fn what_an_origin_noted_alone_is_no_history() {
         let (actor, detail) = (Actor::Origin(MemberId(1)), String::new());
         let at = Timestamp(u64::from(seq));
         let (reason, fence, member, target) = (None, None, None, None);
-        Record::Event(TaskEvent { task, seq, at, actor, kind, state, reason, fence, member, target, detail })
+        Record::Event(Box::new(TaskEvent { task, seq, at, actor, kind, state, reason, fence, member, target, detail }))
     };
     let custody = |revision, events, state| {
         let record = CustodyRecord::submitted(task, vec![MemberId(1), MemberId(2), MemberId(3)], MemberId(1));
-        Record::Custody(Box::new(CustodyRecord { revision, events, state, ..record }))
+        Record::Custody(Arc::new(CustodyRecord { revision, events, state, ..record }))
     };
     let write = |records: Vec<Record>| {
         let mut batch = RecordBatch::default();
@@ -84,7 +85,7 @@ fn what_an_origin_noted_alone_is_no_history() {
     };
     let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(1) };
     write(vec![
-        Record::Task(Box::new(record)),
+        Record::Task(Arc::new(record)),
         event(1, EventKind::Submitted, TaskState::Pending),
         event(2, EventKind::Bound, TaskState::Staging),
         event(3, EventKind::Started, TaskState::Running),
@@ -135,29 +136,29 @@ fn the_ends_of_a_tasks_runs_are_found_after_a_restart_and_go_with_it() {
         fence: fence(3),
         provider,
         lease: LeaseId([1; 16]),
-        target: Target { variant: 0, pool: "p".to_owned(), class: "s".to_owned() },
+        target: Target { variant: 0, pool: "p".into(), class: "s".into() },
         price_hour_micro: 0,
-        currency: "CNY".to_owned(),
+        currency: "CNY".into(),
         at,
     };
     let outcome = Some(RunOutcome { exit_code: Some(0), ..RunOutcome::default() });
     let end = EndMark { fence: Some(fence(3)), digest: ContentDigest([1; 32]), reason: None, outcome, at };
     let custody = CustodyRecord {
         runs: 3,
-        binding: Some(binding),
-        end: Some(end),
+        binding: Some(Arc::new(binding)),
+        end: Some(Arc::new(end)),
         state: TaskState::Succeeded,
         closed: true,
         ..CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1))
     };
     let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
     let written = vec![
-        Record::Task(Box::new(record)),
+        Record::Task(Arc::new(record)),
         failed(1),
         failed(2),
         // given up while this node was cut off; it went on under another custodian, and its result counts
         failed(3),
-        Record::Custody(Box::new(custody)),
+        Record::Custody(Arc::new(custody)),
     ];
     let mut batch = RecordBatch::default();
     written.iter().for_each(|record| TaskRecords::put(&mut batch, record));

@@ -89,7 +89,7 @@ fn questions_are_shed_while_work_in_hand_still_gets_in() {
     assert!(queues.answer.set(inbox::Answering { peers: sent.clone(), seal, store: Arc::new(NoResults) }).is_ok());
     let Submission { task, need, .. } = submission(1);
     let fence = Fence { epoch: Epoch { counter: 1, member: origin }, attempt: 1 };
-    let targets = vec![Target { pool: "p".to_owned(), class: "s".to_owned(), variant: 0 }];
+    let targets = vec![Target { pool: "p".into(), class: "s".into(), variant: 0 }];
     let ask = Ask {
         task,
         fence,
