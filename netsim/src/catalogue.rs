@@ -96,9 +96,9 @@ pub struct Scenario {
     /// Offers are always compared.
     #[serde(default)]
     pub compare: bool,
-    /// How the tasks are kept. Default `local`.
-    #[serde(default = "local")]
-    pub durability: Durability,
+    /// How the tasks are kept. Default: `local` with odd seeds, `quorum` with even ones.
+    #[serde(default)]
+    pub durability: Option<Durability>,
     /// All tasks are handed in at this region. Default: at any.
     #[serde(default)]
     pub origin: Option<usize>,
@@ -107,9 +107,6 @@ pub struct Scenario {
     pub acts: Vec<Act>,
 }
 
-fn local() -> Durability {
-    Durability::Local
-}
 fn five() -> usize {
     5
 }

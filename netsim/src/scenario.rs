@@ -4,6 +4,7 @@ use crate::testing::{gpu_task, place, pool, task};
 use crate::wan::Wan;
 use crate::world::World;
 use consensus::negotiation::{Input, NegotiationConfig};
+use cpi::task::Durability;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
@@ -73,6 +74,7 @@ pub fn live(scenario: &Scenario, lines: bool) -> (Report, World) {
             let mut spec = if n % 3 == 0 { gpu_task(rng.random_range(1..=8)) } else { task() };
             spec.resources.cpu.milli = rng.random_range(100..4000);
             spec.retry.max_attempts = 20;
+            spec.durability = scenario.seed.is_multiple_of(2).then_some(Durability::Quorum);
             if world.nodes[node].machine.is_some() {
                 origins.insert(world.submit(node, n + 1, &spec), node);
             }

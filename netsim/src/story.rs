@@ -73,7 +73,7 @@ pub fn live_under(config: &NegotiationConfig, scenario: &Scenario, seed: u64, bu
     let nodes =
         regions.into_iter().enumerate().map(|(i, (place, pools))| Node::new(MemberId(i as u64 + 1), place, pools));
     let mut world = World::asleep(seed, wan, config, nodes.collect());
-    if scenario.durability == Durability::Quorum {
+    if scenario.durability.map_or(seed.is_multiple_of(2), |durability| durability == Durability::Quorum) {
         world.keep_with_others();
     }
     world.wake_all();
@@ -256,9 +256,15 @@ fn reckon(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>,
         let all = world.nodes.iter().flat_map(|node| node.disk.leases());
         all.filter(|lease| !orphaned.contains(&lease.attempt.task)).count()
     };
+    // An end is not enough: who has not heard of it goes on showing the task as open, and placing it.
+    let lingers = |world: &World, task: TaskId| {
+        let machines = world.nodes.iter().filter_map(|node| node.machine.as_ref());
+        machines.filter_map(|machine| machine.custodian().record(task)).any(|record| !record.closed)
+    };
     let until = world.now_ms + PATIENCE_MS;
     let done = |world: &World| {
-        acknowledged.iter().all(|(task, node)| world.end_anywhere(*node, *task).is_some()) && leases(world) == 0
+        acknowledged.iter().all(|(task, node)| world.end_anywhere(*node, *task).is_some() && !lingers(world, *task))
+            && leases(world) == 0
     };
     while !done(world) && world.now_ms < until {
         world.run_until(world.now_ms + 500);
@@ -269,6 +275,7 @@ fn reckon(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>,
     let (mut open, mut lost) = (Vec::new(), Vec::new());
     for (task, node) in &acknowledged {
         match world.end_anywhere(*node, *task) {
+            Some(_) if lingers(world, *task) => open.push(*task),
             Some(reason) => *ends.entry(reason.map_or("succeeded".to_owned(), |r| r.to_string())).or_default() += 1,
             None if world.nodes.iter().any(|n| n.disk.custody(*task).is_some()) => open.push(*task),
             None => lost.push(*task),

@@ -53,12 +53,7 @@ fn one_result_can_fail() {
 
 #[test]
 fn duplicates_stop_can_fail() {
-    // Runs so long that a second one of the same task is still at work a minute after healing.
-    let mut scenario = catalogue::find("origin_cut_off_longer_than_leases").expect("it is in the catalogue");
-    scenario.run_ms_max = 900_000;
-    let with = (1..=6).flat_map(|seed| live(&scenario, seed, Some(Bug::IgnoreLease), false).violations);
-    assert!(with.into_iter().any(|what| what.starts_with("duplicates_stop")));
-    assert_eq!(live(&scenario, 1, None, false).violations, Vec::<String>::new());
+    fails("duplicates_stop", Bug::IgnoreLease, &["long_runs_outlast_a_cut"]);
 }
 
 #[test]

@@ -188,7 +188,7 @@ fn a_plan_that_cannot_be_kept_ends_with_the_difference() {
     assert!(world.run_while(10_000, |w| w.end(0, task_id(1)).is_some()));
     assert_eq!(world.end(0, task_id(1)), Some(Some(ReasonCode::PlanChanged)));
     let end = world.nodes[0].disk.custody(task_id(1)).and_then(|c| c.end.clone()).expect("it ended");
-    let detail = end.reason.expect("with a reason").detail;
+    let detail = end.reason.clone().expect("with a reason").detail;
     assert!(detail.contains("planned:") && detail.contains("now:"), "{detail}");
     sound(&world);
 }

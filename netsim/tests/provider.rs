@@ -72,7 +72,7 @@ fn ask(n: u64, attempt: u32, chips: u32, mode: AskMode) -> Ask {
         task: task_id(n),
         fence: fence(attempt),
         need: submission.need,
-        targets: vec![Target { variant: 0, pool: "gpu".to_owned(), class: "s".to_owned() }],
+        targets: vec![Target { variant: 0, pool: "gpu".into(), class: "s".into() }],
         limits: Limits::default(),
         mode,
         ttl_ms: 1_000,
@@ -259,7 +259,7 @@ fn an_offer_that_custodians_could_not_keep_is_refused_at_the_door() {
     let mut provider = Provider::new(1, NegotiationConfig::default());
     let mut offer = offer(&provider.hear(ORIGIN, asked(1, 1, HOLD)));
     assert!(Message::Offer(Box::new(offer.clone())).is_bounded());
-    offer.currency = "compute credits".to_owned();
+    offer.currency = "compute credits".into();
     assert!(!Message::Offer(Box::new(offer)).is_bounded());
 }
 

@@ -226,7 +226,8 @@ impl Custodian {
                 }
                 return;
             }
-            Message::Write(write) if write.record.version() <= record.version() && record.closed => Message::Written {
+            // The holder of an earlier epoch can make nothing of an acknowledgement: it has to be told the end.
+            Message::Write(write) if write.record.version() == record.version() && record.closed => Message::Written {
                 task: record.task,
                 written: record.written,
                 revision: record.revision,

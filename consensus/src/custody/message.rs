@@ -119,7 +119,7 @@ pub struct Write {
     pub boot: u64,
     /// The state.
     pub record: CustodyRecord,
-    /// The task as it was handed in, until the custodian has it. No secrets: those are sealed to the executor.
+    /// The task as it was handed in, until the custodian has it. All of its document, the environment too.
     pub task: Option<TaskRecord>,
     /// History that the custodian may not have.
     pub events: Vec<TaskEvent>,
