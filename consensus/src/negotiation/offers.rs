@@ -236,12 +236,14 @@ impl Origin {
             Counter::Less { target } => (vec![target], limit_before),
             Counter::Dearer { price_hour_micro } => {
                 let most = candidate.price_hour_micro.saturating_mul(1000 + dearer_max) / 1000;
-                let over = over_budget(&task.wishes, &task.need, price_hour_micro, &candidate.currency);
-                // Giving way means a higher limit: the same one again would be refused again.
-                if over || price_hour_micro > most || limit_before.is_some_and(|before| price_hour_micro <= before) {
+                let most = affordable(&task.wishes, &task.need, &candidate.currency).map_or(0, |may| may.min(most));
+                let before = limit_before.unwrap_or(0);
+                let limit = price_hour_micro.min(most).max(before);
+                // A limit that the region will refuse is worth saying only while it has a round left to give way in.
+                if limit < price_hour_micro && round_before + 1 >= ROUNDS_MAX {
                     return false;
                 }
-                (candidate.targets.clone(), Some(price_hour_micro))
+                (candidate.targets.clone(), Some(limit))
             }
         };
         candidate.answer = Answer::Asked;
@@ -278,9 +280,14 @@ impl Origin {
 
 /// Whether a run of the longest time at this price would cost more than the task may.
 fn over_budget(wishes: &Wishes, need: &Need, price_hour_micro: u64, currency: &str) -> bool {
-    let cost_micro = u128::from(price_hour_micro) * u128::from(need.max_runtime_ms) / 3_600_000;
-    wishes
-        .budget
-        .as_ref()
-        .is_some_and(|budget| budget.currency != currency || cost_micro > u128::from(budget.amount_minor) * 10_000)
+    affordable(wishes, need, currency).is_none_or(|most| price_hour_micro > most)
+}
+
+/// The most per hour that the task's budget allows for a run of the longest time, in millionths; `None` in another currency.
+fn affordable(wishes: &Wishes, need: &Need, currency: &str) -> Option<u64> {
+    let Some(budget) = &wishes.budget else { return Some(u64::MAX) };
+    // Costs are rounded down to millionths.
+    let most =
+        ((u128::from(budget.amount_minor) * 10_000 + 1) * 3_600_000 - 1) / u128::from(need.max_runtime_ms.max(1));
+    (budget.currency == currency).then(|| u64::try_from(most).unwrap_or(u64::MAX))
 }

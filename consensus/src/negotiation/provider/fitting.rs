@@ -239,7 +239,12 @@ impl Provider {
             ReasonCode::BudgetExceeded => {
                 let unbounded = Limits { price_hour_micro_max: None, ..*wanted.limits };
                 let fit = self.pick(Wanted { limits: &unbounded, ..wanted }, targets, rng).ok()?;
-                let floor = price_in_round(fit.price, wanted.round, self.config.provider.discount_permille_max);
+                // What it would take in the round that may follow.
+                let floor = price_in_round(
+                    fit.price,
+                    wanted.round.saturating_add(1),
+                    self.config.provider.discount_permille_max,
+                );
                 Some(Counter::Dearer { price_hour_micro: floor })
             }
             ReasonCode::NoCapacityNow | ReasonCode::Fragmented | ReasonCode::ChipsHeld => {

@@ -98,3 +98,20 @@ fn a_plan_tells_how_much_would_move_to_each_region() {
     let moves: Vec<_> = offers.iter().map(|offer| (offer.member, offer.data_bytes, offer.terms.data)).collect();
     assert_eq!(moves, [(MemberId(3), 0, 0), (MemberId(2), BYTES, 1000)]);
 }
+
+#[test]
+fn the_region_that_has_the_inputs_wins_unless_it_is_dearer_by_half() {
+    for (percent, winner) in [(145, 2), (155, 1)] {
+        let config = NegotiationConfig { tie_permille: 0, ..NegotiationConfig::default() };
+        let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], config);
+        let mut dear = super::pool(4, 0);
+        dear.spec.price.cpu_core_hour_micro = dear.spec.price.cpu_core_hour_micro * percent / 100;
+        net.feed(2, Input::Pools(vec![dear]));
+        net.gossip();
+        net.feed(0, Input::Submit(Box::new(submission(1, &with_data()))));
+        tell(&mut net, 2, task_id(1));
+        net.wait(2_000);
+        net.settle();
+        assert_eq!(net.holder(0, task_id(1)), Some(winner), "at {percent} % of the other's price");
+    }
+}

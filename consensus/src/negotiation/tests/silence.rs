@@ -107,3 +107,26 @@ fn a_start_that_is_told_after_the_binding_is_not_waited_for() {
     net.wait(net.config.lease_ttl_ms + 1);
     assert_eq!(net.provider(0).queue_place(task_id(1)).map(|place| place.expected.is_some()), Some(false));
 }
+
+#[test]
+fn an_ask_that_the_mesh_cannot_take_goes_to_the_next_region_at_once() {
+    let mut net = Net::of(&[(0, 0), (8, 0), (8, 0)], NegotiationConfig::default());
+    net.feed(0, Input::Submit(Box::new(submission(1, &task()))));
+    let (_, busy, ask) = net.mail.pop().unwrap();
+    net.feed(0, Input::PeerBusy { member: net.nodes[busy].member, attempt: ask.attempt(), question: true });
+    net.settle();
+    assert_eq!(net.holder(0, task_id(1)), Some(3 - busy));
+}
+
+#[test]
+fn general_silence_is_not_answered_with_as_many_asks_again() {
+    let mut net = Net::of(&[(0, 0), (64, 0), (64, 0)], NegotiationConfig::default());
+    for n in 1..=200 {
+        net.feed(0, Input::Submit(Box::new(submission(n, &task()))));
+    }
+    net.mail.clear();
+    net.wait(net.config.ask_deadline_ms_min + net.config.award_grace_ms);
+    let hedges = net.mail.iter().filter(|(.., message)| matches!(message, Message::Ask(_))).count();
+    assert_eq!(hedges, 20 + 200 / 10, "what an origin begins with, and a tenth of its asks");
+    assert_eq!(net.provider(0).origin_stats().waiting, 200 - hedges);
+}

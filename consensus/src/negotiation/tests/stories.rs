@@ -14,50 +14,6 @@ fn submit(net: &mut Net, n: u64, spec: &cpi::task::TaskSpec) {
 }
 
 #[test]
-fn a_region_whose_price_rose_is_come_back_to_within_the_budget() {
-    let config = NegotiationConfig::default();
-    let mut net = Net::of(&[(0, 0), (2, 0)], config);
-    // Its price rises by a tenth, and the origin's digest does not know it yet.
-    let mut dearer = super::pool(2, 0);
-    dearer.spec.price.cpu_core_hour_micro = 220_000;
-    net.feed(1, Input::Pools(vec![dearer.clone()]));
-    submit(&mut net, 1, &task());
-    net.settle();
-    assert_eq!(net.holder(0, task_id(1)), Some(1));
-    let binding = net.nodes[0].disk.custody[&task_id(1)].binding.clone().unwrap();
-    assert_eq!(binding.price_hour_micro, 220_000);
-    // By a half: more than the origin takes without looking further.
-    dearer.spec.price.cpu_core_hour_micro = 330_000;
-    net.feed(1, Input::Pools(vec![dearer]));
-    submit(&mut net, 2, &task());
-    net.settle();
-    assert_eq!(net.holder(0, task_id(2)), None);
-}
-
-#[test]
-fn an_origin_only_gives_way_and_at_most_three_times() {
-    let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
-    submit(&mut net, 1, &task());
-    // A region that always wants a little more.
-    let (mut limits, mut price) = (Vec::new(), 200_000);
-    while let Some((.., Message::Ask(ask))) = net.mail.pop() {
-        limits.push(ask.limits.price_hour_micro_max.unwrap());
-        price += 10_000;
-        let decline = Decline {
-            task: ask.task,
-            fence: ask.fence,
-            origin: MemberId(1),
-            reason: ReasonCode::BudgetExceeded.into(),
-            retry_after_ms: 0,
-            status: Vec::new(),
-            counter: Some(Counter::Dearer { price_hour_micro: price }),
-        };
-        net.feed(0, Input::Message { from: MemberId(2), message: Message::Decline(Box::new(decline)) });
-    }
-    assert_eq!(limits, vec![200_000, 210_000, 220_000]);
-}
-
-#[test]
 fn another_of_the_tasks_own_ways_is_proposed_and_taken() {
     let mut net = Net::of(&[(0, 0), (1, 2)], NegotiationConfig::default());
     // Both chips are taken, and the origin's digest does not know it yet.
@@ -355,4 +311,15 @@ fn an_offer_tells_when_runs_really_start() {
     net.feed(1, Input::Run(slow, RunNotice::Started));
     net.settle();
     assert!(start_in(&mut net, 3) > 0);
+}
+
+#[test]
+fn a_task_that_ends_was_not_lost_to_another_custodian() {
+    let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
+    submit(&mut net, 1, &task());
+    net.settle();
+    net.come_to_rest();
+    assert_eq!(net.end(0, task_id(1)), Some(None));
+    let stats = net.provider(0).custodian().stats();
+    assert_eq!((stats.held, stats.superseded), (0, 0));
 }

@@ -1,0 +1,70 @@
+//! A price that rose since the digest: both sides give way, in three rounds at most.
+
+use super::net::Net;
+use super::{submission, task, task_id};
+use crate::negotiation::*;
+use cpi::ids::MemberId;
+use cpi::reason::ReasonCode;
+use cpi::task::{Budget, TaskSpec};
+
+/// What comes of a task at a region whose digest says 200,000: the price that is bound, and all that the region proposed.
+fn haggle(list: u64, discount_permille_max: u32, spec: &TaskSpec) -> (Option<u64>, Vec<u64>) {
+    let mut config = NegotiationConfig::default();
+    config.provider.discount_permille_max = discount_permille_max;
+    let mut net = Net::of(&[(0, 0), (2, 0)], config);
+    let mut dearer = super::pool(2, 0);
+    dearer.spec.price.cpu_core_hour_micro = list;
+    net.feed(1, Input::Pools(vec![dearer]));
+    net.feed(0, Input::Submit(Box::new(submission(1, spec))));
+    net.settle();
+    let disk = &net.nodes[0].disk;
+    let proposed = disk.decisions[0].transcript.iter().filter_map(|line| match line.counter {
+        Some(Counter::Dearer { price_hour_micro }) => Some(price_hour_micro),
+        _ => None,
+    });
+    (disk.custody[&task_id(1)].binding.as_ref().map(|binding| binding.price_hour_micro), proposed.collect())
+}
+
+#[test]
+fn a_price_that_rose_a_little_is_paid_and_one_that_rose_by_much_is_not() {
+    assert_eq!(haggle(220_000, 0, &task()), (Some(220_000), vec![220_000]));
+    assert_eq!(haggle(330_000, 0, &task()), (None, vec![330_000, 330_000]));
+}
+
+#[test]
+fn a_region_gives_as_much_of_its_discount_as_it_takes() {
+    assert_eq!(haggle(250_000, 200, &task()), (Some(225_000), vec![225_000]));
+    assert_eq!(haggle(290_000, 200, &task()), (Some(240_000), vec![261_000, 232_000]));
+    assert_eq!(haggle(310_000, 200, &task()), (None, vec![279_000, 248_000]));
+}
+
+#[test]
+fn the_budget_holds_whatever_is_proposed() {
+    let spec = TaskSpec { budget: Some(Budget { amount_minor: 21, currency: "CNY".to_owned() }), ..task() };
+    assert_eq!(haggle(210_000, 0, &spec).0, Some(210_000));
+    assert_eq!(haggle(210_001, 0, &spec).0, None);
+    assert_eq!(haggle(250_000, 200, &spec).0, Some(210_000));
+}
+
+#[test]
+fn an_origin_only_gives_way_and_at_most_three_times() {
+    let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
+    net.feed(0, Input::Submit(Box::new(submission(1, &task()))));
+    // A region that always wants a little more.
+    let (mut limits, mut price) = (Vec::new(), 200_000);
+    while let Some((.., Message::Ask(ask))) = net.mail.pop() {
+        limits.push(ask.limits.price_hour_micro_max.unwrap());
+        price += 10_000;
+        let decline = Decline {
+            task: ask.task,
+            fence: ask.fence,
+            origin: MemberId(1),
+            reason: ReasonCode::BudgetExceeded.into(),
+            retry_after_ms: 0,
+            status: Vec::new(),
+            counter: Some(Counter::Dearer { price_hour_micro: price }),
+        };
+        net.feed(0, Input::Message { from: MemberId(2), message: Message::Decline(Box::new(decline)) });
+    }
+    assert_eq!(limits, vec![200_000, 210_000, 220_000]);
+}
