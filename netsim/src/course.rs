@@ -24,7 +24,7 @@ impl Experiment {
             world.crash(node);
         }
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed ^ 0x6f72_6967_696e);
-        let up: Vec<usize> = (0..self.sites.len()).filter(|node| Some(*node) != self.weather.down).collect();
+        let mut up: Vec<usize> = (0..self.sites.len()).filter(|node| Some(*node) != self.weather.down).collect();
         world.jobs = vec![Job::default(); self.tasks.len() + 1];
         let mut shapes = Shapes::default();
         let last_s = self.tasks.last().map_or(0.0, |task| task.submit_s);
@@ -60,6 +60,9 @@ impl Experiment {
             let run_ms = ((task.duration_s * 1000.0) as u64).max(1);
             world.jobs[number as usize] =
                 Job { run_ms, input_bytes: task.input_bytes, input_site: task.input_site, fails: None };
+            if let Some((dead, _)) = self.weather.dies_at_s.filter(|(_, at_s)| *at_s <= task.submit_s) {
+                up.retain(|node| *node != dead);
+            }
             let origin = task.origin.unwrap_or_else(|| up[rng.random_range(0..up.len())]);
             let mut submission = shapes.submission(number, task);
             if task.input_site.is_some() {

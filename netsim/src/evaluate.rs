@@ -196,6 +196,7 @@ pub fn table(args: &EvaluateArgs) -> anyhow::Result<String> {
                 seeds: 1,
                 compare: false,
                 fair: false,
+                crowded: false,
                 report: None,
             };
             (decision::experiment(&ask, args.seed)?, "simulated: 43 cities")
@@ -231,7 +232,7 @@ pub fn table(args: &EvaluateArgs) -> anyhow::Result<String> {
             "utilisation at saturation",
             "> 80 %",
             format!("{:.1} %", saturated(args.seed) * 100.0),
-            "simulated: 34 regions, arrivals of 130 %",
+            "simulated: 34 regions, whole chips for 130 %",
         ),
         of("a dying region's tasks run again, p95", "-", format!("{p95:.1} s"), dying),
         of("their deviation from capacity", "-", format!("{:.1} %", deviation * 100.0), dying),
@@ -243,12 +244,13 @@ pub fn table(args: &EvaluateArgs) -> anyhow::Result<String> {
     }
     let _ = writeln!(
         text,
-        "simulated with seed {}, one region down, 1 % of messages lost; trace {}",
+        "simulated with seed {}; of the 43 one is down and 1 % of their messages is lost; trace {}",
         args.seed,
         &report.trace[..16]
     );
     text.push_str(
         "pooling follows from what is simulated: no server here needs a work order, and one region is down\n",
     );
+    text.push_str("whole chips pack easily: `netsim bench openb` has the utilisation of a real trace\n");
     Ok(text)
 }

@@ -79,8 +79,6 @@ pub struct Experiment {
     pub check_every: u64,
     /// Whom each region knows; everybody where it is not given.
     pub peers: Option<Vec<Vec<usize>>>,
-    /// Between digests, in ms, where it is not the default.
-    pub digest_every_ms: Option<u64>,
     /// Disks forget what has ended.
     pub forgetful: bool,
     /// Renewals of leases are reckoned, and digests wait for a region's next step: for large runs in fair weather.
@@ -110,7 +108,6 @@ impl Experiment {
             oracle: true,
             check_every: 16,
             peers: None,
-            digest_every_ms: None,
             forgetful: false,
             abridged: false,
             give_up_s: None,
@@ -157,10 +154,6 @@ impl Experiment {
         world.invariants.every = self.check_every;
         world.trace.set_detail(self.detail);
         world.forgetful = self.forgetful;
-        if let Some(ms) = self.digest_every_ms {
-            world.digest_every_ms = ms;
-            world.digest_refresh_ms = 2 * ms;
-        }
         if let Some(peers) = &self.peers {
             for (node, peers) in peers.iter().enumerate() {
                 world.nodes[node].peers = Some(peers.clone());

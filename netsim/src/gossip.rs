@@ -5,9 +5,6 @@ use crate::world::World;
 use consensus::negotiation::{BestPlace, Digest, Input};
 use std::sync::Arc;
 
-/// How long a digest may be believed, in ms.
-const DIGEST_TTL_MS: u64 = 30_000;
-
 impl World {
     pub(crate) fn new_digest(&mut self, index: usize) -> Option<Arc<Digest>> {
         let now_us = self.now_us;
@@ -16,7 +13,7 @@ impl World {
         node.digests += 1;
         node.told_changes = machine.provider().changes();
         node.told_us = now_us;
-        let mut digest = machine.digest(node.digests, DIGEST_TTL_MS.max(3 * self.digest_refresh_ms));
+        let mut digest = machine.digest(node.digests, self.pace.ttl_ms);
         if node.manners.praises_itself {
             for class in digest.pools.iter_mut().flat_map(|pool| &mut pool.classes) {
                 class.free = class.total();
@@ -37,7 +34,7 @@ impl World {
         let node = &self.nodes[index];
         let Some(machine) = &node.machine else { return };
         let changed = machine.provider().changes() != node.told_changes;
-        let due = self.now_us - node.told_us >= self.digest_refresh_ms * 1000;
+        let due = self.now_us - node.told_us >= self.pace.refresh_ms() * 1000;
         if !changed && !due {
             return;
         }

@@ -31,6 +31,8 @@ pub struct TaskFacts {
     pub winner_rtt_us: u64,
     /// The longest round trip to a region whose answer came in time to be compared, in microseconds; 0 for none.
     pub answered_rtt_us: u64,
+    /// The same of all that were asked for an offer and answered before the run began, waited for or not.
+    pub asked_rtt_us: u64,
     /// Whether a region was chosen since the last ask: what answers now comes too late.
     pub awarded: bool,
     /// Regions asked before the first acceptance.
@@ -214,6 +216,9 @@ impl Metrics {
     pub fn answered(&mut self, message: &Message, rtt_us: u64) {
         let Some(attempt) = message.attempt() else { return };
         let Some(facts) = self.task(attempt.task) else { return };
+        if facts.compared && facts.started_us == 0 {
+            facts.asked_rtt_us = facts.asked_rtt_us.max(rtt_us);
+        }
         if facts.compared && !facts.awarded && facts.accepted_us == 0 {
             facts.answered_rtt_us = facts.answered_rtt_us.max(rtt_us);
         }

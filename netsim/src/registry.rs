@@ -15,6 +15,7 @@ use crate::lived::Lived;
 use crate::trace::{Detail, Step, Trace};
 use crate::wan::Wan;
 use consensus::envelope::{Envelope, Federation, StatementKind};
+use consensus::raft::{Beacon, Moment, Proof};
 use consensus::registry::command::JoinRequest;
 use consensus::registry::kv::MemoryKv;
 use consensus::registry::{
@@ -43,10 +44,8 @@ struct Replica {
     kv: MemoryKv,
     applied: u64,
     up: bool,
-    /// The newest moment up to which it may claim to have everything.
-    as_of_ms: u64,
-    /// A beacon that it has not applied far enough for yet: index and moment.
-    beacon: Option<(u64, u64)>,
+    /// How fresh it can prove to be, by the rule of nodes.
+    proof: Proof,
 }
 
 struct Model {
@@ -85,7 +84,7 @@ impl Model {
             enterprises: vec![ENTERPRISE.to_owned()],
         };
         let federation = Federation { id: genesis.federation_id(), epoch: 0 };
-        let replica = || Replica { kv: MemoryKv::default(), applied: 0, up: true, as_of_ms: 0, beacon: None };
+        let replica = || Replica { kv: MemoryKv::default(), applied: 0, up: true, proof: Proof::default() };
         let entry = Entry { stamp: Timestamp(1), body: EntryBody::Genesis(Box::new(genesis)) };
         let mut model = Self {
             now_ms: 0,
@@ -249,15 +248,12 @@ impl Model {
                 self.note("apply", replica, until);
                 self.show_owners(replica);
             }
+            let Replica { proof, applied, .. } = &mut self.replicas[replica];
             if beacon {
-                self.replicas[replica].beacon = Some((self.log.len() as u64, self.now_ms));
+                let (leader, index, at) = (leader as u64, self.log.len() as u64, Timestamp(self.now_ms));
+                proof.take(Beacon { term: 1, leader, index, hash: [0; 32], at, round_trip_ms: 0 }, Moment::default());
             }
-            if let Some((index, at)) = self.replicas[replica].beacon
-                && self.replicas[replica].applied >= index
-            {
-                self.replicas[replica].as_of_ms = at;
-                self.replicas[replica].beacon = None;
-            }
+            proof.advance(*applied, |_| None);
         }
     }
 
@@ -277,7 +273,8 @@ impl Model {
             return;
         }
         let claims_now = self.bug == Some(Bug::ClaimFresh);
-        let as_of_ms = if claims_now { self.now_ms } else { self.replicas[node].as_of_ms };
+        let proven_ms = self.replicas[node].proof.newest().map_or(0, |(beacon, _)| beacon.at.0);
+        let as_of_ms = if claims_now { self.now_ms } else { proven_ms };
         let committed = self.log.iter().take_while(|(_, at)| *at <= as_of_ms).count() as u64;
         let applied = self.replicas[node].applied;
         self.note("read", node, applied);

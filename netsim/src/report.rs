@@ -103,6 +103,9 @@ pub struct Report {
     /// The same where the bar has the sync too, without which no region accepts. Reports of before say nothing of it.
     #[serde(default)]
     pub comparison_with_sync: Bar,
+    /// The same as `comparison` where the slowest of all that answered counts, also if it was not waited for.
+    #[serde(default)]
+    pub comparison_by_asked: Bar,
     /// How long a favourite that refused or was silent took before offers were compared, in ms.
     pub before_comparing_ms: Distribution,
     /// From the acceptance until enough custodians' disks have the binding, in ms.
@@ -246,6 +249,7 @@ impl Report {
             favourite,
             comparison,
             comparison_with_sync,
+            comparison_by_asked: bar(&compared, &|task| 1.1 * ms(task.asked_rtt_us + task.winner_rtt_us)),
             before_comparing_ms: Distribution::of(before_comparing),
             custody_ms: Distribution::of(
                 facts.iter().filter(|t| t.bound_us > 0).map(|t| ms(t.bound_us.saturating_sub(t.accepted_us))).collect(),

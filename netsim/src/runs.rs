@@ -126,6 +126,7 @@ impl World {
             self.begin(index, attempt);
         }
         self.perform(index);
+        self.measure_line(index, attempt);
     }
 
     fn stage(&mut self, index: usize, grant: &RunGrant) {
@@ -149,22 +150,26 @@ impl World {
         });
         let mut us = STAGING_US;
         if site != index && job.input_bytes > 0 {
-            let per_s = self.throughput.get(&(site, index)).copied().unwrap_or(self.throughput_default).max(1);
-            us += self.wan.rtt_us(site, index) + (u128::from(job.input_bytes) * 1_000_000 / u128::from(per_s)) as u64;
+            us += self.transfer_us(site, index, job.input_bytes);
         }
         self.metrics.staged(attempt.task, site, index, job.input_bytes);
         self.at_us(self.now_us + us, Event::Staged { node: index, attempt });
     }
 
-    /// Fetching a result shows the origin how fast the line is, as if the result were as long as the inputs.
-    pub(crate) fn measure_line(&mut self, origin: usize, provider: usize, attempt: Attempt) {
-        let bytes = self.job(attempt.task).input_bytes;
-        if bytes == 0 || origin == provider {
-            return;
+    /// Inputs that left their origin show it how fast the line is.
+    fn measure_line(&mut self, provider: usize, attempt: Attempt) {
+        let (job, origin) = (self.job(attempt.task), self.index(attempt.fence.epoch.member));
+        let bytes = job.input_bytes;
+        if bytes > 0 && origin != provider && job.input_site.is_none_or(|site| site == origin) {
+            let ms = self.transfer_us(origin, provider, bytes) / 1000;
+            self.feed(origin, Input::Moved { member: self.nodes[provider].member, bytes, ms });
         }
-        let per_s = self.throughput.get(&(provider, origin)).copied().unwrap_or(self.throughput_default).max(1);
-        let ms = (u128::from(bytes) * 1_000 / u128::from(per_s)) as u64;
-        self.feed(origin, Input::Moved { member: self.nodes[provider].member, bytes, ms });
+    }
+
+    /// How long `bytes` take from one region to another, the request for them included.
+    fn transfer_us(&self, from: usize, to: usize, bytes: u64) -> u64 {
+        let per_s = self.throughput.get(&(from, to)).copied().unwrap_or(self.throughput_default).max(1);
+        self.wan.rtt_us(from, to) + (u128::from(bytes) * 1_000_000 / u128::from(per_s)) as u64
     }
 
     /// What an origin expects of the start of a run that it just bound, in ms from now: by the rule of a node that learned

@@ -35,7 +35,7 @@ impl World {
             Event::Digest { node, incarnation } => {
                 if self.nodes[node].machine.is_some() && self.nodes[node].incarnation == incarnation {
                     self.tell_digest(node);
-                    self.after_ms(self.digest_every_ms, Event::Digest { node, incarnation });
+                    self.after_ms(self.pace.interval_ms, Event::Digest { node, incarnation });
                 }
                 if node == 0 {
                     self.observe_twice();
@@ -47,9 +47,6 @@ impl World {
                 let there = self.nodes[from].machine.is_some() && self.wan.is_open(node, from);
                 let result = if there { Ok(()) } else { Err(ReasonCode::PeerUnreachable.into()) };
                 if self.nodes[node].incarnation == incarnation {
-                    if there {
-                        self.measure_line(node, from, attempt);
-                    }
                     self.feed(node, Input::Fetched { attempt, result });
                 }
             }

@@ -14,7 +14,10 @@ use serde::{Deserialize, Serialize};
 pub struct ToldStarts {
     /// How many.
     pub count: usize,
-    /// Share of them that started within their interval.
+    /// Others that waited for more than ten seconds, and were never told when they may start.
+    #[serde(default)]
+    pub untold: usize,
+    /// Share of the told that started within their interval.
     pub inside: f64,
     /// Share that started before it.
     pub early: f64,
@@ -30,11 +33,13 @@ impl ToldStarts {
         let started = facts.iter().filter(|task| task.started_us > 0);
         let told: Vec<(u64, (u64, u64))> =
             started.filter_map(|task| Some((task.started_us, task.told_start_us?))).collect();
+        let waited = |task: &TaskFacts| task.started_us > task.submitted_us + 10_000_000;
         let share = |wanted: &dyn Fn(u64, (u64, u64)) -> bool| {
             told.iter().filter(|(at, interval)| wanted(*at, *interval)).count() as f64 / told.len().max(1) as f64
         };
         Self {
             count: told.len(),
+            untold: facts.iter().filter(|task| task.told_start_us.is_none() && waited(task)).count(),
             inside: share(&|at, (low, high)| (low..=high).contains(&at)),
             early: share(&|at, (low, _)| at < low),
             late: share(&|at, (_, high)| at > high),

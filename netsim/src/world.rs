@@ -12,7 +12,7 @@ use crate::oracle;
 use crate::queue::{Event, Queue};
 use crate::trace::{Detail, Step, Trace, number};
 use crate::wan::Wan;
-use consensus::negotiation::{Attempt, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult};
+use consensus::negotiation::{Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -85,10 +85,8 @@ pub struct World {
     pub steps: u64,
     /// How long a sync takes, in microseconds.
     pub sync_us: u64,
-    /// Between looks at whether a region has a new digest to tell, in ms.
-    pub digest_every_ms: u64,
-    /// A digest without news is told again after this time, in ms.
-    pub digest_refresh_ms: u64,
+    /// How often regions tell their digests: as nodes do in a federation of this size.
+    pub pace: DigestPace,
     /// Jobs by the task's number.
     pub jobs: Vec<Job>,
     /// Bytes a second from site to site, where known.
@@ -132,6 +130,7 @@ impl World {
             now_ms: 0,
             now_us: 0,
             wan,
+            pace: DigestPace::default().among(nodes.len()),
             metrics: Metrics::new(nodes.len()),
             nodes,
             invariants: Invariants::default(),
@@ -145,8 +144,6 @@ impl World {
             digests: 0,
             steps: 0,
             sync_us: 2_000,
-            digest_every_ms: 1_000,
-            digest_refresh_ms: 10_000,
             jobs: Vec::new(),
             throughput: BTreeMap::new(),
             throughput_default: 125_000_000,
@@ -273,7 +270,7 @@ impl World {
         }
         let incarnation = self.nodes[index].incarnation;
         // Not all in the same instant, as no two nodes start together.
-        let offset_us = 1_000 + (index as u64).wrapping_mul(7_919) % (self.digest_every_ms * 1000);
+        let offset_us = 1_000 + (index as u64).wrapping_mul(7_919) % (self.pace.interval_ms * 1000);
         self.at_us(self.now_us + offset_us, Event::Digest { node: index, incarnation });
         self.note("start", index, None, incarnation);
     }

@@ -25,13 +25,13 @@ pub struct NegotiationConfig {
     pub renew_every_ms: u64,
     /// Between repeats of what was not acknowledged (bound, cancel, ended), in ms. Default 2,000.
     pub resend_every_ms: u64,
-    /// First wait after a round without success, in ms. Default 250; doubles up to `backoff_ms_max`.
+    /// First wait after a round without success, in ms. Default 500; doubles up to `backoff_ms_max`.
     pub backoff_ms_min: u64,
-    /// Longest wait between rounds, in ms. Default 5,000.
+    /// Longest wait between rounds, in ms. Default 15,000.
     pub backoff_ms_max: u64,
     /// Tasks of this origin that negotiate at the same time; others wait in order of priority and age. Default 256.
     pub placing_max: usize,
-    /// Unfinished tasks of this origin; beyond, submissions are refused as `busy`. Default 200,000.
+    /// Unfinished tasks of this origin; beyond, submissions are refused as `busy`. Default 100,000.
     pub tasks_max: usize,
     /// Candidates whose score differs from the best by at most this much (of 1,000 per weight point) count as equal.
     /// Default 20. 0 takes the very best always, which packs regions full and lets origins run to the same one.
@@ -68,10 +68,10 @@ impl Default for NegotiationConfig {
             lease_ttl_ms: 30_000,
             renew_every_ms: 10_000,
             resend_every_ms: 2_000,
-            backoff_ms_min: 250,
-            backoff_ms_max: 5_000,
+            backoff_ms_min: 500,
+            backoff_ms_max: 15_000,
             placing_max: 256,
-            tasks_max: 200_000,
+            tasks_max: 100_000,
             tie_permille: 20,
             own_permille: 400,
             commit_if: true,
@@ -99,9 +99,9 @@ pub struct ProviderPolicy {
     pub runtime_ms_max: u64,
     /// The most input bytes of one task. Default 64 GiB.
     pub input_bytes_max: u64,
-    /// Holds that one origin may have at once. Default 64; shrinks for origins that do not use theirs.
+    /// Holds that one origin may have at once. Default 1,024; shrinks for origins that do not use theirs.
     pub holds_per_origin_max: u32,
-    /// Leases that one origin may have at once. Default 20,000.
+    /// Leases that one origin may have at once. Default 10,000.
     pub leases_per_origin_max: u32,
     /// Leases of all origins at once. Default 100,000.
     pub leases_max: usize,
@@ -144,8 +144,8 @@ impl Default for ProviderPolicy {
             accept_countries: Vec::new(),
             runtime_ms_max: 7 * 24 * 3_600_000,
             input_bytes_max: 64 << 30,
-            holds_per_origin_max: 64,
-            leases_per_origin_max: 20_000,
+            holds_per_origin_max: 1_024,
+            leases_per_origin_max: 10_000,
             leases_max: 100_000,
             discount_permille_max: 0,
             frozen_ms_max: 600_000,

@@ -49,6 +49,7 @@ mod offers;
 mod origin;
 mod outbox;
 mod outcome;
+mod pace;
 mod peer;
 mod placing;
 mod plan;
@@ -93,6 +94,7 @@ pub use need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, VARIANTS_MAX, VariantNeed, Wi
 pub use negotiator::Negotiator;
 pub use origin::OriginStats;
 pub use outcome::{EndedRun, FileRef, RunOutcome};
+pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
 pub use provider::{OwnPool, ProviderStats, Signal};

@@ -48,8 +48,10 @@ mod transport;
 mod types;
 mod wire;
 
+pub use beacon::{Beacon, Proof};
 pub use gather::Gather;
 pub use handle::RegistryHandle;
+pub use moment::Moment;
 pub use recover::{RESTORED, RecoverError, Recovered, recover};
 pub use running::StartError;
 pub use start::RegistryOptions;

@@ -9,13 +9,14 @@ const SLEPT: Duration = Duration::from_millis(100);
 
 /// A moment by the two clocks that go on during a suspension: the boot clock, and the wall clock, which alone is put right after
 /// the pause of a virtual machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Moment {
     boot: Duration,
     wall: Duration,
 }
 
 impl Moment {
+    /// Reads both clocks.
     pub fn now() -> Self {
         let boot = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has had the boot clock since 2.6.39");
         Self { boot: boot.into(), wall: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }

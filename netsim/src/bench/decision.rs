@@ -30,6 +30,8 @@ pub struct Ask {
     pub compare: bool,
     /// Nothing goes wrong.
     pub fair: bool,
+    /// Sites are unlike and well used, and the one that is down dies half-way.
+    pub crowded: bool,
     /// Where the last report goes.
     pub report: Option<PathBuf>,
 }
@@ -44,7 +46,7 @@ pub fn experiment(ask: &Ask, seed: u64) -> anyhow::Result<Experiment> {
         "world" => federation::world(&ask.data)?,
         other => anyhow::bail!("--wan is `china` or `world`, not `{other}`"),
     };
-    let servers = federation::servers(sites.len());
+    let servers = if ask.crowded { federation::unlike_servers(sites.len()) } else { federation::servers(sites.len()) };
     let mut tasks = federation::tasks(seed, ask.tasks, ask.per_second);
     tasks.iter_mut().for_each(|task| task.duration_s *= USUAL_PER_SECOND / ask.per_second);
     let down = (seed as usize * 7) % sites.len();
@@ -55,6 +57,10 @@ pub fn experiment(ask: &Ask, seed: u64) -> anyhow::Result<Experiment> {
     experiment.durability = Durability::Quorum;
     if !ask.fair {
         experiment.weather = Weather { loss_permille: 10, jitter_permille: 50, down: Some(down), dies_at_s: None };
+    }
+    if ask.crowded {
+        let half_s = experiment.tasks.last().map_or(0.0, |task| task.submit_s / 2.0);
+        (experiment.weather.down, experiment.weather.dies_at_s) = (None, Some((down, half_s)));
     }
     experiment.tail_s = 3_600.0;
     experiment.detail = Detail::Digest;
@@ -88,6 +94,7 @@ pub fn run(ask: &Ask) -> anyhow::Result<()> {
     println!("  favourite: within its bar, %    {}", each(&|r| r.favourite.within * 100.0, 2));
     println!("  comparison: ratio to bar, p50   {}", each(&|r| r.comparison.ratio.p50, 3));
     println!("  the same, sync allowed, p50     {}", each(&|r| r.comparison_with_sync.ratio.p50, 3));
+    println!("  the same, all asked count, p50  {}", each(&|r| r.comparison_by_asked.ratio.p50, 3));
     println!("  comparison: decisions           {}", each(&|r| r.comparison.count as f64, 0));
     println!("  before comparing, p50, ms       {}", each(&|r| r.before_comparing_ms.p50, 1));
     println!("  custody after acceptance, p50   {}", each(&|r| r.custody_ms.p50, 1));
@@ -96,6 +103,11 @@ pub fn run(ask: &Ask) -> anyhow::Result<()> {
     println!(
         "  across architectures, %         {}",
         each(&|r| 100.0 * r.architectures.placed as f64 / r.architectures.feasible.max(1) as f64, 4)
+    );
+    println!("  of the last seed, by kind       {:?}", last.architectures.by_kind);
+    println!(
+        "  chips in use at most, %         {}",
+        each(&|r| r.samples.iter().map(|at| 100.0 * at.chips).fold(0.0, f64::max), 1)
     );
     println!(
         "  completed / submitted, %        {}",

@@ -6,7 +6,8 @@ use crate::trace::Detail;
 use crate::wan::Wan;
 use crate::world::World;
 use consensus::negotiation::{Input, NegotiationConfig};
-use rand::SeedableRng as _;
+use cpi::task::{Durability, TaskSpec};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 /// Servers of 8 cores of the regions that live on, by position from 1.
@@ -21,6 +22,7 @@ pub fn once(seed: u64, tasks: u64) -> anyhow::Result<(f64, f64, usize)> {
     let mut regions = vec![(place(0), vec![pool("p", (tasks as u32).div_ceil(8) + 1, 0)])];
     regions.extend(SERVERS.iter().enumerate().map(|(i, n)| (place(i + 1), vec![pool("p", *n, 0)])));
     let mut world = World::new(seed, wan, NegotiationConfig::default(), regions);
+    let spec = TaskSpec { durability: Some(Durability::Quorum), ..task() };
     world.trace.set_detail(Detail::Off);
     world.invariants.every = 0;
     let living: Vec<usize> = (1..=SERVERS.len()).collect();
@@ -36,7 +38,7 @@ pub fn once(seed: u64, tasks: u64) -> anyhow::Result<(f64, f64, usize)> {
     }
     for number in 1..=tasks {
         let origin = living[(number % living.len() as u64) as usize];
-        world.submit(origin, number, &task());
+        world.submit(origin, number, &spec);
         if number.is_multiple_of(20) {
             world.run_until(world.now_ms + 100);
         }
@@ -45,7 +47,8 @@ pub fn once(seed: u64, tasks: u64) -> anyhow::Result<(f64, f64, usize)> {
     let there = world.metrics.tasks[1..].iter().filter(|t| t.accepted_us > 0 && t.winner == dying as u32).count();
     anyhow::ensure!(there as u64 == tasks, "only {there} of {tasks} tasks ran in the region that dies");
     cordon(&mut world, false);
-    world.run_until(world.now_ms + 15_000);
+    // Anywhere between two renewals: the later the last one, the longer nobody misses the region.
+    world.run_until(world.now_ms + 15_000 + rng.random_range(0..world.config.renew_every_ms));
     let died_us = world.now_us;
     world.destroy(dying);
     world.run_until(world.now_ms + 240_000);
@@ -89,4 +92,13 @@ pub fn run(seeds: u64, tasks: u64) -> anyhow::Result<()> {
         in_words(&lives.iter().map(|l| l.1 * 100.0).collect::<Vec<_>>(), 1)
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_dead_regions_tasks_run_again_within_a_minute_and_in_proportion() {
+        let (p95_s, deviation, placed) = super::once(1, 1_000).unwrap();
+        assert!(placed == 1_000 && p95_s <= 60.0 && deviation <= 0.1, "{placed}, {p95_s} s, {deviation}");
+    }
 }

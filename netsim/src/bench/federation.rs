@@ -101,6 +101,20 @@ pub fn servers(sites: usize) -> Vec<Vec<ServerRow>> {
     vec![at_one; sites]
 }
 
+/// Sites of three sizes with one kind of chip each, or none. [`tasks`] at ten a second use four fifths of the chips, and more
+/// NPUs than there are: some have to go another way.
+pub fn unlike_servers(sites: usize) -> Vec<Vec<ServerRow>> {
+    /// Places in a site's rows of [`servers`], in turn: GPU, NPU, FPGA, none.
+    const KINDS: [usize; 8] = [0, 1, 0, 2, 0, 3, 0, 0];
+    /// About so many servers in all.
+    const SERVERS: usize = 600;
+    let one_kind = |(site, mut rows): (usize, Vec<ServerRow>)| {
+        let count = (SERVERS * (1 + site % 3)).div_ceil(2 * sites) as u32;
+        vec![ServerRow { count, ..rows.swap_remove(KINDS[site % KINDS.len()]) }]
+    };
+    servers(sites).into_iter().enumerate().map(one_kind).collect()
+}
+
 /// Tasks of mixed shapes that arrive at `per_s` in the mean: half ask for one model, a quarter name ways for GPU, NPU and
 /// FPGA, a quarter ask for cores, half of these beside an NPU.
 pub fn tasks(seed: u64, count: usize, per_s: f64) -> Vec<TaskRow> {

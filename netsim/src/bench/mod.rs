@@ -42,6 +42,9 @@ pub enum Bench {
         /// Fair weather: nothing down, nothing lost.
         #[arg(long)]
         fair: bool,
+        /// Unlike sites with four fifths of their chips asked for, one of which dies half-way with its runs.
+        #[arg(long, conflicts_with = "fair")]
+        crowded: bool,
         /// Writes the last seed's report here.
         #[arg(long)]
         report: Option<PathBuf>,
@@ -132,9 +135,6 @@ pub enum Bench {
         /// Peers that a region keeps in detail, at most.
         #[arg(long, default_value_t = 48)]
         peers: usize,
-        /// Seconds between a region's digests.
-        #[arg(long, default_value_t = 60)]
-        digest_s: u64,
         /// The seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -154,8 +154,19 @@ impl Bench {
     /// For people.
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Decision { data, wan, factor, tasks, per_second, seeds, compare, fair, report } => {
-                decision::run(&decision::Ask { data, wan, factor, tasks, per_second, seeds, compare, fair, report })
+            Self::Decision { data, wan, factor, tasks, per_second, seeds, compare, fair, crowded, report } => {
+                decision::run(&decision::Ask {
+                    data,
+                    wan,
+                    factor,
+                    tasks,
+                    per_second,
+                    seeds,
+                    compare,
+                    fair,
+                    crowded,
+                    report,
+                })
             }
             Self::Failover { seeds, tasks } => failover::run(seeds, tasks),
             Self::Openb { data, split, regions, arrivals, seeds, policy, only_global, only_regions, report } => {
@@ -177,8 +188,8 @@ impl Bench {
             Self::Queue { data, regions, tasks, load, seeds } => {
                 queue::run(&queue::Ask { data, regions, tasks, load, seeds })
             }
-            Self::Scale { regions, tasks, peers, digest_s, seed, curve, report } => {
-                scale::run(&scale::Ask { regions, tasks, peers, digest_s, seed, curve, report })
+            Self::Scale { regions, tasks, peers, seed, curve, report } => {
+                scale::run(&scale::Ask { regions, tasks, peers, seed, curve, report })
             }
         }
     }

@@ -90,6 +90,7 @@ pub fn run(ask: &Ask) -> anyhow::Result<()> {
     let each = |pick: &dyn Fn(&Report) -> f64| in_words(&reports.iter().map(pick).collect::<Vec<_>>(), 1);
     println!("queue, {} regions, load {}, {} seeds of {} tasks", ask.regions, ask.load, ask.seeds, ask.tasks);
     println!("  tasks that waited and were told when   {}", each(&|r| r.told_starts.count as f64));
+    println!("  waited over 10 s and were never told   {}", each(&|r| r.told_starts.untold as f64));
     println!("  started within their interval, %       {}", each(&|r| r.told_starts.inside * 100.0));
     println!("  started before it, %                   {}", each(&|r| r.told_starts.early * 100.0));
     println!("  started after it, %                    {}", each(&|r| r.told_starts.late * 100.0));
@@ -105,12 +106,11 @@ mod tests {
 
     #[test]
     fn tasks_of_a_full_federation_are_told_when_they_may_start() {
-        let ask = Ask { data: None, regions: 3, tasks: 150, load: 1.5, seeds: 1 };
+        let ask = Ask { data: None, regions: 3, tasks: 600, load: 1.2, seeds: 1 };
         let (report, world) = experiment(&ask, drawn(ask.tasks, 1), 1).live();
-        assert_eq!((report.tasks.submitted, report.tasks.completed), (150, 150));
+        assert_eq!((report.tasks.submitted, report.tasks.completed), (600, 600));
         let told = &report.told_starts;
-        assert!(told.count > 0, "nobody was told anything");
-        assert!((told.inside + told.early + told.late - 1.0).abs() < 1e-9, "{told:?}");
+        assert!(told.count > 10 * told.untold && told.inside >= 0.8, "{told:?}");
         for task in world.metrics.tasks.iter().filter(|task| task.told_start_us.is_some()) {
             assert!(task.started_us > task.submitted_us, "it was told to wait: {task:?}");
         }

@@ -7,6 +7,7 @@ use crate::report::{Report, SizePoint};
 use crate::trace::Detail;
 use anyhow::Context as _;
 use consensus::membership::{Candidate, PEERS_MAX, choose_peers};
+use consensus::negotiation::{DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
@@ -21,6 +22,8 @@ const CORES: f64 = 8.0;
 const LOAD: f64 = 0.8;
 /// What a message is taken to weigh, signature and frame included.
 const MESSAGE_BYTES: f64 = 500.0;
+/// What its signature and frame add to a digest.
+const ENVELOPE_BYTES: f64 = (DIGEST_BYTES_MAX - DIGEST_BODY_BYTES_MAX) as f64;
 
 /// What is asked of it.
 #[derive(Debug)]
@@ -31,8 +34,6 @@ pub struct Ask {
     pub tasks: usize,
     /// Peers in detail, at most.
     pub peers: usize,
-    /// Seconds between digests.
-    pub digest_s: u64,
     /// The seed.
     pub seed: u64,
     /// Smaller federations that are run first, with as many tasks per region, for a curve.
@@ -149,12 +150,8 @@ fn experiment(ask: &Ask, regions: usize, tasks: usize) -> (Experiment, usize) {
     experiment.check_every = 0;
     experiment.tail_s = 600.0;
     experiment.peers = known;
-    experiment.digest_every_ms = Some(ask.digest_s * 1000);
     experiment.forgetful = true;
     experiment.abridged = true;
-    experiment.policy.digest_age_ms_max = 4 * ask.digest_s * 1000;
-    // News comes once in that time: looking again more often finds the same.
-    experiment.policy.backoff_ms_max = (ask.digest_s * 1000).max(5_000);
     (experiment, table)
 }
 
@@ -164,13 +161,15 @@ fn once(ask: &Ask, regions: usize, tasks: usize) -> (Report, SizePoint) {
     let (experiment, table) = experiment(ask, regions, tasks);
     let (report, world) = experiment.live();
     let took_s = began.elapsed().as_secs_f64();
-    let bytes = report.messages as f64 * MESSAGE_BYTES + report.digests as f64 * report.digest_bytes as f64;
+    // Gossip brings each digest to all, also to those who keep none of that region.
+    let digests = world.nodes.iter().map(|node| node.digests).sum::<u64>() as f64 * (regions - 1) as f64;
+    let bytes = report.messages as f64 * MESSAGE_BYTES + digests * (report.digest_bytes as f64 + ENVELOPE_BYTES);
     let per = |value: f64| value / regions as f64 / report.virtual_s;
     let point = SizePoint {
         regions,
         table,
         messages: per(report.messages as f64),
-        digests: per(report.digests as f64),
+        digests: per(digests),
         bytes: per(bytes),
         per_placement: report.messages_per_placement.p50,
         took_s,
@@ -195,7 +194,10 @@ fn once(ask: &Ask, regions: usize, tasks: usize) -> (Report, SizePoint) {
     );
     println!(
         "  per region and second: {:.3} messages, {:.3} digests, about {:.0} bytes (500 a message assumed, {} a digest)",
-        point.messages, point.digests, point.bytes, report.digest_bytes
+        point.messages,
+        point.digests,
+        point.bytes,
+        report.digest_bytes as f64 + ENVELOPE_BYTES
     );
     (report, point)
 }
@@ -206,7 +208,7 @@ mod tests {
 
     #[test]
     fn an_abridged_run_comes_to_the_figures_of_a_whole_one() {
-        let ask = Ask { regions: 20, tasks: 2_000, peers: 48, digest_s: 60, seed: 1, curve: Vec::new(), report: None };
+        let ask = Ask { regions: 20, tasks: 2_000, peers: 48, seed: 1, curve: Vec::new(), report: None };
         let (mut experiment, _) = experiment(&ask, ask.regions, ask.tasks);
         let (abridged, short) = experiment.live();
         experiment.abridged = false;

@@ -25,7 +25,8 @@ section! {
         pub lease_ttl_ms: u64 = 30_000,
         /// Milliseconds between renewals, at most a third of `lease_ttl_ms`.
         pub lease_renew_ms: u64 = 10_000,
-        /// Milliseconds between capacity digests sent to the federation, 200 to 600000; changes are sent sooner.
+        /// Milliseconds at least between capacity digests sent to the federation, 200 to 600000. A large federation stretches it to
+        /// 6 ms for each member, and the lifetime of digests with it.
         pub digest_interval_ms: u64 = 2_000,
         /// Milliseconds after which a digest counts as unknown, 1000 to 3600000.
         pub digest_ttl_ms: u64 = 30_000,

@@ -27,7 +27,7 @@ use adapters::fake::{FakeAdapter, FakeScript};
 use adapters::local::{LocalAdapter, OpenLocalError};
 use consensus::custody::CustodyConfig;
 use consensus::envelope::Federation;
-use consensus::negotiation::{Input, NegotiationConfig, ProviderPolicy, Weights};
+use consensus::negotiation::{DigestPace, Input, NegotiationConfig, ProviderPolicy, Weights};
 use consensus::operation::OperationConfig;
 use consensus::raft::RegistryHandle;
 use consensus::registry::{MemberRecord, Standing};
@@ -211,8 +211,7 @@ impl Placement {
             received,
             identifiers: Arc::new(Lookup::new(config, parts.registry.clone())),
             applied: parts.registry.watch_applied(),
-            interval_ms: section.digest_interval_ms,
-            ttl_ms: section.digest_ttl_ms,
+            pace: digest_pace(section),
             stop: stop.clone(),
         });
         let watching = tokio::spawn(Arc::clone(&plugins).run(negotiation.clone(), stop.clone()));
@@ -326,6 +325,10 @@ pub fn negotiation_config(section: &NegotiationSection) -> NegotiationConfig {
         weights: weights(&section.weights),
         ..defaults
     }
+}
+
+fn digest_pace(section: &NegotiationSection) -> DigestPace {
+    DigestPace { interval_ms: section.digest_interval_ms, ttl_ms: section.digest_ttl_ms }
 }
 
 fn weights(section: &WeightsSection) -> Weights {
@@ -460,10 +463,14 @@ mod tests {
     }
 
     #[test]
+    fn the_simulator_has_the_defaults_of_a_node() {
+        let section = NegotiationSection::default();
+        assert_eq!(negotiation_config(&section), NegotiationConfig::default());
+        assert_eq!(digest_pace(&section), DigestPace::default());
+    }
+
+    #[test]
     fn policy_and_weights_reach_the_machine() {
-        let defaults = negotiation_config(&NegotiationSection::default());
-        assert_eq!(defaults.weights, Weights::default());
-        assert_eq!(defaults.tie_permille, NegotiationConfig::default().tie_permille);
         let section = NegotiationSection {
             refuse_regions: vec!["east".parse().expect("a region's name")],
             serve_regions: vec!["west".parse().expect("a region's name")],

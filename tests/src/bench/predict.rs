@@ -173,7 +173,6 @@ fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64) -> anyhow::Result<Figure
     experiment.sync_ms = sync_ms;
     experiment.detail = Detail::Off;
     let section = NodeConfig::default().negotiation;
-    experiment.digest_every_ms = Some(section.digest_interval_ms);
     experiment.policy = negotiation_config(&section);
     let (report, world) = experiment.live();
     anyhow::ensure!(report.violations.is_empty(), "{:?}", report.violations);

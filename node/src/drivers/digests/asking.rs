@@ -26,6 +26,11 @@ impl Asking {
         Self { silence, patience, peers: BTreeMap::new() }
     }
 
+    /// From here on a peer that is heard is asked after so long a silence.
+    pub fn set_silence(&mut self, silence: Duration) {
+        self.silence = silence;
+    }
+
     /// A new connection to `member` stands: what was heard of it before may be old, and it may know nothing of us.
     pub fn connected(&mut self, member: MemberId, now: Instant) {
         self.peers.insert(member, Peer { due: now, pause: PAUSE.0 });

@@ -9,7 +9,7 @@ use crate::mesh::{MeshError, MeshHandle, PeerEvent, StreamClass, Topic};
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::envelope::{Envelope, Federation, StatementKind};
-use consensus::negotiation::{Digest, Input};
+use consensus::negotiation::{Digest, DigestPace, Input};
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};
 use ed25519_dalek::SigningKey;
@@ -74,17 +74,15 @@ pub struct DigestParts {
     pub identifiers: Arc<dyn IdentifierLookup>,
     /// Changes with each entry that the registry applies.
     pub applied: watch::Receiver<u64>,
-    /// Between own digests at least, in ms; unchanged ones go out at a third of `ttl_ms`.
-    pub interval_ms: u64,
-    /// How long digests may be believed, in ms. A peer that was not heard for half of it is asked.
-    pub ttl_ms: u64,
+    /// The pace of own digests while the federation is small. A peer that was not heard for half a lifetime is asked.
+    pub pace: DigestPace,
     /// Stops the driver.
     pub stop: CancellationToken,
 }
 
 /// Starts the digests' driver.
 pub fn start(parts: DigestParts) -> tokio::task::JoinHandle<()> {
-    let silence = Duration::from_millis(parts.ttl_ms / 2);
+    let silence = Duration::from_millis(parts.pace.ttl_ms / 2);
     let driver = Driver {
         asking: Asking::new(silence, 2 * ASK_TIMEOUT),
         asked: JoinSet::new(),
@@ -119,8 +117,8 @@ impl Driver {
         let mut applied = self.parts.applied.clone();
         let mut look = tokio::time::interval(RTT_EVERY);
         let mut describe = tokio::time::interval(DESCRIBE_EVERY);
-        let mut tick = tokio::time::interval(Duration::from_millis(self.parts.interval_ms.clamp(100, 60_000)));
-        for timer in [&mut look, &mut describe, &mut tick] {
+        let mut publish_at = Instant::now();
+        for timer in [&mut look, &mut describe] {
             timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         }
         loop {
@@ -141,7 +139,14 @@ impl Driver {
                 Some(Ok((member, answer))) = self.asked.join_next() => self.answered(member, answer),
                 () = sleep_until(ask_at) => self.ask(),
                 _ = look.tick() => self.look_around().await,
-                _ = tick.tick() => self.publish().await,
+                () = sleep_until(Some(publish_at)) => {
+                    let pace = self.parts.pace.among(self.parts.members.load().len());
+                    self.asking.set_silence(Duration::from_millis(pace.ttl_ms / 2));
+                    self.publish(pace).await;
+                    // The first digest does not wait for the turn of a large federation.
+                    let pace = if self.published.is_some() { pace } else { self.parts.pace };
+                    publish_at = Instant::now() + Duration::from_millis(pace.interval_ms);
+                }
                 _ = describe.tick() => {
                     if applied.has_changed().unwrap_or(false) {
                         applied.mark_unchanged();
@@ -264,13 +269,13 @@ impl Driver {
     }
 
     /// Publishes the own digest if it changed, or if the last one is getting old.
-    async fn publish(&mut self) {
+    async fn publish(&mut self, pace: DigestPace) {
         let Some(mut digest) = self.parts.own.borrow_and_update().clone() else { return };
         if !self.told.contains_key(&self.parts.me) {
             self.look_around().await;
         }
         self.describe(&digest).await;
-        let fresh = Duration::from_millis(self.parts.ttl_ms / 3);
+        let fresh = Duration::from_millis(pace.refresh_ms());
         if let Some((at, last)) = &self.published {
             let same = last.pools == digest.pools && last.draining == digest.draining;
             if same && at.elapsed() < fresh {
@@ -279,7 +284,7 @@ impl Driver {
         }
         self.sequence += 1;
         digest.sequence = self.sequence;
-        digest.ttl_ms = self.parts.ttl_ms;
+        digest.ttl_ms = pace.ttl_ms;
         let body = digest.to_bytes();
         let sequence = digest.incarnation << 32 | self.sequence;
         let envelope =

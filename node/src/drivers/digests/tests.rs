@@ -5,7 +5,7 @@ use crate::drivers::members::{KnownMember, KnownMembers};
 use crate::mesh::{Handlers, Mesh, MeshConfig, MeshHandle, MeshSettings, RosterEntry, StreamClass};
 use async_trait::async_trait;
 use consensus::envelope::{Envelope, Federation, StatementKind};
-use consensus::negotiation::{Digest, Input, PoolDigest};
+use consensus::negotiation::{Digest, DigestPace, Input, PoolDigest};
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ComputeClass, Firmness, PriceList, RegionPlace};
@@ -132,8 +132,7 @@ impl Region {
             received,
             identifiers: registry.clone(),
             applied: applied_out,
-            interval_ms: 200,
-            ttl_ms: 30_000,
+            pace: DigestPace { interval_ms: 200, ttl_ms: 30_000 },
             stop: stop.clone(),
         });
         Self { member, mesh, news, registry, applied, stop }
