@@ -211,10 +211,26 @@ impl RegistryHandle {
         }
         let to = self.leader_or_any(leader).ok_or(None)?;
         let question = Question::Propose { envelope: envelope.clone(), hops: hops + 1 };
-        match self.ask(to, &question, left).await {
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask(to, &question, left) => answer,
+            // The one that was asked may never answer, and the same bytes may be proposed twice.
+            () = self.replaced(leader) => return Err(None),
+        };
+        match answer {
             Ok(Answer::Committed { index, response }) => Ok(Committed { index, response }),
             Ok(Answer::Failed(message)) => Err(Some(ProposeError::Rejected(message))),
             Ok(_) | Err(_) => Err(None),
+        }
+    }
+
+    /// Ends once another than `leader` leads. It looks now and then: to watch would wake every waiting write with every entry.
+    async fn replaced(&self, leader: Option<u64>) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            if self.inner.raft().current_leader().await.is_some_and(|now| Some(now) != leader) {
+                return;
+            }
         }
     }
 
