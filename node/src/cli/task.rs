@@ -381,7 +381,7 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
 
 /// The member whose node this is; `None` while it has not heard of its own admission.
 async fn own_member(client: &Client) -> Result<Option<Value>, CliError> {
-    let page = client.list("/v1/members", vec![("limit", Some("1000".to_owned()))], true).await?;
+    let page = reconnecting(|| client.list("/v1/members", vec![("limit", Some("1000".to_owned()))], true)).await?;
     Ok(page["items"].as_array().into_iter().flatten().find(|member| member["connection"] == "self").cloned())
 }
 
@@ -403,14 +403,19 @@ pub(super) fn new_key(origin: Option<&Value>) -> String {
 
 /// Submits; a lost connection is tried again with the same key, which makes it the same task.
 async fn post_task(client: &Client, spec: &TaskSpec, plan: Option<String>, key: &str) -> Result<Value, CliError> {
+    let extra = || Extra {
+        query: vec![("plan", plan.clone())],
+        body: Some(document_of(spec)),
+        headers: vec![("idempotency-key", key.to_owned())],
+    };
+    reconnecting(|| client.call(Method::POST, "/v1/tasks", extra())).await
+}
+
+/// Makes a call that may be repeated, again if the node cannot be reached.
+async fn reconnecting<F: Future<Output = Result<Value, CliError>>>(call: impl Fn() -> F) -> Result<Value, CliError> {
     let mut attempt = 0;
     loop {
-        let extra = Extra {
-            query: vec![("plan", plan.clone())],
-            body: Some(document_of(spec)),
-            headers: vec![("idempotency-key", key.to_owned())],
-        };
-        match client.call(Method::POST, "/v1/tasks", extra).await {
+        match call().await {
             Err(CliError::Connect { .. }) if attempt < 3 => {
                 attempt += 1;
                 tokio::time::sleep(Duration::from_millis(250 << attempt)).await;

@@ -1,6 +1,6 @@
 //! What tasks leave: logs while they run and afterwards, outputs brought here and kept.
 
-use super::artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, Transfer};
+use super::artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
 use super::logs::ReadLogError;
 use super::task_error::TaskError;
 use super::task_views::LogPiece;
@@ -122,8 +122,11 @@ impl ResultFetcher for ArtifactFetcher {
                 .fetch(from, task, file.digest, file.size_bytes)
                 .await
                 .map_err(|error| why_not_fetched(&error, &file.path))?;
-            all.bytes += one.bytes;
-            all.took += one.took;
+            // Short ones measure the round trip, however many they are.
+            if one.bytes >= TIMED_BYTES_MIN {
+                all.bytes += one.bytes;
+                all.took += one.took;
+            }
         }
         let store = self.store().clone();
         let digests: Vec<ContentDigest> = files.iter().map(|f| f.digest).collect();

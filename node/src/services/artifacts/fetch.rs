@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Transfers at once, over all members: each has its own window, and a member serves few at once.
-const FETCHES_MAX: usize = 8;
+/// Transfers at once, over all members: each has its own window, and a member serves few at once. One of a link's
+/// eight bulk streams is left for receipts.
+const FETCHES_MAX: usize = 7;
 /// A stream that brings nothing for so long is given up and opened again.
 const STALL: Duration = Duration::from_secs(20);
 /// How often a transfer is begun again without having come further.

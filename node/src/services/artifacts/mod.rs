@@ -30,7 +30,7 @@ pub use draft::Stored;
 pub use error::{OpenStoreError, PutError};
 pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener};
 pub use pins::{PinOwner, Pins};
-pub use protocol::{Transfer, is_artifact_header};
+pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
 pub use serve::ArtifactServer;
 pub use store::{ArtifactStore, StoreStats};
 

@@ -14,7 +14,7 @@ const RECEIPT_TAG: &[u8] = b"artifact-kept";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
 /// From this length on the taker says when a stream has arrived. Shorter ones measure the round trip, not the line.
-pub(super) const TIMED_BYTES_MIN: u64 = 1 << 20;
+pub const TIMED_BYTES_MIN: u64 = 1 << 20;
 
 /// What really crossed a line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
