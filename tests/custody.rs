@@ -255,10 +255,12 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
     input(&ring.client(2).expect("runs"), "in", b"42").await.expect("is taken");
     freeze(&ring, 2, true);
     let task = submit(&origin, &document, "copied").await.expect("is accepted");
-    assert_eq!(task["inputs_kept"], "unconfirmed", "{task}");
-    freeze(&ring, 2, false);
     let id = task["id"].as_str().expect("it has an id");
     let path = format!("/v1/tasks/{id}");
+    let is_copied = |task: Value| task["inputs_kept"] == "copied";
+    until(PATIENCE, || async { keeper.get(&path, vec![]).await.is_ok_and(is_copied) }).await.expect("one has them");
+    assert_eq!(origin.get(&path, vec![]).await.expect("is there")["inputs_kept"], "unconfirmed");
+    freeze(&ring, 2, false);
     for client in [&origin, &keeper] {
         let waits_copied = |task: Value| task["inputs_kept"] == "copied" && task["state"] == "pending";
         until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(waits_copied) }).await.expect("is copied");
@@ -270,4 +272,25 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
     until(PATIENCE, || async { output(&keeper, &done, "out").await.is_ok() }).await.expect("its result comes here");
     assert_eq!(output(&keeper, &done, "out").await.expect("is here"), b"4242");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_origin_that_was_replaced_meanwhile_gets_the_end_and_the_result() {
+    let mut ring = Ring::start(options()).await.expect("starts");
+    let (id, custodians) = kept_task(&ring).await;
+    let path = format!("/v1/tasks/{id}");
+    let without = |task: Value| task["custodians"].as_array().is_some_and(|set| !set.contains(&json!("r0")));
+    ring.nodes[0].kill().expect("dies");
+    for at in &custodians[1..] {
+        let keeper = ring.client(*at).expect("runs");
+        until(PATIENCE, || async { keeper.get(&path, vec![]).await.is_ok_and(without) }).await.expect("is replaced");
+    }
+    ring.nodes[0].start().expect("starts again");
+    ring.ready(0).await.expect("comes back");
+    let origin = ring.client(0).expect("runs");
+    until(PATIENCE, || async { origin.get(&path, vec![]).await.is_ok_and(without) }).await.expect("it hears of that");
+    release(&ring, 1);
+    let done = ended(&origin, &id, PATIENCE).await.expect("ends");
+    assert!(done["state"] == "succeeded" && done["ended_at"].is_string(), "{done}");
+    until(PATIENCE, || async { output(&origin, &done, "out").await.is_ok() }).await.expect("its result comes here");
 }

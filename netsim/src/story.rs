@@ -258,8 +258,10 @@ fn reckon(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>,
     };
     // An end is not enough: who has not heard of it goes on showing the task as open, and placing it.
     let lingers = |world: &World, task: TaskId| {
-        let machines = world.nodes.iter().filter_map(|node| node.machine.as_ref());
-        machines.filter_map(|machine| machine.custodian().record(task)).any(|record| !record.closed)
+        let mut machines = world.nodes.iter().filter_map(|node| node.machine.as_ref());
+        let origin = &world.nodes[origins[&task]];
+        machines.any(|machine| machine.custodian().record(task).is_some())
+            || origin.machine.is_some() && origin.disk.custody(task).is_some_and(|record| !record.closed)
     };
     let until = world.now_ms + PATIENCE_MS;
     let done = |world: &World| {

@@ -1,7 +1,8 @@
 //! Stories of tasks that three regions keep, with everything around them.
 
-use consensus::negotiation::{NegotiationConfig, TaskState};
+use consensus::negotiation::{Input, NegotiationConfig, TaskState};
 use cpi::ids::{Epoch, MemberId, TaskId};
+use cpi::reason::ReasonCode;
 use netsim::World;
 use netsim::node::{Manners, Node};
 use netsim::testing::{place, pool, task};
@@ -124,4 +125,31 @@ fn lives_that_left_a_lease_behind() {
         let lived = netsim::story::live_named(name, seed, false).expect("it is in the catalogue");
         assert_eq!(lived.violations, Vec::<String>::new(), "{name} {seed}");
     }
+}
+
+#[test]
+fn an_origin_that_lost_its_seat_can_cancel_its_task_and_learns_the_end() {
+    let (mut world, id, _) = kept_by_three(7, 3_000_000);
+    world.crash(0);
+    world.run_until(world.now_ms + 200_000);
+    world.restart(0);
+    assert!(world.run_while(60_000, |w| w.nodes[0].disk.custody(id).is_some_and(|c| !c.is_seated(MemberId(1)))));
+    // Its first word is lost.
+    world.cut(&[0], &[1, 2, 3, 4]);
+    world.feed(0, Input::Cancel { task: id, principal: "tester".to_owned() });
+    world.heal();
+    assert!(world.run_while(60_000, |w| w.end(0, id) == Some(Some(ReasonCode::Cancelled))));
+    sound(&world);
+}
+
+#[test]
+fn an_origin_whose_close_reached_nobody_lets_go_once_another_closed_too() {
+    let (mut world, id, _) = kept_by_three(8, 1_000);
+    assert!(world.run_while(10_000, |w| !w.machine(0).has_task(id)));
+    world.cut(&[0], &[1, 2, 3, 4]);
+    world.run_until(world.now_ms + 300_000);
+    assert!(world.machine(0).custodian().record(id).is_some(), "its close has not counted");
+    world.heal();
+    assert!(world.run_while(60_000, |w| w.machine(0).custodian().record(id).is_none()));
+    sound(&world);
 }

@@ -1,5 +1,6 @@
 //! One node's part in keeping tasks: the door of the machine. `hold`, `follow` and `claim` have its three parts.
 
+use super::absent::Absent;
 use super::action::{Action, Found, Input};
 use super::config::CustodyConfig;
 use super::kept::{Following, Kept, Peer, Role};
@@ -27,6 +28,8 @@ pub(super) enum Due {
     Answer(TaskId),
     /// Something of a task is to be repeated.
     Task(TaskId),
+    /// An own task that others keep is asked after.
+    Absent(TaskId),
 }
 
 /// What takes effect once it is on disk.
@@ -76,6 +79,8 @@ pub struct Custodian {
     pub(super) claiming: usize,
     /// Tasks held here whose origin is another.
     pub(super) adopted: BTreeSet<TaskId>,
+    /// Own tasks that are open and have no seat here.
+    pub(super) absent: BTreeMap<TaskId, Absent>,
     parked: BTreeMap<TaskId, Vec<(MemberId, Message)>>,
     /// First states of tasks from others than their origins, until another custodian vouches for them.
     pub(super) unvouched: BTreeMap<TaskId, (MemberId, super::message::Write)>,
@@ -99,6 +104,7 @@ impl Custodian {
             queue: BTreeSet::new(),
             claiming: 0,
             adopted: BTreeSet::new(),
+            absent: BTreeMap::new(),
             parked: BTreeMap::new(),
             unvouched: BTreeMap::new(),
             effects: VecDeque::new(),
@@ -116,7 +122,7 @@ impl Custodian {
             let id = custody.task;
             if custody.closed || !custody.is_seated(self.me) {
                 // What another took the seat of before the rows were deleted.
-                self.clear_unseated(&custody);
+                self.clear_unseated(now, &custody);
                 continue;
             }
             let holder = custody.holder();
@@ -155,7 +161,7 @@ impl Custodian {
                     seat.reachable = reachable;
                 }
             }
-            Input::Cancel { task, principal } => self.wish(task, principal),
+            Input::Cancel { task, principal } => self.wish(now, task, principal),
         }
     }
 
@@ -165,6 +171,7 @@ impl Custodian {
             match due {
                 Due::Scan => self.scan(now),
                 Due::Answer(task) => self.answer(now, task),
+                Due::Absent(task) => self.ask_after(now, task),
                 Due::Task(task) => self.task_due(now, task),
             }
         }
@@ -252,6 +259,7 @@ impl Custodian {
         let kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, wished: None };
         self.share(now, &kept.record, true);
         self.peers.entry(holder).or_default().followed.insert(id);
+        self.absent.remove(&id);
         self.tasks.insert(id, kept);
     }
 
@@ -331,8 +339,13 @@ impl Custodian {
     /// Deletes the copy of a task whose seat here another took. Its origin keeps what its people may ask for. A mark
     /// stays: without it, this node could promise to a custodian that knows an older set only, and make up with
     /// it a majority of that set.
-    fn clear_unseated(&mut self, record: &super::CustodyRecord) {
-        if !record.closed && !record.is_seated(self.me) && record.origin != self.me {
+    fn clear_unseated(&mut self, now: Now, record: &super::CustodyRecord) {
+        if record.closed || record.is_seated(self.me) {
+            return;
+        }
+        if record.origin == self.me {
+            self.miss(now, record);
+        } else {
             self.persist(vec![Record::Unseated(Box::new(record.tombstone()))], None);
         }
     }
@@ -345,7 +358,7 @@ impl Custodian {
                 Some((_, Effect::Closed(task))) => {
                     if let Some(record) = self.tasks.get(&task).map(|kept| kept.record.clone()) {
                         self.forget(now, task);
-                        self.clear_unseated(&record);
+                        self.clear_unseated(now, &record);
                     }
                 }
                 None => return,
@@ -372,6 +385,8 @@ impl Custodian {
             | Message::Enquire { .. }
             | Message::Vouch { .. }
             | Message::Unsettled { .. } => {}
+            // Not while its rows are being read: what was found would be written over the end.
+            Message::Told { record } if !self.parked.contains_key(&id) => return self.hear_of(from, *record),
             Message::Vouched { task, epoch } => return self.vouched(now, from, task, epoch),
             _ => return,
         }
@@ -444,14 +459,18 @@ impl Custodian {
             Message::Vouched { .. } => {}
             Message::Unsettled { task, fence } => self.unsettled(from, Attempt { task, fence }),
             Message::Cancel { task, principal } => {
-                if self.tasks.get(&task).is_some_and(|kept| kept.record.is_seated(from)) {
+                if self.tasks.get(&task).is_some_and(|kept| kept.record.is_seated(from) || kept.record.origin == from) {
                     self.wish_here(task, principal);
                 }
             }
         }
     }
 
-    fn wish(&mut self, task: TaskId, principal: String) {
+    fn wish(&mut self, now: Now, task: TaskId, principal: String) {
+        if let Some(absent) = self.absent.get_mut(&task) {
+            absent.wished = Some(principal);
+            return self.ask_after(now, task);
+        }
         let Some(holder) = self.holder(task) else { return };
         let claims = matches!(self.tasks.get(&task), Some(Kept { role: Role::Claiming(_), .. }));
         if holder == self.me || claims || self.is_holding(task) {

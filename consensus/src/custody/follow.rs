@@ -369,6 +369,16 @@ impl Custodian {
         let id = record.task;
         let me = self.me;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
+        if kept.is_custodian(from)
+            && kept.record.closed
+            && record.closed
+            && record.written > kept.record.written
+            && let Role::Holding(holding) = &mut kept.role
+        {
+            // Another closed it too, under a later epoch: this node's own close will never count, and need not.
+            holding.working = false;
+            return self.forget(now, id);
+        }
         let newer = record.version() > kept.record.version();
         let over = record.closed || !record.is_seated(me);
         if !kept.is_custodian(from) || kept.record.closed || !newer || !over {

@@ -193,6 +193,9 @@ impl Custodian {
         let boot = self.boot;
         let Some(Kept { task, record, events, role, .. }) = self.tasks.get_mut(&id) else { return };
         let reply = match role {
+            _ if from == record.origin && !record.is_seated(from) => {
+                Message::Told { record: Box::new((**record).clone()) }
+            }
             Role::Holding(holding) => match holding.others.get_mut(&from) {
                 Some(copy) if holding.own == Some(record.revision) => {
                     write_for(boot, task.as_deref(), record, events, copy)

@@ -50,13 +50,15 @@
 //! ```
 //!
 //! A member that another takes the seat of deletes its copy and keeps a mark of the last state that it saw. Without it, it
-//! would promise to a custodian that missed the change, and be a majority of the old set with it.
+//! would promise to a custodian that missed the change, and be a majority of the old set with it. An origin keeps its
+//! copy, and asks after the task until it is closed.
 //!
 //! What it never does: place tasks (the origin part of `negotiation` makes the steps of held tasks), hold a clock,
 //! socket, disk or randomness, or compute custodians anew.
 //!
 //! Source: the promises are those of Lamport, "Paxos Made Simple", 2001, with the whole state as the value.
 
+mod absent;
 mod action;
 mod claim;
 mod config;

@@ -52,7 +52,7 @@ impl Copies {
         for record in records {
             let Record::Custody(custody) = record else { continue };
             let holder = custody.written.member;
-            if holder == self.me || !custody.is_seated(self.me) {
+            if holder == self.me || !(custody.is_seated(self.me) || custody.origin == self.me) {
                 continue;
             }
             let kept = records.iter().find_map(|r| match r {
@@ -111,7 +111,9 @@ async fn insist<F: Future<Output = bool>>(attempt: impl Fn() -> F) -> bool {
         if attempt().await {
             return true;
         }
-        tokio::time::sleep(PAUSE * (1 << failed)).await;
+        if failed + 1 < TRIES {
+            tokio::time::sleep(PAUSE * (1 << failed)).await;
+        }
     }
     false
 }

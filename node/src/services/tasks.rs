@@ -434,6 +434,8 @@ impl TaskService {
             match tokio::time::timeout_at(until, watch.recv()).await {
                 Ok(Ok(_) | Err(broadcast::error::RecvError::Lagged(_))) => {}
                 Ok(Err(broadcast::error::RecvError::Closed)) => return Err(HandleError::Stopped.into()),
+                // An end that this node is told of comes without an event.
+                Err(_) if self.find(id)?.custody.end.is_some() => {}
                 Err(_) => {
                     let holder = self.parts.members.region(task.custody.holder());
                     let why = format!("{holder} decides for it and does not answer");

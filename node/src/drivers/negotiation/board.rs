@@ -197,8 +197,8 @@ impl TaskBoard {
                     // The record comes after its lines. It counts them: history may have gaps here, and lines that this node
                     // noted after another had adopted the task are none.
                     let summary = inner.summaries.entry(custody.task).or_default();
-                    if (summary.events, summary.state) != (custody.events, custody.state) {
-                        (summary.events, summary.state) = (custody.events, custody.state);
+                    if (summary.events, summary.state) != (custody.events, custody.state) || custody.closed {
+                        follow(summary, custody);
                         touched.insert(custody.task);
                     }
                 }
@@ -227,9 +227,9 @@ impl TaskBoard {
                     let ended = custody.closed;
                     let Inner { tasks, index, kept, kept_index, .. } = &mut *inner;
                     if let Some(task) = tasks.get_mut(&id) {
-                        task.summary.events = custody.events;
-                        if task.summary.state != custody.state {
-                            let before = std::mem::replace(&mut task.summary.state, custody.state);
+                        let before = task.summary.state;
+                        follow(&mut task.summary, &custody);
+                        if before != custody.state {
                             let index = if kept.contains(&id) { kept_index } else { index };
                             index.place(id, Some(before), custody.state);
                         }
@@ -330,7 +330,9 @@ impl TaskBoard {
         }
         let kept = self.task(task).ok().flatten();
         kept.is_some_and(|t| {
-            t.custody.is_seated(member) || t.custody.binding.as_ref().is_some_and(|b| b.provider == member)
+            t.custody.is_seated(member)
+                || t.custody.origin == member
+                || t.custody.binding.as_ref().is_some_and(|b| b.provider == member)
         })
     }
 
@@ -524,5 +526,14 @@ fn advance(summary: &mut Summary, event: &TaskEvent) {
         }
         EventKind::Ended => summary.ended = Some(event.at),
         _ => {}
+    }
+}
+
+/// Takes over what the custodians have on record. An end that this node was told of afterwards comes without its line.
+fn follow(summary: &mut Summary, custody: &CustodyRecord) {
+    (summary.events, summary.state) = (custody.events, custody.state);
+    if let Some(end) = custody.end.as_ref().filter(|_| custody.closed) {
+        summary.ended.get_or_insert(end.at);
+        summary.reason.clone_from(&end.reason);
     }
 }

@@ -170,6 +170,7 @@ fn the_ends_of_a_tasks_runs_are_found_after_a_restart_and_go_with_it() {
         let runs = board.task(task).unwrap().unwrap().ended_runs();
         let ends: Vec<_> = runs.iter().map(|run| (run.run, run.exit_code)).collect();
         assert_eq!(ends, [(1, Some(75)), (2, Some(75)), (3, Some(0))]);
+        assert_eq!(board.task(task).unwrap().unwrap().summary.ended, Some(at), "though no line says so");
     }
     let ended = board.task(task).unwrap().unwrap();
     board.forget(&[ended], Timestamp(2)).unwrap();
