@@ -101,7 +101,7 @@ pub fn servers(sites: usize) -> Vec<Vec<ServerRow>> {
     vec![at_one; sites]
 }
 
-/// Sites of three sizes with one kind of chip each, or none. [`tasks`] at ten a second use four fifths of the chips, and more
+/// Sites of three sizes with one kind of chip each, or none. [`tasks`] at ten a second use three quarters of the chips, and more
 /// NPUs than there are: some have to go another way.
 pub fn unlike_servers(sites: usize) -> Vec<Vec<ServerRow>> {
     /// Places in a site's rows of [`servers`], in turn: GPU, NPU, FPGA, none.

@@ -42,7 +42,7 @@ pub enum Bench {
         /// Fair weather: nothing down, nothing lost.
         #[arg(long)]
         fair: bool,
-        /// Unlike sites with four fifths of their chips asked for, one of which dies half-way with its runs.
+        /// Unlike sites with three quarters of their chips in use, one of which dies half-way with its runs.
         #[arg(long, conflicts_with = "fair")]
         crowded: bool,
         /// Writes the last seed's report here.
