@@ -165,10 +165,22 @@ impl LaneTask {
             if self.wait_connected().await.is_err() {
                 return;
             }
-            match tokio::time::timeout(OPEN_TIMEOUT, self.open()).await {
+            let mut connection = self.connected.clone();
+            let opened = tokio::select! {
+                biased;
+                // Nothing was written yet: what waits can go by the next connection.
+                _ = connection.changed() => continue,
+                opened = tokio::time::timeout(OPEN_TIMEOUT, self.open()) => opened,
+            };
+            match opened {
                 Ok(Ok(stream)) => {
                     backoff = BACKOFF.0;
-                    self.drive(stream).await;
+                    tokio::select! {
+                        biased;
+                        () = self.drive(stream) => {}
+                        // Yamux tells its streams nothing when this side closes: the next frame would find out, and be lost.
+                        _ = connection.changed() => {}
+                    }
                     self.fail_waiting(&MeshError::Disconnected { member: self.member });
                 }
                 Ok(Err(error)) => {

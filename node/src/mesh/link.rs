@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Link {
     pub member: MemberId,
     pub peer: PeerId,
-    /// Whether a connection stands.
+    /// Whether a connection stands. Said anew when one replaces another.
     pub connected: watch::Sender<bool>,
     /// Whether this node dials it whenever no connection stands.
     is_kept: AtomicBool,

@@ -1,5 +1,6 @@
 //! Stories of meshes on 127.0.0.1: real sockets, port 0, no sleeps.
 
+mod connections;
 mod gate;
 mod gossip;
 mod streams;
