@@ -11,7 +11,7 @@ use super::task_places::{audit, places, verify};
 use super::task_show::{explain_text, plan_text, runs_text};
 use super::{Context, ListArgs, confirm};
 use crate::http::Code;
-use crate::services::task_regions::{check_regions, counts, names_regions};
+use crate::services::task_regions::{check_regions, counts, named_regions};
 use crate::services::tasks::key_for_origin;
 use clap::{Args, Subcommand};
 use cpi::ids::ContentDigest;
@@ -234,7 +234,8 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
     match command {
         TaskCommand::Validate { file } => {
             let (spec, release) = read_task(&file, context).await?;
-            let known = if names_regions(&spec) { regions_of_members(context).await } else { Vec::new() };
+            let known =
+                if named_regions(&spec).next().is_some() { regions_of_members(context).await } else { Vec::new() };
             check_regions(&spec, &known).map_err(|errors| wrong_document(&file, &errors))?;
             output.say(format!("ok: task {:?} (dictionary release {release})", spec.name));
         }

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use consensus::operation::OperationRecord;
 use cpi::dictionary::Dictionary;
 use cpi::ids::ContentDigest;
-use cpi::ids::{PlanId, StableKey, TaskId};
+use cpi::ids::{PlanId, RegionName, StableKey, TaskId};
 use cpi::task::TaskSpec;
 use futures::stream::BoxStream;
 use std::sync::Arc;
@@ -130,6 +130,8 @@ pub trait RegistryPort: Send + Sync {
 pub trait MemberPort: Send + Sync {
     /// All members by id.
     fn list(&self) -> Vec<MemberView>;
+    /// Whether an active or suspended member has this region. Its cost does not grow with the federation.
+    fn has_region(&self, region: &RegionName) -> bool;
     /// Makes an invitation.
     async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError>;
     /// What all members agreed on.

@@ -28,6 +28,8 @@ pub(super) const JUDGING_MAX: usize = 1024;
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 /// Members on one address (behind one NAT) that raise no suspicion.
 const COLOCATED_MAX: f64 = 64.0;
+/// Peers that a node aims to forward digests to.
+const DIGEST_NEIGHBOURS: usize = 3;
 
 /// A message that waits for its verdict.
 pub(super) struct Judged {
@@ -59,6 +61,14 @@ pub(super) fn behaviour(key: &identity::Keypair) -> Result<gossipsub::Behaviour,
     for topic in Topic::ALL {
         config.max_transmit_size_for_topic(topic.bytes_max() + MESSAGE_OVERHEAD_BYTES, ident(topic).hash());
     }
+    // An author sends to all its peers itself, and every forwarded copy costs its receiver the check of a signature. Digests are
+    // many, each outdates the last, and a silent author is asked: half the usual neighbours are enough to go round a cut.
+    let digests = ident(Topic::Digests).hash();
+    config
+        .mesh_outbound_min_for_topic(1, digests.clone())
+        .mesh_n_low_for_topic(DIGEST_NEIGHBOURS - 1, digests.clone())
+        .mesh_n_for_topic(DIGEST_NEIGHBOURS, digests.clone())
+        .mesh_n_high_for_topic(2 * DIGEST_NEIGHBOURS, digests);
     // The id of a message is its author and sequence (gossipsub's default), never its content: two regions may say the same.
     let config = config.build().map_err(|error| error.to_string())?;
     let mut gossip = gossipsub::Behaviour::new(MessageAuthenticity::Signed(key.clone()), config)?;

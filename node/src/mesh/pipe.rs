@@ -4,7 +4,7 @@ use super::StreamClass;
 use super::core::Core;
 use super::frame::{Frame, FrameError};
 use super::stats::{ClassStats, add};
-use bytes::BytesMut;
+use bytes::{BufMut as _, BytesMut};
 use futures::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
@@ -13,8 +13,10 @@ use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 const BATCH_FRAMES: usize = 256;
 /// Bytes gathered before a write; more than this goes out at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// First size of a buffer.
-const BUFFER_BYTES: usize = 32 << 10;
+/// First size of a buffer, and the least that a read asks for. There are some dozen for each peer, most of them idle.
+const BUFFER_BYTES: usize = 2 << 10;
+/// The most that one read asks for.
+const READ_BYTES_MAX: usize = 64 << 10;
 
 /// How a stream ended.
 pub(super) enum Ended {
@@ -38,7 +40,7 @@ pub(super) async fn write_frames(
     mut writer: impl futures::AsyncWrite + Unpin,
 ) -> Ended {
     let stats = core.stats.class(class);
-    let mut batch = Vec::with_capacity(BATCH_FRAMES);
+    let mut batch = Vec::new();
     let mut out = BytesMut::with_capacity(BUFFER_BYTES);
     while frames.recv_many(&mut batch, BATCH_FRAMES).await > 0 {
         for frame in (Wanted { frames: batch.drain(..), wanted: &mut wanted }) {
@@ -96,6 +98,8 @@ async fn flush(writer: &mut (impl futures::AsyncWrite + Unpin), out: &mut BytesM
 pub(super) struct FrameReader<'a, R> {
     reader: tokio_util::compat::Compat<R>,
     buffer: BytesMut,
+    /// What the next read asks for: twice what the last brought. That much is zeroed each time the stream is polled.
+    read_bytes: usize,
     payload_bytes_max: usize,
     stats: &'a ClassStats,
 }
@@ -103,7 +107,13 @@ pub(super) struct FrameReader<'a, R> {
 impl<'a, R: futures::AsyncRead + Unpin> FrameReader<'a, R> {
     pub fn new(core: &'a Core, class: StreamClass, reader: R) -> Self {
         let payload_bytes_max = class.limits().frame_bytes_max;
-        Self { reader: reader.compat(), buffer: BytesMut::new(), payload_bytes_max, stats: core.stats.class(class) }
+        Self {
+            reader: reader.compat(),
+            buffer: BytesMut::new(),
+            read_bytes: BUFFER_BYTES,
+            payload_bytes_max,
+            stats: core.stats.class(class),
+        }
     }
 
     /// The next frame; [`Ended::Closed`] when the stream ended between frames. Yields to its neighbours now and then.
@@ -115,8 +125,11 @@ impl<'a, R: futures::AsyncRead + Unpin> FrameReader<'a, R> {
                 add(&self.stats.bytes_in, frame.payload.len() as u64);
                 return Ok(frame);
             }
-            self.buffer.reserve(BUFFER_BYTES);
-            if tokio::io::AsyncReadExt::read_buf(&mut self.reader, &mut self.buffer).await? == 0 {
+            self.buffer.reserve(self.read_bytes);
+            let mut room = (&mut self.buffer).limit(self.read_bytes);
+            let read = tokio::io::AsyncReadExt::read_buf(&mut self.reader, &mut room).await?;
+            self.read_bytes = (2 * read).clamp(BUFFER_BYTES, READ_BYTES_MAX);
+            if read == 0 {
                 return Err(match self.buffer.is_empty() {
                     true => Ended::Closed,
                     false => Ended::Violation(FrameError::Truncated),

@@ -250,6 +250,13 @@ impl MemberPort for MemberService {
         views
     }
 
+    fn has_region(&self, region: &RegionName) -> bool {
+        self.registry.reader().member_of_region(region).is_some_and(|record| {
+            let by_votes = self.motions.standings().borrow().get(&record.member).copied();
+            record.standing != Standing::Expelled && by_votes != Some(Standing::Expelled)
+        })
+    }
+
     async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError> {
         let ttl_s = request.ttl_s.unwrap_or(INVITATION_TTL_S);
         let made = self.approvals.desk().invite(request.region.as_deref(), &request.enterprises, ttl_s, None);

@@ -1,11 +1,12 @@
 //! Names of regions in a task document: each must be a member's. A misspelt one would exclude nothing, or everything.
 
 use super::member_views::MemberView;
+use cpi::ids::RegionName;
 use cpi::task::{FieldError, TaskSpec};
 
-/// Whether the document names any region.
-pub fn names_regions(task: &TaskSpec) -> bool {
-    !task.placement.regions.is_empty() || !task.placement.exclude_regions.is_empty()
+/// The regions that the document names, wished or excluded.
+pub fn named_regions(task: &TaskSpec) -> impl Iterator<Item = &RegionName> {
+    task.placement.regions.iter().chain(&task.placement.exclude_regions)
 }
 
 /// Whether a member in this `state` counts: a suspended one may come back.

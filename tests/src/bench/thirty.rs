@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const NODES: usize = 30;
-/// To each node: enough for 35 submissions a second that take 400 ms each.
-const CONNECTIONS: usize = 16;
 
 /// Processor seconds of all nodes since their starts.
 fn processor_s(ring: &Ring) -> anyhow::Result<f64> {
@@ -30,7 +28,9 @@ pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durabi
     let ring =
         &Ring::start(RingOptions { nodes: NODES, backend: "fake", servers: 64, rtt, ..RingOptions::default() }).await?;
     let clients = (0..NODES).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;
-    let load = Load { connections: CONNECTIONS, time: Duration::from_secs(seconds), rate: Some(rate / NODES as f64) };
+    // One submission a second on each: room for slow answers, and none is closed for being idle.
+    let connections = (rate / NODES as f64).ceil() as usize;
+    let load = Load { connections, time: Duration::from_secs(seconds), rate: Some(rate / NODES as f64) };
     let (before_s, begin) = (processor_s(ring)?, Instant::now());
     let loads = (0..NODES).map(|at| async move {
         let mut document = empty_task(durability);

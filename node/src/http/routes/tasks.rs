@@ -9,7 +9,7 @@ use crate::http::repeat::key_of;
 use crate::http::state::AppState;
 use crate::services::task_audit::DatumPlacesView;
 use crate::services::task_places::PlacesView;
-use crate::services::task_regions::{check_regions, known_regions, names_regions};
+use crate::services::task_regions::{check_regions, known_regions, named_regions};
 use crate::services::task_views::{ArtifactView, ExplainView, PlanView, Submitted, TaskQuery, TaskView};
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request, State};
@@ -49,7 +49,9 @@ impl FromRequest<AppState> for TaskDocument {
         }
         let spec = parse_document(&bytes, format)?;
         validate(&spec, &state.services().current_dictionary())?;
-        if let Some(members) = state.services().members.as_ref().filter(|_| names_regions(&spec)) {
+        if let Some(members) = &state.services().members
+            && !named_regions(&spec).all(|region| members.has_region(region))
+        {
             check_regions(&spec, &known_regions(members.list()))?;
         }
         if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
