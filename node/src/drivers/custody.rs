@@ -130,6 +130,9 @@ impl TaskRecords {
                 batch.put(CUSTODY, &custody.task.0, &encode(custody));
                 if custody.closed {
                     batch.delete(OPEN, &custody.task.0);
+                } else if custody.written.counter > 1 {
+                    // An adopter's state may follow a close of this node that never counted.
+                    batch.put(OPEN, &custody.task.0, &[]);
                 }
             }
             Record::Unseated(custody) => {

@@ -22,6 +22,7 @@ const STATES: [TaskState; 5] =
 pub fn watch(metrics: &Arc<Metrics>, negotiation: &NegotiationHandle, tasks: &TaskTracker, stop: CancellationToken) {
     let shown = negotiation.clone();
     metrics.on_scrape(move |metrics| show(metrics, &shown));
+    let negotiation = negotiation.clone();
     let (metrics, mut events) = (Arc::clone(metrics), negotiation.board().watch());
     tasks.spawn(async move {
         let mut awaited = Awaited::default();
@@ -31,6 +32,8 @@ pub fn watch(metrics: &Arc<Metrics>, negotiation: &NegotiationHandle, tasks: &Ta
                 next = events.recv() => next,
             };
             match next {
+                // Its origin counts it: a sum over the ring would have it three times.
+                Ok((_, event)) if negotiation.board().is_kept(event.task) => {}
                 Ok((_, event)) => count(&metrics, &mut awaited, &event),
                 Err(RecvError::Lagged(missed)) => tracing::debug!(missed, "task events were not counted"),
                 Err(RecvError::Closed) => return,

@@ -185,7 +185,7 @@ impl TaskBoard {
                     inner.summaries.insert(task.task, summary);
                 }
                 Record::Event(event) => {
-                    let summary = inner.summaries.entry(event.task).or_default();
+                    let summary = self.summary_of(&mut inner, event.task);
                     advance(summary, event);
                     touched.insert(event.task);
                 }
@@ -196,7 +196,7 @@ impl TaskBoard {
                 Record::Custody(custody) => {
                     // The record comes after its lines. It counts them: history may have gaps here, and lines that this node
                     // noted after another had adopted the task are none.
-                    let summary = inner.summaries.entry(custody.task).or_default();
+                    let summary = self.summary_of(&mut inner, custody.task);
                     if (summary.events, summary.state) != (custody.events, custody.state) || custody.closed {
                         follow(summary, custody);
                         touched.insert(custody.task);
@@ -210,6 +210,14 @@ impl TaskBoard {
                 TaskRecords::put_summary(batch, task, summary);
             }
         }
+    }
+
+    /// The summary that is being written. A task that left memory as closed, and goes on after all, comes back.
+    fn summary_of<'a>(&self, inner: &'a mut Inner, id: TaskId) -> &'a mut Summary {
+        inner.summaries.entry(id).or_insert_with(|| match self.read_rows(id) {
+            Ok(Some(task)) => inner.tasks.entry(id).or_insert(task).summary.clone(),
+            Ok(None) | Err(_) => Summary::default(),
+        })
     }
 
     /// After the sync: shows what is on disk now.
@@ -245,6 +253,7 @@ impl TaskBoard {
                         inner.ended.push_back(id);
                         if inner.ended.len() > ENDED_KEPT
                             && let Some(oldest) = inner.ended.pop_front()
+                            && inner.tasks.get(&oldest).is_none_or(|task| task.custody.closed)
                         {
                             inner.tasks.remove(&oldest);
                             inner.summaries.remove(&oldest);
@@ -293,6 +302,11 @@ impl TaskBoard {
                 Record::Decision(_) | Record::Stay(_) => {}
             }
         }
+    }
+
+    /// Whether this node keeps the task for another origin.
+    pub fn is_kept(&self, task: TaskId) -> bool {
+        self.read().kept.contains(&task)
     }
 
     /// Notes what the acknowledgement of a task is worth.
@@ -529,11 +543,13 @@ fn advance(summary: &mut Summary, event: &TaskEvent) {
     }
 }
 
-/// Takes over what the custodians have on record. An end that this node was told of afterwards comes without its line.
+/// Takes over what the custodians have on record. The line of an end may never have come here.
 fn follow(summary: &mut Summary, custody: &CustodyRecord) {
     (summary.events, summary.state) = (custody.events, custody.state);
     if let Some(end) = custody.end.as_ref().filter(|_| custody.closed) {
         summary.ended.get_or_insert(end.at);
         summary.reason.clone_from(&end.reason);
+    } else if !custody.state.is_ended() {
+        summary.ended = None;
     }
 }

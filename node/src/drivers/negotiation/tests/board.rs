@@ -102,6 +102,26 @@ fn what_an_origin_noted_alone_is_no_history() {
     let counted = vec![EventKind::Submitted, EventKind::Bound, EventKind::Resumed];
     assert_eq!(seen(), (TaskState::Staging, counted));
     assert_eq!(board.records().summary(task).unwrap().map(|summary| summary.events), Some(3));
+
+    // Nor is a close that reached nobody, however long ago the task left memory for it.
+    let first = CustodyRecord::submitted(task, vec![MemberId(1), MemberId(2), MemberId(3)], MemberId(1));
+    write(vec![
+        event(4, EventKind::Ended, TaskState::Failed),
+        Record::Custody(Arc::new(CustodyRecord { closed: true, state: TaskState::Failed, ..first.clone() })),
+    ]);
+    let written = Epoch { counter: 2, member: MemberId(2) };
+    let adopted = [Record::Custody(Arc::new(CustodyRecord { written, state: TaskState::Running, ..first }))];
+    let mut batch = RecordBatch::default();
+    TaskRecords::put(&mut batch, &adopted[0]);
+    let board = TaskBoard::new(board.records().clone());
+    board.restore_index().unwrap();
+    board.summarise(&mut batch, &adopted);
+    board.records().records().write_blocking(batch).unwrap();
+    let summary = board.records().summary(task).unwrap().unwrap();
+    assert_eq!((summary.state, summary.submitted, summary.ended), (TaskState::Running, Timestamp(1), None));
+    board.show(adopted.into());
+    assert_eq!((board.count(|state| state == TaskState::Running), board.count(|_| true)), (1, 1));
+    assert_eq!(board.records().restore().unwrap().tasks.len(), 1, "a restart takes it up");
 }
 
 #[test]
