@@ -3,6 +3,7 @@
 use e2e::ring::{
     PATIENCE, Ring, RingOptions, causeway, ended, files_below, history, holds, input, output, shell_task, submit, until,
 };
+use futures::TryStreamExt as _;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -19,8 +20,14 @@ fn options() -> RingOptions {
 
 /// A task that runs at node 1 until `go` lies in its folder, and where it is kept.
 async fn kept_task(ring: &Ring) -> (String, Vec<usize>) {
+    kept_task_ending(ring, "printf 'one result' > out").await
+}
+
+/// The same, with a script for its end.
+async fn kept_task_ending(ring: &Ring, script: &str) -> (String, Vec<usize>) {
     let client = ring.client(0).expect("runs");
-    let mut document = shell_task("kept", "while [ ! -e go ]; do sleep 0.1; done; printf 'one result' > out", &["r1"]);
+    let mut document = shell_task("kept", &format!("while [ ! -e go ]; do sleep 0.1; done; {script}"), &["r1"]);
+    document["resources"]["storage"] = json!("100 MiB");
     document["max_runtime"] = json!("300s");
     let task = submit(&client, &document, "kept").await.expect("is accepted");
     assert_eq!(task["durability"], "quorum", "two disks have it before it is acknowledged: {task}");
@@ -293,4 +300,42 @@ async fn an_origin_that_was_replaced_meanwhile_gets_the_end_and_the_result() {
     let done = ended(&origin, &id, PATIENCE).await.expect("ends");
     assert!(done["state"] == "succeeded" && done["ended_at"].is_string(), "{done}");
     until(PATIENCE, || async { output(&origin, &done, "out").await.is_ok() }).await.expect("its result comes here");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_origin_that_missed_the_end_tells_it_with_all_results() {
+    let mut ring = Ring::start(options()).await.expect("starts");
+    // more than custodians copy
+    let size_bytes = node::drivers::custody_copies::COPIED_BYTES_MAX + 1;
+    let script = format!("echo last words; head -c {size_bytes} /dev/zero > out");
+    let (id, custodians) = kept_task_ending(&ring, &script).await;
+    ring.nodes[0].kill().expect("dies");
+    let other = ring.client(custodians[1]).expect("runs");
+    until(PATIENCE, || async {
+        let task = other.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap_or_default();
+        task["custodians"].as_array().is_some_and(|regions| !regions.contains(&json!("r0")))
+    })
+    .await
+    .expect("it loses its seat");
+    release(&ring, 1);
+    assert_eq!(ended(&other, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    ring.nodes[0].start().expect("starts again");
+    ring.ready(0).await.expect("comes back");
+    let client = ring.client(0).expect("runs");
+    ended(&client, &id, PATIENCE).await.expect("it learns the end");
+
+    let folder = ring.folder().join("results");
+    let arguments = ["task", "artifacts", &id, "--output", folder.to_str().expect("text")];
+    let fetched = causeway(&ring.nodes[0].data_dir, &arguments).expect("runs");
+    assert!(fetched.status.success(), "{fetched:?}");
+    assert_eq!(std::fs::metadata(folder.join("out")).expect("is there").len(), size_bytes);
+    let events = history(&client, &id).await.expect("a history");
+    assert_eq!(events.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{events:?}");
+    for at in &custodians {
+        let log = causeway(&ring.nodes[*at].data_dir, &["task", "logs", "-f", &id]).expect("runs");
+        assert_eq!(log.stdout, b"last words\n", "r{at}: {log:?}");
+    }
+    let (_, pieces) = other.bytes("/metrics", vec![]).await.expect("answers");
+    let metrics = String::from_utf8(pieces.try_collect::<Vec<_>>().await.expect("arrives").concat()).expect("text");
+    assert!(!metrics.contains("causeway_placements_total{"), "a custodian counts it: {metrics}");
 }

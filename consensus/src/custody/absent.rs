@@ -4,7 +4,6 @@
 use super::custodian::{Custodian, Due};
 use super::message::Message;
 use super::record::CustodyRecord;
-use crate::negotiation::Record;
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use std::sync::Arc;
@@ -51,7 +50,7 @@ impl Custodian {
         }
         if record.closed {
             self.absent.remove(&record.task);
-            self.persist(vec![Record::Custody(Arc::new(record))], None);
+            self.persist(Arc::new(record).with_last_line(), None);
         } else if record.version() > absent.version {
             (absent.seats, absent.version) = (record.seats().collect(), record.version());
         }

@@ -123,7 +123,7 @@ impl Custodian {
         }
         self.share(now, &before, false);
         self.share(now, &record, true);
-        let persist = self.persist(vec![Record::Custody(record)], Some(effect));
+        let persist = self.persist(record.with_last_line(), Some(effect));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }

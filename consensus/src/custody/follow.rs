@@ -391,7 +391,7 @@ impl Custodian {
         self.turn(id, Role::Following(Following { holder, boot: None, since: now.mono }));
         self.share(now, &before, false);
         self.share(now, &record, true);
-        let persist = self.persist(vec![Record::Custody(record)], Some(Effect::Closed(id)));
+        let persist = self.persist(record.with_last_line(), Some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }

@@ -2,6 +2,7 @@
 
 use super::message::Message;
 use crate::codec::{self, CodecError};
+use bytes::Bytes;
 use cpi::ids::MemberId;
 
 /// The largest frame, in bytes: a document, a need and the list of a thousand result files fit.
@@ -31,9 +32,9 @@ pub enum OpenFrameError {
 /// Packs messages into as few frames as fit.
 pub fn seal_frames(messages: &[Message]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
-    let mut batch: Vec<Vec<u8>> = Vec::new();
+    let mut batch: Vec<Bytes> = Vec::new();
     let mut bytes = 0;
-    let close = |batch: &mut Vec<Vec<u8>>| codec::encode(VERSION, &std::mem::take(batch)).expect("plain bytes");
+    let close = |batch: &mut Vec<Bytes>| codec::encode(VERSION, &std::mem::take(batch)).expect("plain bytes");
     for message in messages {
         let encoded = codec::encode(VERSION, message).expect("messages have only plain fields");
         if !batch.is_empty() && (bytes + encoded.len() > FRAME_BYTES_FULL || batch.len() >= MESSAGES_MAX) {
@@ -41,7 +42,7 @@ pub fn seal_frames(messages: &[Message]) -> Vec<Vec<u8>> {
             bytes = 0;
         }
         bytes += encoded.len();
-        batch.push(encoded);
+        batch.push(encoded.into());
     }
     if !batch.is_empty() {
         frames.push(close(&mut batch));
@@ -55,7 +56,7 @@ pub fn seal_frames(messages: &[Message]) -> Vec<Vec<u8>> {
 /// # Errors
 /// [`OpenFrameError`]; nothing of a refused frame is used.
 pub fn open_frame(from: MemberId, bytes: &[u8]) -> Result<(Vec<Message>, usize), OpenFrameError> {
-    let batch: Vec<Vec<u8>> = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
+    let batch: Vec<Bytes> = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
     let (mut messages, mut unreadable) = (Vec::with_capacity(batch.len().min(MESSAGES_MAX)), 0);
     for (index, encoded) in batch.iter().enumerate() {
         let Ok(message) = codec::decode::<Message>(VERSION, encoded, FRAME_BYTES_MAX) else {

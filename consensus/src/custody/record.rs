@@ -3,7 +3,7 @@
 
 use super::error::{BindError, CancelError, EndError, PromiseError};
 use super::quorum::Quorum;
-use crate::negotiation::{RunOutcome, Target, TaskState};
+use crate::negotiation::{Actor, EventKind, Record, RunOutcome, Target, TaskEvent, TaskState};
 use crate::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::Reason;
@@ -147,6 +147,26 @@ impl CustodyRecord {
             || self.cancel != other.cancel
             || self.end != other.end
             || self.closed != other.closed
+    }
+
+    /// What is written down of a state that came without its history. A closed one gets its last line back: watchers wait for it.
+    pub(super) fn with_last_line(self: Arc<Self>) -> Vec<Record> {
+        let Some(end) = self.end.as_ref().filter(|_| self.closed) else { return vec![Record::Custody(self)] };
+        let binding = self.binding.as_ref().filter(|binding| end.fence == Some(binding.fence));
+        let line = TaskEvent {
+            task: self.task,
+            seq: self.events,
+            at: end.at,
+            actor: Actor::Origin(self.written.member),
+            kind: EventKind::Ended,
+            state: self.state,
+            reason: end.reason.clone(),
+            fence: end.fence,
+            member: binding.map(|binding| binding.provider),
+            target: binding.map(|binding| binding.target.clone()),
+            detail: "learned afterwards: lines before this one may be missing".to_owned(),
+        };
+        vec![Record::Event(Box::new(line)), Record::Custody(self)]
     }
 
     /// What stays of a closed task once it is removed: who kept it, and that and how it ended.

@@ -4,12 +4,14 @@ use super::client::{Client, encode};
 use super::exit::CliError;
 use super::output::{Column, Kind, Output, bytes, column, items, text_at};
 use cpi::ids::ContentDigest;
+use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 use futures::StreamExt as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use sha2::{Digest as _, Sha256};
 use std::io::{Read as _, Write as _};
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 pub(super) const ARTIFACTS: &[Column] = &[
     column("PATH", "path", Kind::Text),
@@ -89,7 +91,7 @@ fn progress(output: &Output, total: u64, what: &'static str) -> ProgressBar {
 
 /// Brings all outputs of a task into `folder`; each is verified against its digest before it gets its name.
 pub(super) async fn fetch_artifacts(client: &Client, output: &Output, id: &str, folder: &Path) -> Result<(), CliError> {
-    let page = client.get(&format!("/v1/tasks/{}/artifacts", encode(id)), Vec::new()).await?;
+    let page = arrived_outputs(client, output, id).await?;
     let total = items(&page).iter().filter_map(|item| item["size_bytes"].as_u64()).sum();
     let bar = progress(output, total, "downloading");
     for item in items(&page) {
@@ -108,6 +110,20 @@ pub(super) async fn fetch_artifacts(client: &Client, output: &Output, id: &str, 
     }
     bar.finish_and_clear();
     Ok(())
+}
+
+/// The list of a task's outputs, once the node has them. It takes its time with each answer while they are on their way.
+async fn arrived_outputs(client: &Client, output: &Output, id: &str) -> Result<serde_json::Value, CliError> {
+    let path = format!("/v1/tasks/{}/artifacts", encode(id));
+    loop {
+        match client.get(&path, vec![("wait", Some("true".to_owned()))]).await {
+            Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
+                output.say(&problem.detail);
+                tokio::time::sleep(Duration::from_secs(problem.retry_after_s.unwrap_or(1))).await;
+            }
+            answer => return answer,
+        }
+    }
 }
 
 async fn download(client: &Client, digest: &str, target: &Path, bar: &ProgressBar) -> Result<(), CliError> {

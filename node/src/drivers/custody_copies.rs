@@ -1,10 +1,12 @@
 //! Contents that a custodian keeps beside a task's record: its inputs while it is open, its results once it is closed.
 //!
 //! Copies are best effort and never hold a task up. A task whose contents are larger than [`COPIED_BYTES_MAX`] has them
-//! at its origin (inputs) or at whoever decided for it (results) alone; a submitter is told so. Inputs count as
+//! at its origin (inputs) or there and at whoever decided for it (results) alone, until somebody reads them;
+//! a submitter is told so. Inputs count as
 //! copied only once their custodians have confirmed it.
 
-use crate::drivers::negotiation::{ResultFetcher, TaskBoard};
+use crate::drivers::negotiation::ResultFetcher;
+use consensus::custody::CustodyRecord;
 use consensus::negotiation::{FileRef, Record, TaskRecord};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskSpec;
@@ -41,6 +43,14 @@ pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
     spec.inputs.iter().map(file).collect()
 }
 
+/// The results of a closed task that are copied to `me`: all to its origin, to others none where they are too large together.
+fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<FileRef> {
+    let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
+    let files = outcome.into_iter().flat_map(|outcome| outcome.logs.iter().chain(&outcome.outputs));
+    let bytes = files.clone().fold(0_u64, |sum, file| sum.saturating_add(file.size_bytes));
+    if custody.origin == me || bytes <= COPIED_BYTES_MAX { files.cloned().collect() } else { Vec::new() }
+}
+
 impl Copies {
     /// Copies for `me`, brought by `fetcher`.
     pub fn new(me: MemberId, fetcher: Arc<dyn ResultFetcher>) -> Self {
@@ -48,7 +58,7 @@ impl Copies {
     }
 
     /// Looks at records that are on disk now: a task that this node begins to keep, or one that closed elsewhere.
-    pub fn look(&self, records: &[Record], board: &TaskBoard) {
+    pub fn look(&self, records: &[Record]) {
         for record in records {
             let Record::Custody(custody) = record else { continue };
             let holder = custody.written.member;
@@ -62,16 +72,7 @@ impl Copies {
             if let Some(files) = kept.and_then(|kept| inputs_to_copy(kept)) {
                 self.copy(custody.task, holder, files, vec![self.me, custody.origin]);
             }
-            let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
-            if let Some(outcome) = outcome {
-                let files: Vec<FileRef> = outcome.outputs.iter().chain(&outcome.logs).cloned().collect();
-                let bytes = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size_bytes));
-                if bytes <= COPIED_BYTES_MAX {
-                    self.copy(custody.task, holder, files, Vec::new());
-                } else if board.task(custody.task).is_ok_and(|t| t.is_some()) {
-                    tracing::info!(task_id = %custody.task, bytes, "results are too large to be copied");
-                }
-            }
+            self.copy(custody.task, holder, results_to_copy(custody, self.me), Vec::new());
         }
     }
 

@@ -21,6 +21,7 @@ use crate::mesh::MeshHandle;
 use crate::services::artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, OpenStoreError, Retention};
 use crate::services::logs::LogService;
 use crate::services::pools::PoolService;
+use crate::services::task_arrivals::Arrivals;
 use crate::services::task_retention::{TaskRetention, keep_swept};
 use crate::services::tasks::{TaskParts, TaskService};
 use adapters::fake::{FakeAdapter, FakeScript};
@@ -189,7 +190,7 @@ impl Placement {
         })?;
         let executor = RunExecutor::spawn(ExecutorParts {
             backends,
-            fetcher,
+            fetcher: fetcher.clone(),
             table,
             commands: runs_in,
             reports,
@@ -255,6 +256,8 @@ impl Placement {
             signing_key: Arc::clone(&parts.signing_key),
             logs: logs.clone(),
             store: store.clone(),
+            arrivals: Arrivals::new(Arc::new(fetcher)),
+            results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
             dictionary: Arc::clone(&parts.dictionary),
             idempotency_ttl_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
             classifications: config.negotiation.classifications.clone(),

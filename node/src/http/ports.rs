@@ -251,6 +251,8 @@ pub trait TaskPort: Send + Sync {
     async fn plan(&self, principal: &str, spec: TaskSpec) -> Result<PlanView, ApiError>;
     /// A task.
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError>;
+    /// Waits some seconds for results that are on their way here; `Busy` if they still are.
+    async fn await_results(&self, id: TaskId) -> Result<(), ApiError>;
     /// A page of tasks, newest first.
     async fn list(&self, query: TaskQuery) -> Result<TaskPage, ApiError>;
     /// Events of a task after `seq`, oldest first, at most `limit`.

@@ -130,6 +130,10 @@ impl TaskPort for Tasks {
         Ok(self.service.get(id)?)
     }
 
+    async fn await_results(&self, id: TaskId) -> Result<(), ApiError> {
+        Ok(self.service.await_results(id).await?)
+    }
+
     async fn list(&self, query: TaskQuery) -> Result<TaskPage, ApiError> {
         Ok(self.service.list(&query)?)
     }

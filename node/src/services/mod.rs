@@ -23,6 +23,7 @@ pub mod platform_views;
 pub mod pool_views;
 pub mod pools;
 pub mod registry;
+pub mod task_arrivals;
 pub mod task_audit;
 mod task_carbon;
 mod task_classification;

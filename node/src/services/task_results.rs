@@ -4,16 +4,38 @@ use super::artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BY
 use super::logs::ReadLogError;
 use super::task_error::TaskError;
 use super::task_views::LogPiece;
-use super::tasks::TaskService;
+use super::tasks::{TaskService, now_ms};
 use crate::drivers::negotiation::ResultFetcher;
 use adapters::contract::{LogStream, RunKey};
 use async_trait::async_trait;
 use bytes::Bytes;
+use consensus::custody::CustodyRecord;
 use consensus::negotiation::FileRef;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 
 impl TaskService {
+    /// Waits for the outputs of a task that another custodian closed: its end is shown before they have come.
+    ///
+    /// # Errors
+    /// [`TaskError`]; a retryable one while they are on their way.
+    pub async fn await_results(&self, id: TaskId) -> Result<(), TaskError> {
+        let custody = self.find(id)?.custody;
+        let outcome = custody.end.as_ref().and_then(|end| end.outcome.as_ref());
+        self.bring(&custody, outcome.map_or(&[], |outcome| &outcome.outputs)).await
+    }
+
+    /// Brings results from whoever closed the task, or else from its other custodians, unless their time is over.
+    async fn bring(&self, custody: &CustodyRecord, files: &[FileRef]) -> Result<(), TaskError> {
+        let Some(end) = custody.end.as_ref().filter(|_| custody.closed) else { return Ok(()) };
+        if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms {
+            return Ok(());
+        }
+        let mut sources: Vec<MemberId> = custody.seats().filter(|seat| *seat != self.parts.mesh.me()).collect();
+        sources.sort_by_key(|seat| *seat != custody.written.member);
+        self.parts.arrivals.bring(custody.task, sources, files).await.map_err(TaskError::Refused)
+    }
+
     /// A piece of a log: from the region while the program runs, from here afterwards. `run` counts the task's runs from 1;
     /// without it the present one is read, or the one whose result counts.
     ///
@@ -40,7 +62,7 @@ impl TaskService {
                 let Some(logs) = &ended.logs else {
                     return Err(TaskError::NoLog { run, lost_in: Some(self.parts.members.region(ended.provider)) });
                 };
-                return self.kept_log(logs, Some(ended.fence), stream, offset, bytes_max).await;
+                return self.kept_log(&task.custody, logs, Some(ended.fence), stream, offset, bytes_max).await;
             }
             if run < runs || is_ended || task.custody.binding.is_none() {
                 return Err(TaskError::NoLog { run, lost_in: None });
@@ -49,7 +71,7 @@ impl TaskService {
         // A result can be read once enough custodians hold its digest.
         if let Some(end) = task.custody.end.as_ref().filter(|_| is_ended) {
             let logs = end.outcome.as_ref().map(|outcome| outcome.logs.as_slice()).unwrap_or_default();
-            return self.kept_log(logs, end.fence, stream, offset, bytes_max).await;
+            return self.kept_log(&task.custody, logs, end.fence, stream, offset, bytes_max).await;
         }
         let Some(binding) = &task.custody.binding else {
             let region = self.parts.members.region(self.parts.mesh.me());
@@ -71,6 +93,7 @@ impl TaskService {
     /// A piece of a log that was brought here.
     async fn kept_log(
         &self,
+        custody: &CustodyRecord,
         logs: &[FileRef],
         fence: Option<Fence>,
         stream: LogStream,
@@ -86,6 +109,7 @@ impl TaskService {
         let Some(file) = logs.iter().find(|file| file.path == name).filter(|file| offset < file.size_bytes) else {
             return Ok(LogPiece { offset, bytes: Bytes::new(), end: true, region, fence });
         };
+        self.bring(custody, std::slice::from_ref(file)).await?;
         let bytes = self.read_file(file, offset, bytes_max).await?;
         let end = offset + bytes.len() as u64 >= file.size_bytes;
         Ok(LogPiece { offset, bytes, end, region, fence })

@@ -7,6 +7,7 @@
 use super::artifacts::{ArtifactStore, PinOwner};
 use super::logs::LogService;
 use super::plans::plan_view;
+use super::task_arrivals::Arrivals;
 use super::task_classification::residency_of;
 use super::task_error::KEY_BYTES_MAX;
 pub use super::task_error::TaskError;
@@ -55,6 +56,10 @@ pub struct TaskParts {
     pub logs: LogService,
     /// Inputs and results.
     pub store: ArtifactStore,
+    /// Brings the results of a task that another custodian closed.
+    pub arrivals: Arrivals,
+    /// How long results are kept after their task's end, in ms.
+    pub results_ms: u64,
     /// The dictionary in force.
     pub dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     /// How long an idempotency key is remembered, in ms.

@@ -195,7 +195,7 @@ impl Driver {
         self.synced = self.synced.max(up_to);
         while self.unsynced.front().is_some_and(|(id, _)| *id <= up_to) {
             let Some((_, records)) = self.unsynced.pop_front() else { break };
-            self.copies.look(&records, &self.board);
+            self.copies.look(&records);
             self.board.show(records);
         }
         self.custody.on_disk(up_to);

@@ -128,12 +128,15 @@ pub async fn logs(
     };
     let log = Log { task, run: query.run, stream: which };
     let tasks = state.services().tasks()?.clone();
-    tasks.get(task).await?;
+    let is_over = is_ended(&tasks.get(task).await?.state);
     if query.follow || wants_stream(&headers) {
         let place = Place::of(&headers, query.offset)?;
-        if log.run.is_some() {
-            // one that there never was, or whose log is lost, is refused before the stream begins
-            log.read(&tasks, place.offset).await?;
+        // one that there never was, or that is lost, is refused before the stream begins
+        if (log.run.is_some() || is_over)
+            && let Err(error) = log.read(&tasks, place.offset).await
+            && !may_pass(&error)
+        {
+            return Err(error);
         }
         return stream(&state, move |sink| async move {
             let _ = follow_log(tasks, log, place, &sink).await;
@@ -166,6 +169,11 @@ async fn read_on(tasks: &Arc<dyn TaskPort>, log: Log, piece: &LogPiece) -> io::R
     }
 }
 
+/// Whether the same read may succeed later.
+fn may_pass(error: &ApiError) -> bool {
+    error.code.is_retryable() || error.reason.is_some_and(|reason| reason.is_retryable())
+}
+
 async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: &EventSink) -> Result<(), ReaderGone> {
     let mut pause = LOG_PAUSE.0;
     loop {
@@ -194,15 +202,11 @@ async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: 
                     continue;
                 }
             }
-            Err(error) if error.code.is_retryable() || error.reason.is_some_and(|r| r.is_retryable()) => {}
-            // lost with its run: whoever takes the stream up again is told so
+            Err(error) if may_pass(&error) => {}
+            // it is lost: whoever takes the stream up again is told so
             Err(_) if log.run.is_some() => return Ok(()),
-            Err(_) => {
-                // a task that ended without ever running has no log
-                if tasks.get(log.task).await.is_ok_and(|task| is_ended(&task.state)) {
-                    return end(&place, sink).await;
-                }
-            }
+            Err(_) if tasks.get(log.task).await.is_ok_and(|task| is_ended(&task.state)) => return Ok(()),
+            Err(_) => {}
         }
         tokio::select! {
             () = sink.closed() => return Err(ReaderGone),

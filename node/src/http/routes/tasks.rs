@@ -217,15 +217,30 @@ pub async fn cancel(
     Ok(Json(state.services().tasks()?.cancel(OPERATOR, id).await?))
 }
 
+/// How outputs are listed.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct ArtifactsQuery {
+    /// Wait for those that are on their way from another custodian; `busy` if they still are after 5 s.
+    #[serde(default)]
+    pub wait: bool,
+}
+
 /// Outputs of a task that came back; their content is at `/v1/artifacts/{digest}`.
-#[utoipa::path(get, path = "/v1/tasks/{id}/artifacts", tag = "tasks", params(("id" = String, Path, description = "The task's id")),
+#[utoipa::path(get, path = "/v1/tasks/{id}/artifacts", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id"), ArtifactsQuery),
     responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
 pub async fn artifacts(
     State(state): State<AppState>,
     Path(id): Path<String>,
+    Query(query): Query<ArtifactsQuery>,
 ) -> Result<Json<Page<ArtifactView>>, ApiError> {
     let id = task_id(&id)?;
     let task = state.services().tasks()?.get(id).await?;
+    if query.wait {
+        state.services().tasks()?.await_results(id).await?;
+    }
     let total = Some(task.artifacts.len() as u64);
     Ok(Json(Page { items: task.artifacts, next_page_token: None, total }))
 }

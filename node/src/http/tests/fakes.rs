@@ -273,6 +273,10 @@ impl TaskPort for FakeTasks {
         self.mine(id)
     }
 
+    async fn await_results(&self, id: TaskId) -> Result<(), ApiError> {
+        self.mine(id).map(drop)
+    }
+
     async fn list(&self, _: TaskQuery) -> Result<TaskPage, ApiError> {
         let task = self.task.lock().expect("not poisoned").clone();
         Ok(TaskPage { tasks: vec![task], total: Some(1), next_page_token: None })
