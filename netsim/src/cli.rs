@@ -38,7 +38,7 @@ enum Verb {
         #[arg(long, default_value_t = 1)]
         seed: u64,
         /// How many seeds from there.
-        #[arg(long, default_value_t = 1)]
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
         /// One scenario of the catalogue, `random` for random lives, or `all`.
         #[arg(long, default_value = "all")]
@@ -124,7 +124,7 @@ struct RunArgs {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Of 1,000 messages so many are lost for good.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
     loss_permille: u32,
     /// Jitter of one-way times, in thousandths.
     #[arg(long, default_value_t = 0)]

@@ -66,7 +66,7 @@ pub fn summary(report: &Report) -> String {
     }
     let _ = writeln!(
         text,
-        "chips allocated {:.2} %, utilisation {:.2} %; trace {}",
+        "chips allocated at the end {:.2} %, utilisation {:.2} %; trace {}",
         report.capacity.chips_allocated * 100.0,
         report.capacity.chips_utilisation * 100.0,
         &report.trace[..16]
@@ -80,22 +80,27 @@ pub fn summary(report: &Report) -> String {
 /// Two reports side by side.
 pub fn side_by_side(one: &Report, other: &Report) -> String {
     type Pick = fn(&Report) -> f64;
-    let rows: [(&str, Pick); 21] = [
+    /// A figure over `count` samples: of none it is no number.
+    fn over(count: usize, figure: f64) -> f64 {
+        if count == 0 { f64::NAN } else { figure }
+    }
+    let rows: [(&str, Pick); 22] = [
         ("tasks submitted", |r| r.tasks.submitted as f64),
         ("tasks placed", |r| r.tasks.placed as f64),
         ("tasks completed", |r| r.tasks.completed as f64),
+        ("tasks still open", |r| r.tasks.open as f64),
         ("success of the feasible, %", |r| r.placement_success * 100.0),
-        ("decision p50, ms", |r| r.decision_ms.p50),
-        ("decision p95, ms", |r| r.decision_ms.p95),
-        ("decision p99, ms", |r| r.decision_ms.p99),
-        ("decision / round trip, p50", |r| r.decision_to_rtt.p50),
-        ("wait p50, ms", |r| r.waiting_ms.p50),
-        ("wait p95, ms", |r| r.waiting_ms.p95),
+        ("decision p50, ms", |r| over(r.decision_ms.count, r.decision_ms.p50)),
+        ("decision p95, ms", |r| over(r.decision_ms.count, r.decision_ms.p95)),
+        ("decision p99, ms", |r| over(r.decision_ms.count, r.decision_ms.p99)),
+        ("decision / round trip, p50", |r| over(r.decision_to_rtt.count, r.decision_to_rtt.p50)),
+        ("wait p50, ms", |r| over(r.waiting_ms.count, r.waiting_ms.p50)),
+        ("wait p95, ms", |r| over(r.waiting_ms.count, r.waiting_ms.p95)),
         ("start error, by a rule, ms", |r| r.start_error_ms[0]),
         ("start error, learned, ms", |r| r.start_error_ms[1]),
-        ("starts within what was told, %", |r| r.told_starts.inside * 100.0),
-        ("messages per placement, p50", |r| r.messages_per_placement.p50),
-        ("messages per placement, p99", |r| r.messages_per_placement.p99),
+        ("starts within what was told, %", |r| over(r.told_starts.count, r.told_starts.inside * 100.0)),
+        ("messages per placement, p50", |r| over(r.messages_per_placement.count, r.messages_per_placement.p50)),
+        ("messages per placement, p99", |r| over(r.messages_per_placement.count, r.messages_per_placement.p99)),
         ("chips allocated at the end, %", |r| r.capacity.chips_allocated * 100.0),
         ("chips utilisation, %", |r| r.capacity.chips_utilisation * 100.0),
         ("pooling rate, %", |r| r.capacity.pooling_rate * 100.0),
@@ -106,8 +111,10 @@ pub fn side_by_side(one: &Report, other: &Report) -> String {
     let mut text = format!("{:<32} {:>14} {:>14} {:>9}\n", "", cut(&one.title), cut(&other.title), "change");
     for (name, pick) in rows {
         let (a, b) = (pick(one), pick(other));
-        let change = if a == 0.0 { String::new() } else { format!("{:+.1} %", (b - a) / a * 100.0) };
-        let _ = writeln!(text, "{name:<32} {a:>14.3} {b:>14.3} {change:>9}");
+        let change = (b - a) / a * 100.0;
+        let change = if change.is_finite() { format!("{change:+.1} %") } else { String::new() };
+        let [a, b] = [a, b].map(|figure| if figure.is_nan() { "-".to_owned() } else { format!("{figure:.3}") });
+        let _ = writeln!(text, "{name:<32} {a:>14} {b:>14} {change:>9}");
     }
     text
 }

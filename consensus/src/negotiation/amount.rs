@@ -38,9 +38,22 @@ pub fn in_words(quantity: &Quantity) -> String {
     words
 }
 
-/// What a server has, with its storage where that is too little for `need`.
+/// What a server has, with its storage, and that it has no chips, where that is too little for `need`.
 pub(super) fn in_words_for(has: &Quantity, need: &Quantity) -> String {
     let storage =
         (has.storage_bytes < need.storage_bytes).then(|| format!(", {} MiB storage", has.storage_bytes >> 20));
-    in_words(has) + &storage.unwrap_or_default()
+    let chips = if has.chip_milli == 0 && need.chip_milli > 0 { ", no chips" } else { "" };
+    in_words(has) + chips + &storage.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chips_that_are_all_taken_are_named_to_who_needs_them() {
+        let has = Quantity { cpu_milli: 1_000, memory_bytes: 1 << 20, ..Quantity::default() };
+        assert_eq!(in_words_for(&has, &has), "1.000 cores, 1 MiB memory");
+        assert_eq!(in_words_for(&has, &Quantity { chip_milli: 1, ..has }), "1.000 cores, 1 MiB memory, no chips");
+    }
 }

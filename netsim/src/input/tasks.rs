@@ -73,8 +73,11 @@ fn read_task(row: &Row<'_>, sites: &BTreeMap<&str, usize>) -> Result<TaskRow, In
     };
     let chips: u64 = row.optional("chips", "a whole number of chips or nothing")?.unwrap_or(0);
     let share: u64 = row.optional("chip_milli", "thousandths of a chip or nothing")?.unwrap_or(0);
-    if chips > 1_024 || share > 1_000 {
-        return Err(row.wrong("chips", "at most 1,024 chips, and at most 1,000 thousandths of each"));
+    if chips > 1_024 {
+        return Err(row.wrong("chips", "at most 1,024"));
+    }
+    if share > 1_000 {
+        return Err(row.wrong("chip_milli", "at most 1,000 thousandths of a chip"));
     }
     let chip_milli = match (chips, share) {
         (0, share) => share,
@@ -93,8 +96,8 @@ fn read_task(row: &Row<'_>, sites: &BTreeMap<&str, usize>) -> Result<TaskRow, In
     let model = row.text("chip_model");
     let residency: Vec<String> =
         row.text("residency").split('|').filter(|text| !text.is_empty()).map(str::to_owned).collect();
-    if residency.iter().any(|country| country.len() != 2) {
-        return Err(row.wrong("residency", "countries of two letters joined by `|`: sites have no provinces"));
+    if residency.iter().any(|country| country.len() != 2 || !country.bytes().all(|b| b.is_ascii_uppercase())) {
+        return Err(row.wrong("residency", "countries of two capitals joined by `|`: sites have no provinces"));
     }
     Ok(TaskRow {
         submit_s: row.within("submit_s", 0.0, 1e9)?,

@@ -91,7 +91,16 @@ fn progress(output: &Output, total: u64, what: &'static str) -> ProgressBar {
 
 /// Brings all outputs of a task into `folder`; each is verified against its digest before it gets its name.
 pub(super) async fn fetch_artifacts(client: &Client, output: &Output, id: &str, folder: &Path) -> Result<(), CliError> {
+    let state = text_at(&client.get(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?, "state");
     let page = arrived_outputs(client, output, id).await?;
+    if items(&page).is_empty() {
+        if state != "succeeded" {
+            let why =
+                anyhow::anyhow!("the task has no outputs: its state is {state}; see `causeway task explain {id}`");
+            return Err(CliError::Other(why));
+        }
+        output.say("the task left no outputs");
+    }
     let total = items(&page).iter().filter_map(|item| item["size_bytes"].as_u64()).sum();
     let bar = progress(output, total, "downloading");
     for item in items(&page) {

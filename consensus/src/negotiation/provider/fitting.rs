@@ -1,6 +1,6 @@
 //! Whether a region can and will take a task: policy, residency, quota, then the first place that fits.
 
-use super::super::amount::in_words;
+use super::super::amount::in_words_for;
 use super::super::capacity::{Chance, Seat};
 use super::super::counter::{Counter, price_in_round};
 use super::super::message::{AskMode, ClassUpdate, Limits, TARGETS_MAX};
@@ -203,7 +203,7 @@ impl Provider {
             } else {
                 ReasonCode::NoCapacityNow
             };
-            let largest = in_words(&self.book.largest_fit(pool, class));
+            let largest = in_words_for(&self.book.largest_fit(pool, class), &each);
             let mut detail = format!("{}/{} has {largest} on its freest server", spec.name, target.class);
             if way.ranks > 1 {
                 detail = format!("{}/{} has no {} servers with room at once", spec.name, target.class, way.ranks);
