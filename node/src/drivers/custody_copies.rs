@@ -1,9 +1,8 @@
 //! Contents that a custodian keeps beside a task's record: its inputs while it is open, its results once it is closed.
 //!
-//! Copies are best effort and never hold a task up. A task whose contents are larger than [`COPIED_BYTES_MAX`] has them
-//! at its origin (inputs) or there and at whoever decided for it (results) alone, until somebody reads them;
-//! a submitter is told so. Inputs count as
-//! copied only once their custodians have confirmed it.
+//! Copies are best effort and never hold a task up. Beyond [`COPIED_BYTES_MAX`], inputs stay at the origin, whose submitter is
+//! told so, and results are copied to the origin only; `services/task_arrivals.rs` brings them to readers elsewhere. Inputs
+//! count as copied only once their custodians have confirmed it.
 
 use crate::drivers::negotiation::ResultFetcher;
 use consensus::custody::CustodyRecord;

@@ -216,7 +216,11 @@ impl TaskBoard {
     fn summary_of<'a>(&self, inner: &'a mut Inner, id: TaskId) -> &'a mut Summary {
         inner.summaries.entry(id).or_insert_with(|| match self.read_rows(id) {
             Ok(Some(task)) => inner.tasks.entry(id).or_insert(task).summary.clone(),
-            Ok(None) | Err(_) => Summary::default(),
+            Ok(None) => Summary::default(),
+            Err(error) => {
+                tracing::error!(task_id = %id, %error, "a task's rows cannot be read: its summary is begun anew");
+                Summary::default()
+            }
         })
     }
 
