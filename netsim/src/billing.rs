@@ -10,7 +10,7 @@ use consensus_billing::memory::MemoryStore;
 use consensus_billing::observation::TaskFacts;
 use consensus_billing::receipt::Message;
 use consensus_billing::run::{Run, Side};
-use consensus_billing::{Billing, Config, Identity, Observation, store};
+use consensus_billing::{Billing, Config, Identity, Observation, SettlementConfig, store};
 use consensus_core::negotiation::{Attempt, Record, RunNotice};
 use cpi::ids::{MemberId, TaskId};
 use ed25519_dalek::SigningKey;
@@ -75,6 +75,7 @@ impl World {
             answer_within_ms: 86_400_000,
             lease_margin_ms: self.config.lease_ttl_ms.saturating_sub(self.config.renew_every_ms),
             default_project: PROJECT.into(),
+            settlement: SettlementConfig::default(),
         };
         let keys: Vec<_> = (0..self.nodes.len()).map(|index| SigningKey::from_bytes(&[index as u8; 32])).collect();
         let regions = keys.iter().enumerate().map(|(index, key)| open(index, key, &config, MemoryStore::default()));

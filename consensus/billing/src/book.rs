@@ -1,9 +1,14 @@
 //! A write-back cache of sales and purchases. At a commit it derives ledger entries and indexes from each row's change.
 //!
-//! Memory holds the open runs, the runs touched since the last commit, and the balances.
+//! Memory holds the open runs, the runs touched since the last commit, the balances, the months and the payments.
 
-use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Transfer};
+use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Source, Transfer};
+use crate::month::{Month, MonthKey};
+use crate::payment::{PaymentKey, SignedPayment};
+use crate::period::Period;
+use crate::receipt::Receipt;
 use crate::run::{Purchase, Run, Sale, Side};
+use crate::statement::Item;
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -27,6 +32,8 @@ pub(crate) struct State {
     pub awaited: BTreeMap<MemberId, u64>,
     /// Members that have taken part in the exchange, and so are able to sign.
     pub signers: BTreeSet<MemberId>,
+    /// The last month that an operator has ended without waiting for its grace period.
+    pub ended: Option<Period>,
 }
 
 /// What the ledger and the indexes hold for a run.
@@ -37,16 +44,25 @@ struct Derived {
     is_disputed: bool,
     awaits: Option<MemberId>,
     position: Vec<Transfer>,
+    agreed: Option<Receipt>,
 }
 
 impl Derived {
     fn of(run: &Run) -> Self {
         let is_disputed = run.receipts().is_disputed();
-        Self { exists: true, is_live: run.is_live(), is_disputed, awaits: run.awaits(), position: run.position() }
+        Self {
+            exists: true,
+            is_live: run.is_live(),
+            is_disputed,
+            awaits: run.awaits(),
+            position: run.position(),
+            agreed: run.receipts().agreed().cloned(),
+        }
     }
 }
 
 pub(crate) struct Book<S> {
+    me: MemberId,
     pub store: S,
     pub state: State,
     stored_state: State,
@@ -56,10 +72,22 @@ pub(crate) struct Book<S> {
     /// Rows that were read since the last commit.
     loaded: Vec<Key>,
     balances: BTreeMap<BalanceKey, Balance>,
+    pub months: BTreeMap<MonthKey, Month>,
+    /// Months that changed since the last commit, with their position then.
+    changed_months: BTreeMap<MonthKey, Vec<Transfer>>,
+    /// The months of sales that need a statement, as of the last commit.
+    pub open_sales: BTreeSet<MonthKey>,
+    pub payments: BTreeMap<PaymentKey, SignedPayment>,
+    /// The payments that wait for the other party's signature.
+    pub open_payments: BTreeSet<PaymentKey>,
+    /// Staged for the next commit.
+    writes: Vec<Write>,
+    /// Staged likewise, each with the time that it belongs to if that is not the commit's.
+    transfers: Vec<(Source, Option<Timestamp>, Transfer)>,
 }
 
 impl<S: Store> Book<S> {
-    pub fn open(store: S) -> Result<Self, ReadError> {
+    pub fn open(me: MemberId, store: S) -> Result<Self, ReadError> {
         let state: State =
             store.get(Table::State, &[])?.map(|row| store::decode(&row)).transpose()?.unwrap_or_default();
         let mut runs = BTreeMap::new();
@@ -67,8 +95,28 @@ impl<S: Store> Book<S> {
             let key = store::parse_key(&key)?;
             runs.extend(store::run(&store, key)?.map(|run| (key, run)));
         }
-        let (balances, stored_state) = (store::balances(&store)?, state.clone());
-        Ok(Self { store, state, stored_state, runs, changed: BTreeMap::new(), loaded: Vec::new(), balances })
+        let (months, payments) = (store::months(&store)?, store::payments(&store)?);
+        let partners: BTreeSet<MemberId> = months.keys().map(|key| key.partner).collect();
+        let awaited = payments.iter().filter(|(_, payment)| payment.is_awaited_by(me));
+        let mut book = Self {
+            me,
+            stored_state: state.clone(),
+            state,
+            runs,
+            changed: BTreeMap::new(),
+            loaded: Vec::new(),
+            balances: store::balances(&store)?,
+            months,
+            changed_months: BTreeMap::new(),
+            open_sales: BTreeSet::new(),
+            open_payments: awaited.map(|(key, _)| key.clone()).collect(),
+            payments,
+            writes: Vec::new(),
+            transfers: Vec::new(),
+            store,
+        };
+        partners.into_iter().for_each(|partner| book.index_sales(partner));
+        Ok(book)
     }
 
     /// Brings a row into memory until the next commit, if it exists.
@@ -138,28 +186,109 @@ impl<S: Store> Book<S> {
         live.map(|(key, _)| key.0).collect()
     }
 
-    /// Returns all changes since the last commit. They must be written atomically.
-    pub fn commit(&mut self, now: Timestamp) -> Vec<Write> {
-        let (mut writes, mut entries) = (Vec::new(), Vec::new());
+    /// The last month that is closed with a partner. All earlier ones are closed too.
+    pub fn closed(&self, side: Side, partner: MemberId) -> Option<Period> {
+        let mut months = self.months.range(MonthKey::all(side, partner));
+        months.rfind(|(_, month)| month.agreed().is_some()).map(|(key, _)| key.period)
+    }
+
+    /// A month, which the next commit will write.
+    pub fn month_mut(&mut self, key: MonthKey) -> &mut Month {
+        let month = self.months.entry(key).or_default();
+        self.changed_months.entry(key).or_insert_with(|| month.position(key));
+        month
+    }
+
+    /// Adds or replaces a payment.
+    pub fn set_payment(&mut self, signed: SignedPayment) {
+        let key = signed.payment.key.clone();
+        let before = self.payments.get(&key).map(|known| known.position(self.me)).unwrap_or_default();
+        for transfer in ledger::difference(&before, &signed.position(self.me)) {
+            self.transfers.push((Source::Payment(key.clone()), Some(signed.payment.paid_at), transfer));
+        }
+        let value = Some(store::encode(&signed));
+        self.writes.push(Write { table: Table::Payments, key: store::encode(&key), value });
+        if signed.is_awaited_by(self.me) {
+            self.open_payments.insert(key.clone());
+        } else {
+            self.open_payments.remove(&key);
+        }
+        self.payments.insert(key, signed);
+    }
+
+    /// Derives the rows, transfers and monthly totals from the runs that have changed.
+    pub fn stage(&mut self) {
         for (key, before) in std::mem::take(&mut self.changed) {
             let Some(run) = self.runs.get(&key) else { continue };
             let after = Derived::of(run);
-            writes.push(Write { table: Table::Runs, key: store::key_bytes(&[], key), value: Some(store::encode(run)) });
-            index(&mut self.state, key, run, (&before, &after), &mut writes);
+            let value = Some(store::encode(run));
+            self.writes.push(Write { table: Table::Runs, key: store::key_bytes(&[], key), value });
+            index(&mut self.state, key, run, (&before, &after), &mut self.writes);
             for transfer in ledger::difference(&before.position, &after.position) {
                 let is_commitment = [&transfer.debit, &transfer.credit].contains(&&Account::Commitments);
                 let receipt = run.receipts().agreed().filter(|_| !is_commitment);
-                self.state.entries += 1;
-                entries.push(Entry {
-                    number: self.state.entries,
-                    written_at: now,
-                    effective_at: receipt.map_or(now, |receipt| receipt.until),
-                    run: key.0,
-                    receipt: receipt.map(|receipt| receipt.sequence),
-                    transfer,
-                });
+                let source = Source::Run(key.0, receipt.map(|receipt| receipt.sequence));
+                self.transfers.push((source, receipt.map(|receipt| receipt.until), transfer));
+            }
+            if before.agreed != after.agreed {
+                self.count(key, before.agreed.as_ref(), after.agreed.as_ref());
             }
             self.loaded.push(key);
+        }
+    }
+
+    /// Replaces a run's charges in the monthly totals and their index.
+    fn count(&mut self, key: Key, before: Option<&Receipt>, after: Option<&Receipt>) {
+        let (run, side) = key;
+        let mut listed: BTreeMap<Period, i128> = BTreeMap::new();
+        for (receipt, factor) in before.map(|it| (it, -1)).into_iter().chain(after.map(|it| (it, 1))) {
+            let (terms, currency) = (&receipt.terms, receipt.amount.currency().clone());
+            let item = Item { currency, pool: terms.pool.clone(), class: terms.class.clone() };
+            let partner = if side == Side::Provider { receipt.buyer } else { receipt.provider };
+            let other = if factor < 0 { after } else { before };
+            for charge in receipt.charges() {
+                *listed.entry(charge.period).or_default() += factor;
+                let is_same = |other: &Receipt| other.terms == *terms && other.charges().any(|it| it == charge);
+                if !other.is_some_and(is_same) {
+                    let month = MonthKey { side, partner, period: charge.period };
+                    self.month_mut(month).count(run, &item, &charge.sums, factor);
+                }
+            }
+        }
+        for (period, change) in listed.into_iter().filter(|(_, change)| *change != 0) {
+            let (key, value) = (store::key_bytes(&period.to_bytes(), key), (change > 0).then(Vec::new));
+            self.writes.push(Write { table: Table::Charges, key, value });
+        }
+    }
+
+    /// Lists the months after the last closed one in `open_sales`.
+    fn index_sales(&mut self, buyer: MemberId) {
+        self.open_sales.retain(|key| key.partner != buyer);
+        let months = self.months.range(MonthKey::all(Side::Provider, buyer)).rev();
+        let open = months.take_while(|(_, month)| month.agreed().is_none()).filter(|(_, month)| !month.is_empty());
+        self.open_sales.extend(open.map(|(key, _)| *key));
+    }
+
+    /// Returns all changes since the last commit. They must be written atomically.
+    pub fn commit(&mut self, now: Timestamp) -> Vec<Write> {
+        self.stage();
+        for (key, before) in std::mem::take(&mut self.changed_months) {
+            let Some(month) = self.months.get(&key) else { continue };
+            let at = month.agreed().map(|statement| statement.issued_at);
+            let transfers = ledger::difference(&before, &month.position(key));
+            self.transfers.extend(transfers.into_iter().map(|transfer| (Source::Statement(key), at, transfer)));
+            let value = (!month.is_empty()).then(|| store::encode(month));
+            self.writes.push(Write { table: Table::Months, key: store::encode(&key), value });
+            if key.side == Side::Provider {
+                self.index_sales(key.partner);
+            }
+        }
+        let mut writes = std::mem::take(&mut self.writes);
+        let mut entries = Vec::new();
+        for (source, at, transfer) in self.transfers.drain(..) {
+            self.state.entries += 1;
+            let (number, effective_at) = (self.state.entries, at.unwrap_or(now));
+            entries.push(Entry { number, written_at: now, effective_at, source, transfer });
         }
         for key in self.loaded.drain(..) {
             if self.runs.get(&key).is_some_and(|run| !run.is_live()) {

@@ -1,7 +1,7 @@
 //! The buyer's side: keeps its own record of each run, and judges receipts by it.
 
 use crate::book::Book;
-use crate::check::{Finding, check};
+use crate::check::{Finding, check, has_plausible_months};
 use crate::machine::{Config, SettleError};
 use crate::money::Money;
 use crate::observation::{Award, Ending, TaskFacts, TaskProgress};
@@ -126,10 +126,18 @@ impl Buyer {
                 Verdict::Outdated(Box::new(agreed.clone()))
             });
         }
+        let closed = book.closed(Side::Buyer, receipt.provider);
+        if !receipt.preserves(closed, purchase.receipts.agreed()) {
+            return Ok(agreed.clone().map_or(Verdict::Later, |agreed| Verdict::Outdated(Box::new(agreed))));
+        }
         if purchase.is_approved && open.as_ref().is_some_and(|open| open.receipt == *receipt) {
             return Ok(Verdict::Accept);
         }
-        Ok(match check(purchase, receipt, now, self.config.tolerance_ms) {
+        let finding = match has_plausible_months(purchase, receipt, closed, &self.config.settlement.calendar, now) {
+            true => check(purchase, receipt, now, self.config.tolerance_ms),
+            false => Finding::Wrong(Ground::Period),
+        };
+        Ok(match finding {
             Finding::Correct => Verdict::Accept,
             Finding::TooEarly => Verdict::Later,
             Finding::Wrong(ground) => {

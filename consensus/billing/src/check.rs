@@ -1,8 +1,10 @@
 //! The buyer's check of a receipt against the award and its own record of the run.
 
 use crate::observation::Award;
+use crate::period::{Calendar, Period};
 use crate::receipt::{Ground, Receipt};
 use crate::run::Purchase;
+use crate::settlement::CALENDAR_SKEW_MS;
 use consensus_core::time::Timestamp;
 
 /// Besides the configured tolerance, clocks may run at rates that differ by one part in this many.
@@ -42,6 +44,22 @@ pub(crate) fn check(purchase: &Purchase, receipt: &Receipt, now: Timestamp, tole
         return Finding::Wrong(Ground::Time);
     }
     Finding::Correct
+}
+
+/// Whether the receipt charges only months from the award to now, and no open one more than the whole run. A provider
+/// that has closed the current month early charges the next.
+pub(crate) fn has_plausible_months(
+    purchase: &Purchase,
+    receipt: &Receipt,
+    closed: Option<Period>,
+    calendar: &Calendar,
+    now: Timestamp,
+) -> bool {
+    let awarded_at = purchase.award.as_ref().map_or(0, |award| award.at.0);
+    let first = calendar.period_of(Timestamp(awarded_at.saturating_sub(CALENDAR_SKEW_MS)));
+    let last = calendar.period_of(Timestamp(now.0 + CALENDAR_SKEW_MS)).next();
+    let mut open = receipt.marks().filter(|mark| Some(mark.period) > closed);
+    open.all(|mark| (first..=last).contains(&mark.period) && mark.amount_micro <= receipt.amount.micro())
 }
 
 /// The longest that the run can have taken: from its award to its end, and no longer than its provider reported.

@@ -1,7 +1,9 @@
 //! The append-only double-entry ledger. Every entry moves one amount between two accounts, so debits equal credits by
 //! construction. Nothing is ever changed: a lower amount is a new entry in the opposite direction.
 
-use crate::money::{Currency, Money};
+use crate::money::{Currency, MICRO_MAX, Money};
+use crate::month::MonthKey;
+use crate::payment::PaymentKey;
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
@@ -23,6 +25,14 @@ pub enum Account {
     Unconfirmed(SmolStr),
     /// The counterpart of all reserved and unconfirmed amounts.
     Commitments,
+    /// Tax on invoices. A credit balance is tax that this region has charged beyond what it was charged.
+    Tax,
+    /// Volume rebates. A debit balance is what this region has granted beyond what it was granted.
+    Rebates,
+    /// Differences between agreed statements and this region's own receipts.
+    Adjustments,
+    /// Payments. A debit balance is what this region has received beyond what it has paid.
+    Cash,
 }
 
 impl Account {
@@ -46,6 +56,26 @@ pub struct Transfer {
     pub amount: Money,
 }
 
+impl Transfer {
+    /// Moves `micro` millionths, the other way if negative, and at most the largest amount. `None` for zero.
+    pub(crate) fn signed(debit: Account, credit: Account, micro: i128, currency: Currency) -> Option<Self> {
+        let (debit, credit) = if micro < 0 { (credit, debit) } else { (debit, credit) };
+        let amount = Money::new(micro.abs().min(MICRO_MAX.into()), currency).ok()?;
+        (micro != 0).then_some(Self { debit, credit, amount })
+    }
+}
+
+/// What caused an entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// A run, with the sequence number of its receipt if one caused the entry.
+    Run(RunId, Option<u64>),
+    /// A month's statement.
+    Statement(MonthKey),
+    /// A payment.
+    Payment(PaymentKey),
+}
+
 /// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -53,12 +83,10 @@ pub struct Entry {
     pub number: u64,
     /// When it was written.
     pub written_at: Timestamp,
-    /// The time that it belongs to: that of its receipt, or else `written_at`.
+    /// The time that it belongs to: that of its receipt, statement or payment, or else `written_at`.
     pub effective_at: Timestamp,
-    /// The run that caused it.
-    pub run: RunId,
-    /// The sequence number of the receipt that caused it, if one did.
-    pub receipt: Option<u64>,
+    /// What caused it.
+    pub source: Source,
     /// What it moves.
     pub transfer: Transfer,
 }

@@ -8,26 +8,36 @@
 //! A receipt covers its run from the start, and replaces the run's earlier receipts. The ledger posts the difference
 //! between a run's state before and after a change. Together these make lost, repeated and reordered messages harmless.
 //!
+//! Agreed receipts add up to a [`month::Month`] for each partner. A [`statement::Statement`] that both sign closes it,
+//! and is settled by [`payment`]s.
+//!
 //! Billing only observes placement ([`Observation`]) and has no way to affect it. A run in the buyer's own region is a
 //! sale and a purchase at one node, and takes the same path.
 
 mod book;
 mod buyer;
 mod check;
+pub mod debt;
 pub mod ledger;
 mod machine;
 pub mod memory;
 mod meter;
 pub mod money;
+pub mod month;
 pub mod observation;
+pub mod payment;
+pub mod period;
 pub mod proof;
 pub mod rating;
 pub mod receipt;
 pub mod run;
 mod seller;
+mod settlement;
+pub mod statement;
 pub mod store;
 #[cfg(test)]
 mod tests;
 
 pub use machine::{Billing, Commit, Config, Counts, Identity, ReceiveError, SettleError};
 pub use observation::Observation;
+pub use settlement::{DAY_MS, SettlementConfig};

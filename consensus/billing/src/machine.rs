@@ -1,13 +1,17 @@
-//! The billing state machine of one node. It authenticates messages, and passes inputs to the seller and the buyer.
+//! The billing state machine of one node. It authenticates messages, and passes inputs to seller, buyer and settlement.
 
 use crate::book::Book;
 use crate::buyer::Buyer;
 use crate::money::{Money, MoneyError};
+use crate::month::MonthKey;
 use crate::observation::Observation;
+use crate::payment::{self, Payment, PaymentKey, REFERENCE_BYTES_MAX};
+use crate::period::Period;
 use crate::proof::{Hash, Role, Signature, Tree};
 use crate::receipt::{Batch, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
 use crate::run::Side;
 use crate::seller::Seller;
+use crate::settlement::{self, Settlement, SettlementConfig};
 use crate::store::{ReadError, Store, Write};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
@@ -28,6 +32,8 @@ pub struct Config {
     pub lease_margin_ms: u64,
     /// The project that is charged for a run of an unknown task.
     pub default_project: SmolStr,
+    /// Months, statements and tax.
+    pub settlement: SettlementConfig,
 }
 
 /// Who this node is.
@@ -42,7 +48,11 @@ pub struct Identity {
 
 impl Identity {
     pub(crate) fn sign(&self, role: Role, tree: &Tree) -> Signature {
-        Signature::new(&self.key, role, &self.federation, tree.root())
+        self.sign_hash(role, tree.root())
+    }
+
+    pub(crate) fn sign_hash(&self, role: Role, hash: &Hash) -> Signature {
+        Signature::new(&self.key, role, &self.federation, hash)
     }
 }
 
@@ -71,7 +81,7 @@ pub enum ReceiveError {
     #[error("the message is empty or exceeds a size limit")]
     Size,
     /// It was sent by or meant for someone else. Nothing changed.
-    #[error("a receipt names other parties than the sender and the recipient")]
+    #[error("the message names other parties than the sender and the recipient")]
     Parties,
     /// It may name a run twice. Nothing changed.
     #[error("the receipts are not in the order of their runs")]
@@ -84,7 +94,7 @@ pub enum ReceiveError {
     Read(#[from] ReadError),
 }
 
-/// Why a correction or an approval was refused. Nothing changed.
+/// Why an operator's decision was refused. Nothing changed.
 #[derive(Debug, thiserror::Error)]
 pub enum SettleError {
     /// No sale to correct.
@@ -102,6 +112,33 @@ pub enum SettleError {
     /// The note is missing or too long.
     #[error("the note must have 1 to {NOTE_BYTES_MAX} bytes")]
     Note,
+    /// The month to close has not begun.
+    #[error("that month has not begun; the current one is {0}")]
+    FuturePeriod(Period),
+    /// No statement to approve.
+    #[error("this region has received no statement from that provider for that month")]
+    NoStatement,
+    /// The approval is for an earlier draft.
+    #[error("the provider has replaced that statement; review the new one")]
+    OtherStatement,
+    /// The payment is not valid.
+    #[error(
+        "a payment is between this region and another, and needs an amount above zero and a reference of 1 to \
+         {REFERENCE_BYTES_MAX} bytes without control characters"
+    )]
+    Payment,
+    /// The reference is taken.
+    #[error("that reference is already used for a payment of {0}")]
+    ReferenceUsed(Money),
+    /// A rejected payment cannot be claimed again.
+    #[error("the payee rejected the payment with that reference; only the payee can still confirm it")]
+    PaymentRejected,
+    /// A received payment cannot be rejected.
+    #[error("the payment is signed as received; to undo it, record a payment in the opposite direction")]
+    PaymentReceived,
+    /// No claim to decide.
+    #[error("no payment to this region has that payer and reference")]
+    NoClaim,
     /// The amount is not valid.
     #[error(transparent)]
     Amount(#[from] MoneyError),
@@ -119,14 +156,16 @@ pub struct Billing<S> {
     book: Book<S>,
     seller: Seller,
     buyer: Buyer,
+    settlement: Settlement,
     replies: Vec<(MemberId, Message)>,
 }
 
 impl<S: Store> Billing<S> {
     /// Loads the open runs and the balances.
     pub fn open(identity: Identity, config: Config, store: S) -> Result<Self, ReadError> {
+        let (book, settlement) = (Book::open(identity.me, store)?, Settlement::new(config.settlement.clone()));
         let (seller, buyer) = (Seller::new(identity.me, config.clone()), Buyer { me: identity.me, config });
-        Ok(Self { identity, book: Book::open(store)?, seller, buyer, replies: Vec::new() })
+        Ok(Self { identity, book, seller, buyer, settlement, replies: Vec::new() })
     }
 
     /// Applies an observation that was made at `at`.
@@ -196,6 +235,12 @@ impl<S: Store> Billing<S> {
                 }
                 self.seller.answered(now, from);
             }
+            Message::Statement(signed) => {
+                self.settlement.receive(&mut self.book, &self.identity, now, (from, *signed), &owns)?;
+            }
+            Message::Payment(signed) => {
+                self.replies.extend(payment::receive(&mut self.book, &self.identity, from, *signed, &owns)?);
+            }
         }
         self.book.state.signers.insert(from);
         Ok(())
@@ -220,6 +265,15 @@ impl<S: Store> Billing<S> {
             let (provider, buyer) = (receipts.proof(index, batch.signature), Some(answers.proof(index, signature)));
             Buyer::record(&mut self.book, SignedReceipt { receipt: receipt.clone(), provider, buyer, objection });
         }
+        // A provider that charges a closed month has missed its statement's countersignature, or has lost it.
+        let closed = self.book.closed(Side::Buyer, from);
+        let is_late = |(receipt, verdict): (&Receipt, &Verdict)| {
+            matches!(verdict, Verdict::Later | Verdict::Outdated(_))
+                && receipt.marks().any(|mark| Some(mark.period) <= closed)
+        };
+        if batch.receipts.iter().zip(&verdicts).any(is_late) {
+            self.replies.extend(settlement::last_agreed(&self.book, &self.identity, from));
+        }
         self.replies.push((from, Message::Verdicts { batch, verdicts, signature }));
         Ok(())
     }
@@ -234,20 +288,52 @@ impl<S: Store> Billing<S> {
         Buyer::approve(&mut self.book, run, amount)
     }
 
+    /// As the provider, closes all months up to `period` without waiting for their grace period. If that is the current
+    /// month, later usage is charged in the next.
+    pub fn close(&mut self, now: Timestamp, period: Period) -> Result<(), SettleError> {
+        self.settlement.close(&mut self.book, now, period)?;
+        self.seller.watch(&mut self.book, now);
+        Ok(())
+    }
+
+    /// As the buyer, countersigns the disputed statement that `provider` issued at `issued_at`.
+    pub fn approve_statement(
+        &mut self,
+        provider: MemberId,
+        period: Period,
+        issued_at: Timestamp,
+    ) -> Result<(), SettleError> {
+        let key = MonthKey { side: Side::Buyer, partner: provider, period };
+        self.replies.extend(self.settlement.approve(&mut self.book, &self.identity, key, issued_at)?);
+        Ok(())
+    }
+
+    /// Records a payment that this region made or received. Repeating it changes nothing.
+    pub fn record_payment(&mut self, now: Timestamp, payment: Payment) -> Result<(), SettleError> {
+        payment::record(&mut self.book, &self.identity, payment).map(|()| self.settlement.send_at(now))
+    }
+
+    /// As the payee, confirms or rejects a payment that the payer has recorded.
+    pub fn decide_payment(&mut self, now: Timestamp, key: &PaymentKey, is_received: bool) -> Result<(), SettleError> {
+        payment::decide(&mut self.book, &self.identity, key, is_received).map(|()| self.settlement.send_at(now))
+    }
+
     /// Checkpoints the meters, issues interim receipts and repeats unanswered ones.
     pub fn handle_timeout(&mut self, now: Timestamp) -> Result<(), ReadError> {
         self.seller.handle_timeout(&mut self.book, now)
     }
 
-    /// When to call [`Self::handle_timeout`]. Valid after a commit.
+    /// When to call [`Self::handle_timeout`] and [`Self::commit`]. Valid after a commit.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
-        self.seller.poll_timeout(&self.book)
+        self.seller.poll_timeout(&self.book).into_iter().chain(self.settlement.poll_timeout(&self.book)).min()
     }
 
-    /// Signs the new receipts, posts to the ledger, and returns what to write and send.
+    /// Signs the new receipts and due statements, posts to the ledger, and returns what to write and send.
     pub fn commit(&mut self, now: Timestamp) -> Commit {
         let mut messages = std::mem::take(&mut self.replies);
         self.seller.sign(&mut self.book, &self.identity, now, &mut messages);
+        self.book.stage();
+        self.settlement.step(&mut self.book, &self.identity, now, &mut messages);
         let writes = self.book.commit(now);
         self.seller.arm_retries(&self.book, now);
         Commit { writes, messages }

@@ -20,6 +20,10 @@ pub type Hash = [u8; 32];
 pub(crate) enum Role {
     Provider = 0,
     Buyer = 1,
+    StatementProvider = 2,
+    StatementBuyer = 3,
+    Payer = 4,
+    Payee = 5,
 }
 
 pub(crate) fn leaf(item: &impl Serialize) -> Hash {
@@ -30,7 +34,7 @@ fn parent(left: &Hash, right: &Hash) -> Hash {
     Sha256::new().chain_update([INNER]).chain_update(left).chain_update(right).finalize().into()
 }
 
-/// A signature over a Merkle root.
+/// A signature over a Merkle root, or over the hash of a single document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     /// The signer's ed25519 key.

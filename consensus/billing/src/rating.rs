@@ -51,6 +51,9 @@ pub enum FreeReason {
 }
 
 impl FreeReason {
+    /// All reasons, in the order of their declaration.
+    pub const ALL: [Self; 5] = [Self::Staging, Self::Frozen, Self::Unmetered, Self::Superseded, Self::ProviderFault];
+
     /// The stable name used in the API.
     pub fn name(self) -> &'static str {
         match self {
@@ -88,6 +91,11 @@ impl Usage {
     /// The time that is charged.
     pub fn billed_ms(&self) -> u64 {
         if self.waived.is_some() { 0 } else { self.running_ms }
+    }
+
+    /// The whole time that is covered.
+    pub fn total_ms(&self) -> u64 {
+        [self.staging_ms, self.frozen_ms, self.unmetered_ms].into_iter().fold(self.running_ms, u64::saturating_add)
     }
 
     /// The time that is not charged, by reason.

@@ -1,9 +1,12 @@
-//! Receipts, the buyer's verdicts on them, and the two messages that carry them.
+//! Receipts, the buyer's verdicts on them, and the messages that carry them.
 
-use crate::money::Money;
+use crate::money::{MICRO_MAX, Money};
 use crate::observation::{Award, Ending};
+use crate::payment::SignedPayment;
+use crate::period::{MARKS_MAX, Mark, Period};
 use crate::proof::{self, Hash, Proof, Role, Signature};
 use crate::rating::{Terms, Usage};
+use crate::statement::SignedStatement;
 use consensus_core::codec::{self, CodecError};
 use consensus_core::negotiation::CURRENCY_BYTES_MAX;
 use consensus_core::time::Timestamp;
@@ -19,7 +22,7 @@ pub const NOTE_BYTES_MAX: usize = 400;
 /// Maximum size of an encoded message: a full batch in which every verdict holds another receipt.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a pool's or class's name, as in negotiation.
-const NAME_BYTES_MAX: usize = 128;
+pub(crate) const NAME_BYTES_MAX: usize = 128;
 const VERSION: u8 = 1;
 
 /// The kind of a receipt.
@@ -56,6 +59,10 @@ pub struct Receipt {
     pub amount: Money,
     /// The end of the time covered, by the provider's clock. Both ledgers date their entries by it.
     pub until: Timestamp,
+    /// The month that is charged for what `earlier` does not cover.
+    pub period: Period,
+    /// The run's totals at the end of its earlier months, oldest first.
+    pub earlier: Vec<Mark>,
 }
 
 impl Receipt {
@@ -77,6 +84,9 @@ impl Receipt {
         self.terms.is_bounded()
             && self.amount.currency().as_str().len() <= CURRENCY_BYTES_MAX
             && self.sequence < u64::from(u32::MAX)
+            && self.earlier.len() <= MARKS_MAX
+            && self.earlier.iter().all(|mark| mark.amount_micro <= MICRO_MAX)
+            && self.marks().is_sorted_by(|a, b| a.period < b.period)
             && !matches!(&self.kind, Kind::Correction(note) if note.len() > NOTE_BYTES_MAX)
     }
 }
@@ -102,6 +112,8 @@ pub enum Ground {
     RunLost,
     /// A correction exceeds what the buyer accepts without an operator's approval.
     NeedsApproval,
+    /// It charges a month in which the run did not take place, or one month more than the whole run.
+    Period,
 }
 
 impl Ground {
@@ -114,6 +126,7 @@ impl Ground {
             Self::Time => "time",
             Self::RunLost => "run_lost",
             Self::NeedsApproval => "needs_approval",
+            Self::Period => "period",
         }
     }
 }
@@ -210,7 +223,7 @@ pub struct Batch {
     pub signature: Signature,
 }
 
-/// A message of the receipt exchange.
+/// A message between two regions' billing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// Provider to buyer. Repeated until each receipt is countersigned.
@@ -224,6 +237,10 @@ pub enum Message {
         /// The buyer's signature over the Merkle root of the verdicts.
         signature: Signature,
     },
+    /// From the provider without a response, and back from the buyer with one.
+    Statement(Box<SignedStatement>),
+    /// Between payer and payee, until both have signed.
+    Payment(Box<SignedPayment>),
 }
 
 impl Message {
@@ -238,7 +255,11 @@ impl Message {
     }
 
     pub(crate) fn is_bounded(&self) -> bool {
-        let (Self::Receipts(batch) | Self::Verdicts { batch, .. }) = self;
+        let batch = match self {
+            Self::Receipts(batch) | Self::Verdicts { batch, .. } => batch,
+            Self::Statement(signed) => return signed.is_bounded(),
+            Self::Payment(signed) => return signed.payment.is_bounded(),
+        };
         let is_bounded = |verdict: &Verdict| match verdict {
             Verdict::Object(objection) => objection.award.as_ref().is_none_or(|award| award.terms.is_bounded()),
             Verdict::Outdated(signed) => signed.receipt.is_bounded(),
@@ -247,10 +268,10 @@ impl Message {
         (1..=BATCH_MAX).contains(&batch.receipts.len())
             && batch.receipts.iter().all(Receipt::is_bounded)
             && match self {
-                Self::Receipts(_) => true,
                 Self::Verdicts { verdicts, .. } => {
                     verdicts.len() == batch.receipts.len() && verdicts.iter().all(is_bounded)
                 }
+                _ => true,
             }
     }
 }

@@ -4,6 +4,7 @@ use crate::ledger::{Account, Transfer};
 use crate::meter::{Meter, Phase};
 use crate::money::{MICRO_MAX, Money};
 use crate::observation::{Award, Ending};
+use crate::period::{Mark, Period};
 use crate::rating::{Terms, Usage};
 use crate::receipt::{Receipt, SignedReceipt};
 use consensus_core::time::Timestamp;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 /// A node's part in a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Side {
     /// It ran it.
     Provider = 0,
@@ -90,6 +91,10 @@ pub struct Sale {
     pub(crate) may_be_lost: bool,
     /// When the open receipt was issued.
     pub(crate) issued_at: Timestamp,
+    /// The month in which the meter runs, or stopped.
+    pub(crate) period: Period,
+    /// The meter's readings at the end of its earlier months.
+    pub(crate) marks: Vec<Mark>,
 }
 
 impl Sale {
@@ -101,6 +106,25 @@ impl Sale {
     /// Whether the meter has stopped.
     pub fn is_ended(&self) -> bool {
         self.meter.phase == Phase::Stopped
+    }
+
+    /// Divides a new receipt among the months. Those up to `closed` stay as they were agreed; if the run ended in one of
+    /// them, the difference is charged in `current`.
+    pub(crate) fn allocate(&self, receipt: &mut Receipt, closed: Option<Period>, current: Period) {
+        let period = match closed {
+            Some(closed) if closed >= self.period.min(current) => current.max(closed.next()),
+            _ => self.period.min(current),
+        };
+        let agreed = self.receipts.agreed().into_iter().flat_map(Receipt::marks);
+        let metered = self.marks.iter().filter(|mark| Some(mark.period) > closed && mark.period < period);
+        // A waiver or a correction also lowers the months that are still open.
+        let (usage, amount_micro) = (receipt.usage, receipt.amount.micro());
+        let limit = |mark: &Mark| match mark.amount_micro > amount_micro || mark.usage.billed_ms() > usage.billed_ms() {
+            true => Mark { usage, amount_micro, ..*mark },
+            false => *mark,
+        };
+        receipt.earlier = agreed.filter(|mark| Some(mark.period) <= closed).chain(metered.map(limit)).collect();
+        receipt.period = period;
     }
 }
 

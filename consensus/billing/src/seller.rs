@@ -5,6 +5,7 @@ use crate::machine::{Config, Identity, SettleError};
 use crate::meter::{Meter, Phase};
 use crate::money::Money;
 use crate::observation::Observation;
+use crate::period::{Mark, Period};
 use crate::proof::{Role, Tree};
 use crate::rating::FreeReason;
 use crate::receipt::{BATCH_MAX, Batch, Ground, Kind, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
@@ -37,18 +38,65 @@ pub(crate) struct Seller {
     unsigned: BTreeMap<RunId, Receipt>,
     retries: BTreeMap<MemberId, Retry>,
     checkpoint_at: Timestamp,
+    /// The month that the running meters were last moved to.
+    period: Option<Period>,
 }
 
 impl Seller {
     pub fn new(me: MemberId, config: Config) -> Self {
-        Self { me, config, unsigned: BTreeMap::new(), retries: BTreeMap::new(), checkpoint_at: Timestamp(0) }
+        Self {
+            me,
+            config,
+            unsigned: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            checkpoint_at: Timestamp(0),
+            period: None,
+        }
+    }
+
+    /// The month that usage at `now` is charged in.
+    fn current(&self, book: &Book<impl Store>, now: Timestamp) -> Period {
+        let period = self.config.settlement.calendar.period_of(now);
+        book.state.ended.map_or(period, |ended| period.max(ended.next()))
+    }
+
+    /// If a month has ended, reads the running meters at its end and issues a receipt for each.
+    fn end_month(&mut self, book: &mut Book<impl Store>, now: Timestamp, certain_until: Timestamp) {
+        let current = self.current(book, now);
+        if self.period.replace(current) == Some(current) {
+            return;
+        }
+        for run in book.live(Side::Provider).collect::<Vec<_>>() {
+            let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_ended()) else { continue };
+            // The clock may have been set back.
+            sale.marks.retain(|mark| mark.period < current);
+            let (mut period, marked) = (std::mem::replace(&mut sale.period, current), sale.marks.len());
+            while period < current {
+                let (until, mut meter) = (self.config.settlement.calendar.end(period).min(now), sale.meter);
+                if sale.freezes && until > certain_until {
+                    meter.skip(certain_until, until);
+                }
+                let usage = meter.reading(until);
+                if let (1.., Ok(amount)) = (usage.running_ms, sale.terms.rate(&usage)) {
+                    sale.marks.push(Mark { period, until, usage, amount_micro: amount.micro() });
+                }
+                period = period.next();
+            }
+            if sale.marks.len() > marked {
+                if sale.freezes && now > certain_until {
+                    sale.meter.skip(certain_until, now);
+                }
+                self.issue(run, sale, Kind::Interim, now);
+            }
+        }
     }
 
     /// Notes that the node is running at `now`. After an outage, a run that freezes without its lease is charged only
     /// for as long as the lease was certain to last.
-    pub fn watch(&self, book: &mut Book<impl Store>, now: Timestamp) {
+    pub fn watch(&mut self, book: &mut Book<impl Store>, now: Timestamp) {
         let certain_until = Timestamp(book.state.alive_at.0 + CHECKPOINT_MS + self.config.lease_margin_ms);
         book.state.alive_at = book.state.alive_at.max(now);
+        self.end_month(book, now, certain_until);
         if now <= certain_until {
             return;
         }
@@ -86,6 +134,8 @@ impl Seller {
                         is_settled: false,
                         may_be_lost: false,
                         issued_at: at,
+                        period: self.current(book, at),
+                        marks: Vec::new(),
                     };
                     book.insert((run, Side::Provider), Run::Sale(Box::new(sale)));
                 }
@@ -133,8 +183,10 @@ impl Seller {
     fn queue(&mut self, run: RunId, sale: &Sale, kind: Kind, amount: Money, until: Timestamp) {
         let sequence = sale.receipts.latest().map_or(0, |latest| latest.receipt.sequence) + 1;
         let (provider, buyer, terms, usage) = (self.me, sale.buyer, sale.terms.clone(), sale.usage(until));
+        // The months are allocated when the receipt is signed.
+        let (quantity, period, earlier) = (sale.quantity, sale.period, Vec::new());
         let receipt =
-            Receipt { run, sequence, kind, provider, buyer, terms, quantity: sale.quantity, usage, amount, until };
+            Receipt { run, sequence, kind, provider, buyer, terms, quantity, usage, amount, until, period, earlier };
         self.unsigned.insert(run, receipt);
     }
 
@@ -292,11 +344,22 @@ impl Seller {
         out: &mut Vec<(MemberId, Message)>,
     ) {
         let mut by_buyer: BTreeMap<MemberId, Vec<Receipt>> = BTreeMap::new();
-        for receipt in std::mem::take(&mut self.unsigned).into_values() {
+        let current = self.current(book, now);
+        for mut receipt in std::mem::take(&mut self.unsigned).into_values() {
+            let Some(sale) = book.sale(receipt.run) else { continue };
+            let closed = book.closed(Side::Provider, receipt.buyer);
+            let is_repeat = sale.receipts.open.as_ref().is_some_and(|open| open.receipt == receipt);
+            // A receipt that was still open when its month closed is issued again for a later one.
+            if !is_repeat || !receipt.preserves(closed, sale.receipts.agreed()) {
+                receipt.sequence += u64::from(is_repeat);
+                sale.allocate(&mut receipt, closed, current);
+            }
             by_buyer.entry(receipt.buyer).or_default().push(receipt);
         }
         for (buyer, receipts) in by_buyer {
-            for receipts in receipts.chunks(BATCH_MAX) {
+            // Receipts of runs that have lasted for years are larger.
+            let marks = receipts.iter().map(|receipt| receipt.earlier.len()).max().unwrap_or(0);
+            for receipts in receipts.chunks((BATCH_MAX / (1 + marks / 8)).max(1)) {
                 let tree = Tree::new(receipts.iter().map(Receipt::hash).collect());
                 let signature = me.sign(Role::Provider, &tree);
                 for (index, receipt) in receipts.iter().enumerate() {

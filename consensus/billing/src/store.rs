@@ -1,7 +1,10 @@
 //! Billing's tables, their keys and encodings, and queries over them. The driver supplies ordered key-value storage.
 
 use crate::ledger::{Balance, BalanceKey, Entry};
+use crate::month::{Month, MonthKey};
 use crate::observation::TaskFacts;
+use crate::payment::{PaymentKey, SignedPayment};
+use crate::period::Period;
 use crate::run::{Run, Side};
 use consensus_core::codec;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
@@ -31,6 +34,12 @@ pub enum Table {
     Balances,
     /// One row of counters.
     State,
+    /// Totals and statements, by side, partner and month.
+    Months,
+    /// Index of the runs whose agreed receipt has a charge in a month, by month.
+    Charges,
+    /// Payments, by payer, payee and reference.
+    Payments,
 }
 
 /// A failure to read or decode a row.
@@ -157,6 +166,45 @@ pub fn entries(store: &impl Store, mut after: u64, limit: usize) -> Result<Vec<E
 
 /// Reads all balances.
 pub fn balances(store: &impl Store) -> Result<BTreeMap<BalanceKey, Balance>, ReadError> {
-    let rows = store.scan(Table::Balances, &[], usize::MAX)?;
+    all(store, Table::Balances)
+}
+
+/// Reads all months.
+pub fn months(store: &impl Store) -> Result<BTreeMap<MonthKey, Month>, ReadError> {
+    all(store, Table::Months)
+}
+
+/// Reads one month.
+pub fn month(store: &impl Store, key: MonthKey) -> Result<Option<Month>, ReadError> {
+    store.get(Table::Months, &encode(&key))?.map(|bytes| decode(&bytes)).transpose()
+}
+
+/// Reads all payments.
+pub fn payments(store: &impl Store) -> Result<BTreeMap<PaymentKey, SignedPayment>, ReadError> {
+    all(store, Table::Payments)
+}
+
+/// Reads up to `limit` sales and purchases that have a charge in `period`, from the key that follows `after` upwards.
+pub fn charged_runs(
+    store: &impl Store,
+    period: Period,
+    after: Option<Key>,
+    limit: usize,
+) -> Result<Vec<(Key, Run)>, ReadError> {
+    let prefix = period.to_bytes();
+    let from = after.map_or_else(|| prefix.to_vec(), |after| [key_bytes(&prefix, after), vec![0]].concat());
+    let mut runs = Vec::new();
+    for (key, _) in store.scan(Table::Charges, &from, limit)?.iter().take_while(|(key, _)| key.starts_with(&prefix)) {
+        let key = parse_key(key)?;
+        runs.extend(run(store, key)?.map(|run| (key, run)));
+    }
+    Ok(runs)
+}
+
+fn all<K: DeserializeOwned + Ord, V: DeserializeOwned>(
+    store: &impl Store,
+    table: Table,
+) -> Result<BTreeMap<K, V>, ReadError> {
+    let rows = store.scan(table, &[], usize::MAX)?;
     rows.iter().map(|(key, value)| Ok((decode(key)?, decode(value)?))).collect()
 }

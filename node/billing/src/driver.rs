@@ -4,9 +4,11 @@
 use crate::inbox::{Decision, Inbox, Input, Reply, now};
 use crate::service::Accounts;
 use crate::store::NodeStore;
+use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
+use consensus_billing::statement::Party;
 use consensus_billing::store::ReadError;
-use consensus_billing::{Billing, Commit, Config, Identity, SettleError};
+use consensus_billing::{Billing, Commit, Config, DAY_MS, Identity, SettleError, SettlementConfig};
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
 use node_api::access::DEFAULT_PROJECT;
@@ -57,6 +59,7 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
         answer_within_ms: section.answer_within_s * 1000,
         lease_margin_ms: negotiation.lease_ttl_ms.saturating_sub(negotiation.lease_renew_ms),
         default_project: DEFAULT_PROJECT.into(),
+        settlement: settlement_config(config),
     };
     let gauge = |name: &str, help: &str| {
         let gauge = Gauge::default();
@@ -96,6 +99,24 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
         inbox.close();
     };
     (accounts, run)
+}
+
+fn settlement_config(config: &NodeConfig) -> SettlementConfig {
+    let section = config.billing.clone();
+    let ppm = |percent: f64| (percent * 10_000.0).round() as u32;
+    SettlementConfig {
+        calendar: Calendar(section.zone()),
+        grace_ms: section.grace_days * DAY_MS,
+        payment_ms: section.payment_days * DAY_MS,
+        tax_ppm: ppm(section.tax_percent),
+        tax_ppm_max: ppm(section.tax_percent_max),
+        party: Party {
+            name: section.legal_name,
+            tax_id: section.tax_id,
+            address: section.address,
+            bank_account: section.bank_account,
+        },
+    }
 }
 
 async fn drive(
@@ -189,10 +210,16 @@ impl Driver {
                     Err(error) => tracing::warn!(member = %from, %error, "failed to decode a billing message"),
                 }
             }
-            Input::Decided(run, decision, reply) => {
+            Input::Decided(decision, reply) => {
                 let result = match decision {
-                    Decision::Correct(amount, note) => self.billing.correct(now(), run, amount, &note),
-                    Decision::Approve(amount) => self.billing.approve(run, &amount),
+                    Decision::Correct(run, amount, note) => self.billing.correct(now(), run, amount, &note),
+                    Decision::Approve(run, amount) => self.billing.approve(run, &amount),
+                    Decision::Close(period) => self.billing.close(now(), period),
+                    Decision::ApproveStatement(provider, period, issued_at) => {
+                        self.billing.approve_statement(provider, period, issued_at)
+                    }
+                    Decision::RecordPayment(payment) => self.billing.record_payment(now(), payment),
+                    Decision::DecidePayment(key, is_received) => self.billing.decide_payment(now(), &key, is_received),
                 };
                 self.unsent.replies.push((reply, result));
             }

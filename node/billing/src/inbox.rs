@@ -3,6 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_billing::money::Money;
+use consensus_billing::payment::{Payment, PaymentKey};
+use consensus_billing::period::Period;
 use consensus_billing::{Observation, SettleError};
 use consensus_core::negotiation::{Attempt, Record, Restored, RunNotice};
 use consensus_core::time::Timestamp;
@@ -18,10 +20,16 @@ const INPUTS_MAX: usize = 1 << 19;
 /// Maximum queued messages and their total size. Providers repeat what is dropped.
 const FRAMES_MAX: (usize, usize) = (4_096, 32 << 20);
 
-/// An operator's decision on a run's amount.
+/// An operator's decision.
 pub(crate) enum Decision {
-    Correct(Money, String),
-    Approve(Money),
+    Correct(Attempt, Money, String),
+    Approve(Attempt, Money),
+    Close(Period),
+    /// The provider, the month, and when the statement was issued.
+    ApproveStatement(MemberId, Period, Timestamp),
+    RecordPayment(Payment),
+    /// The payment, and whether it was received.
+    DecidePayment(PaymentKey, bool),
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<(), SettleError>>;
@@ -29,7 +37,7 @@ pub(crate) type Reply = oneshot::Sender<Result<(), SettleError>>;
 pub(crate) enum Input {
     Observed(Timestamp, Observation),
     Frame(MemberId, Bytes),
-    Decided(Attempt, Decision, Reply),
+    Decided(Decision, Reply),
 }
 
 #[derive(Default)]

@@ -115,8 +115,8 @@ async fn correct(
     Path(receipt): Path<String>,
     Json(request): Json<Correction>,
 ) -> Result<StatusCode, ApiError> {
-    let decision = Decision::Correct(money(request.amount_micro, &request.currency)?, request.note);
-    accounts?.0.decide(run_id(&receipt)?, decision).await.map(|()| StatusCode::NO_CONTENT)
+    let decision = Decision::Correct(run_id(&receipt)?, money(request.amount_micro, &request.currency)?, request.note);
+    accounts?.0.decide(decision).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// As the buyer, accepts a disputed total. It is countersigned when the provider next sends it, within 30 seconds.
@@ -128,8 +128,8 @@ async fn approve(
     Path(receipt): Path<String>,
     Json(request): Json<ReceiptApproval>,
 ) -> Result<StatusCode, ApiError> {
-    let decision = Decision::Approve(money(request.amount_micro, &request.currency)?);
-    accounts?.0.decide(run_id(&receipt)?, decision).await.map(|()| StatusCode::NO_CONTENT)
+    let decision = Decision::Approve(run_id(&receipt)?, money(request.amount_micro, &request.currency)?);
+    accounts?.0.decide(decision).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// Returns what a task has cost so far. Only its origin knows.

@@ -3,7 +3,7 @@
 use crate::inbox::{Decision, Inbox, Input, now};
 use crate::store::NodeStore;
 use consensus_billing::SettleError;
-use consensus_billing::ledger::{Account, Entry};
+use consensus_billing::ledger::{Account, Entry, Source};
 use consensus_billing::money::{Currency, Money};
 use consensus_billing::proof::Hash;
 use consensus_billing::rating::Usage;
@@ -190,6 +190,10 @@ impl Accounts {
             Account::Reserved(project) => format!("reserved:{project}"),
             Account::Unconfirmed(project) => format!("unconfirmed:{project}"),
             Account::Commitments => "commitments".to_owned(),
+            Account::Tax => "tax".to_owned(),
+            Account::Rebates => "rebates".to_owned(),
+            Account::Adjustments => "adjustments".to_owned(),
+            Account::Cash => "cash".to_owned(),
         }
     }
 
@@ -222,7 +226,11 @@ impl Accounts {
             number: entry.number,
             written_at: rfc3339(entry.written_at),
             effective_at: rfc3339(entry.effective_at),
-            receipt: receipt_id(entry.run),
+            source: match &entry.source {
+                Source::Run(run, _) => receipt_id(*run),
+                Source::Statement(month) => format!("statement:{}", month.period),
+                Source::Payment(payment) => format!("payment:{}", payment.reference),
+            },
             debit: self.account_name(&entry.transfer.debit),
             credit: self.account_name(&entry.transfer.credit),
             amount_micro: entry.transfer.amount.micro(),
@@ -232,16 +240,24 @@ impl Accounts {
     }
 
     /// Returns once the decision is on disk.
-    pub(crate) async fn decide(&self, run: RunId, decision: Decision) -> Result<(), ApiError> {
+    pub(crate) async fn decide(&self, decision: Decision) -> Result<(), ApiError> {
         let (reply, result) = oneshot::channel();
-        self.inbox.append(|push| push(Input::Decided(run, decision, reply)));
+        self.inbox.append(|push| push(Input::Decided(decision, reply)));
         let stopped =
             |_| ApiError::new(Code::Unavailable, "billing is not running; see `billing.enabled` and the node's log");
         result.await.map_err(stopped)?.map_err(|error| {
             let code = match error {
-                SettleError::NoSale => Code::NotFound,
-                SettleError::NotFinal | SettleError::NoDispute | SettleError::OtherAmount(_) => Code::Conflict,
-                SettleError::Note | SettleError::Amount(_) => Code::Invalid,
+                SettleError::NoSale | SettleError::NoStatement | SettleError::NoClaim => Code::NotFound,
+                SettleError::NotFinal
+                | SettleError::NoDispute
+                | SettleError::OtherAmount(_)
+                | SettleError::OtherStatement
+                | SettleError::ReferenceUsed(_)
+                | SettleError::PaymentRejected
+                | SettleError::PaymentReceived => Code::Conflict,
+                SettleError::Note | SettleError::Amount(_) | SettleError::FuturePeriod(_) | SettleError::Payment => {
+                    Code::Invalid
+                }
                 SettleError::Read(_) => Code::Internal,
             };
             ApiError::new(code, error.to_string())

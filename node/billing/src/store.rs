@@ -24,6 +24,9 @@ fn id_of(table: Table) -> consensus_store::Table {
         Table::Journal => tables::LEDGER_ENTRIES,
         Table::Balances => tables::LEDGER_BALANCES,
         Table::State => tables::BILLING_STATE,
+        Table::Months => tables::BILLED_MONTHS,
+        Table::Charges => tables::MONTH_RUNS,
+        Table::Payments => tables::PAYMENTS,
     }
 }
 

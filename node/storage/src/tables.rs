@@ -45,6 +45,12 @@ tables! {
     LEDGER_BALANCES = b'5';
     /// Counters and the meters' checkpoint.
     BILLING_STATE = b'6';
+    /// The totals and the statement of each month with each partner.
+    BILLED_MONTHS = b's';
+    /// The index of billed runs, by month.
+    MONTH_RUNS = b't';
+    /// Payments to and from partners.
+    PAYMENTS = b'u';
 
     // node-http
     /// The networks from which each token was used and each user logged in.

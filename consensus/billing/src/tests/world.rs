@@ -7,8 +7,9 @@ use crate::observation::{Award, Ending, Observation, Outcome, TaskFacts, TaskPro
 use crate::rating::Terms;
 use crate::receipt::Message;
 use crate::run::{Receipts, Run, Side};
+use crate::statement::Party;
 use crate::store;
-use crate::{Billing, Config, Identity, ReceiveError};
+use crate::{Billing, Config, DAY_MS, Identity, ReceiveError, SettlementConfig};
 use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
@@ -22,6 +23,7 @@ pub const FEDERATION: [u8; 32] = [9; 32];
 pub const STEP_MS: u64 = 500;
 /// 3.6 CNY an hour: one millionth for each millisecond.
 pub const PRICE: u64 = 3_600_000;
+pub const GRACE_MS: u64 = 20_000;
 pub const MAX_RUNTIME_MS: u64 = 600_000;
 pub const QUANTITY: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 1 << 30, storage_bytes: 0, chip_milli: 0 };
 
@@ -63,6 +65,14 @@ fn open(node: usize, disk: &MemoryStore) -> Billing<MemoryStore> {
         answer_within_ms: 600_000,
         lease_margin_ms: 20_000,
         default_project: "default".into(),
+        settlement: SettlementConfig {
+            grace_ms: GRACE_MS,
+            payment_ms: DAY_MS,
+            tax_ppm: 60_000,
+            tax_ppm_max: 100_000,
+            party: Party { name: format!("Region {node}"), ..Party::default() },
+            ..SettlementConfig::default()
+        },
     };
     Billing::open(identity(node), config, disk.clone()).unwrap()
 }

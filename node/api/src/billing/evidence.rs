@@ -15,7 +15,7 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 const VERSION: u8 = 1;
-const EVIDENCE_BYTES_MAX: usize = 16 << 10;
+const EVIDENCE_BYTES_MAX: usize = 64 << 10;
 
 /// A receipt's id: `TASK-FENCE`.
 pub fn receipt_id(run: RunId) -> String {

@@ -133,7 +133,7 @@ pub struct MeteredView {
 /// A dispute, with the buyer's signed record of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DisputeView {
-    /// `terms`, `amount`, `time`, `run_lost`, `unknown_run`, `needs_approval` or `unanswered`.
+    /// `terms`, `amount`, `time`, `run_lost`, `unknown_run`, `needs_approval`, `period` or `unanswered`.
     pub ground: String,
     /// The price per hour of the award.
     pub price_hour_micro: Option<u64>,
@@ -214,10 +214,10 @@ pub struct LedgerEntryView {
     pub number: u64,
     /// When it was written.
     pub written_at: String,
-    /// The time that it belongs to: that of its receipt, if it has one.
+    /// The time that it belongs to: that of its receipt, statement or payment, if it has one.
     pub effective_at: String,
-    /// The id of the run's receipt, such as `01KB3J8Z0000000000000000AB-1.m1.1`.
-    pub receipt: String,
+    /// What caused it: the id of a run's receipt, `statement:MONTH` or `payment:REFERENCE`.
+    pub source: String,
     /// The account that is debited, such as `project:default`.
     pub debit: String,
     /// The account that is credited, such as `partner:dalian`.

@@ -21,7 +21,7 @@ pub enum ExportFormat {
 
 pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), CliError> {
     let (mut text, tail) = match format {
-        ExportFormat::Csv => ("number,written_at,effective_at,receipt,debit,credit,amount,currency\n".to_owned(), ""),
+        ExportFormat::Csv => ("number,written_at,effective_at,source,debit,credit,amount,currency\n".to_owned(), ""),
         ExportFormat::Json => ("[".to_owned(), "\n]\n"),
         ExportFormat::Hledger => (String::new(), ""),
     };
@@ -54,13 +54,13 @@ fn csv_row(entry: &LedgerEntryView) -> anyhow::Result<String> {
     // Another region chooses the currency. Spreadsheets would run a cell that starts like a formula.
     let quote = if entry.currency.starts_with(char::is_alphanumeric) { "" } else { "'" };
     let (number, amount) = (entry.number.to_string(), decimal(entry.amount_micro.into()));
-    let LedgerEntryView { written_at, effective_at, receipt, debit, credit, currency, .. } = entry;
+    let LedgerEntryView { written_at, effective_at, source, debit, credit, currency, .. } = entry;
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
     writer.write_record([
         &number,
         written_at,
         effective_at,
-        receipt,
+        source,
         debit,
         credit,
         &amount,
@@ -82,7 +82,11 @@ fn transaction(entry: &LedgerEntryView) -> String {
     let date = entry.effective_at.split('T').next().unwrap_or_default();
     let amount = format!("{} \"{}\"", decimal(entry.amount_micro.into()), journal_name(&entry.currency));
     let (debit, credit) = (journal_name(&entry.debit), journal_name(&entry.credit));
-    format!("{date} ({}) {}\n    {debit}  {amount}\n    {credit}  -{amount}\n\n", entry.number, entry.receipt)
+    format!(
+        "{date} ({}) {}\n    {debit}  {amount}\n    {credit}  -{amount}\n\n",
+        entry.number,
+        journal_name(&entry.source)
+    )
 }
 
 #[cfg(test)]
@@ -95,7 +99,7 @@ mod tests {
             number: 7,
             written_at: "2026-02-01T00:00:01Z".to_owned(),
             effective_at: "2026-01-31T23:59:59Z".to_owned(),
-            receipt: "T-1.m1.1".to_owned(),
+            source: "T-1.m1.1".to_owned(),
             debit: "partner:dalian".to_owned(),
             credit: "supplier:a  ;b".to_owned(),
             amount_micro: 1_500_000,
