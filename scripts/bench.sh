@@ -37,6 +37,7 @@ run() {
     # as tests, so that nothing but the benchmark itself is compiled: `cargo bench` has a profile of its own
     cpi)      cargo test --release --workspace --bench identifier -- --bench ;;
     conversion | negotiator) cargo test --release --workspace --bench "$1" -- --bench ;;
+    close)    cargo test --release --workspace --bench close -- "${RECEIPTS:-1000000}" | tee "$out/close.json" ;;
     local)    shell_loop | tee "$out/shell-loop.json"; "$CARGO_TARGET_DIR/release/bench" local | tee "$out/local.json" ;;
     ring)
       local data; data=$(mktemp -d)

@@ -8,10 +8,12 @@ use crate::world::World;
 use consensus_billing::ledger::{Account, Balance};
 use consensus_billing::memory::MemoryStore;
 use consensus_billing::observation::TaskFacts;
+use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
 use consensus_billing::run::{Run, Side};
-use consensus_billing::{Billing, Config, Identity, Observation, SettlementConfig, store};
+use consensus_billing::{Billing, Config, DAY_MS, Identity, Observation, SettlementConfig, store};
 use consensus_core::negotiation::{Attempt, Record, RunNotice};
+use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use ed25519_dalek::SigningKey;
 use rand::{RngExt as _, SeedableRng as _};
@@ -22,6 +24,8 @@ use std::collections::BTreeMap;
 const TICK_MS: u64 = 500;
 /// Time allowed for the exchange to finish after the last lease is settled, in ms.
 const TIMEOUT_MS: u64 = 100_000;
+/// Time allowed for the statements of two months, in ms.
+const CLOSE_MS: u64 = 8_000;
 const PROJECT: &str = "default";
 const NO_FAILURE: &str = "a store in memory does not fail";
 
@@ -75,7 +79,7 @@ impl World {
             answer_within_ms: 86_400_000,
             lease_margin_ms: self.config.lease_ttl_ms.saturating_sub(self.config.renew_every_ms),
             default_project: PROJECT.into(),
-            settlement: SettlementConfig::default(),
+            settlement: SettlementConfig { grace_ms: 10_000, ..SettlementConfig::default() },
         };
         let keys: Vec<_> = (0..self.nodes.len()).map(|index| SigningKey::from_bytes(&[index as u8; 32])).collect();
         let regions = keys.iter().enumerate().map(|(index, key)| open(index, key, &config, MemoryStore::default()));
@@ -136,7 +140,8 @@ impl World {
         self.after_ms(TICK_MS, Event::Billing);
     }
 
-    /// Lets the exchange finish after all faults are healed, and returns the violations of `ledgers_agree`.
+    /// Lets the exchange finish after all faults are healed, closes the months, and returns the violations of
+    /// `ledgers_agree`.
     pub(crate) fn audit_billing(&mut self) -> Vec<String> {
         // An injected bug may leave leases unsettled, which other invariants report.
         if self.bug.is_some() {
@@ -154,11 +159,31 @@ impl World {
             let Some(books) = &self.books else { return Vec::new() };
             let is_quiet = books.regions.iter().all(|region| region.machine.counts().unconfirmed == 0);
             if was_settled && is_settled(self) && is_quiet || self.now_ms >= until {
-                let up = (0..self.nodes.len()).filter(|index| !self.lost.contains(index));
-                let problems = up.flat_map(|index| self.audit_region(books, index));
-                return problems.map(|problem| format!("ledgers_agree: {problem}")).collect();
+                break;
             }
         }
+        let Some(books) = &mut self.books else { return Vec::new() };
+        for (node, region) in self.nodes.iter().zip(&mut books.regions) {
+            // A clock that was set back may show the month before.
+            let now = Timestamp(node.clock.now(self.now_us).wall.0 + DAY_MS);
+            region.machine.close(now, Calendar::default().period_of(now)).expect("the current month has begun");
+        }
+        self.run_until(self.now_ms + CLOSE_MS);
+        let Some(books) = &self.books else { return Vec::new() };
+        let up = (0..self.nodes.len()).filter(|index| !self.lost.contains(index));
+        let problems = up.flat_map(|index| [self.audit_region(books, index), self.audit_months(books, index)].concat());
+        problems.map(|problem| format!("ledgers_agree: {problem}")).collect()
+    }
+
+    /// Checks that each month with a surviving partner is closed by a statement that equals this region's receipts.
+    fn audit_months(&self, books: &Books, index: usize) -> Vec<String> {
+        let me = self.nodes[index].member;
+        let mut months = store::months(&books.regions[index].disk).expect(NO_FAILURE);
+        months.retain(|key, month| {
+            let is_closed = month.agreed().is_some_and(|statement| statement.summary.matches(&month.summary()));
+            !is_closed && !self.lost.contains(&self.index(key.partner))
+        });
+        months.keys().map(|key| format!("{} with {} is not closed at {me}", key.period, key.partner)).collect()
     }
 
     fn audit_region(&self, books: &Books, index: usize) -> Vec<String> {

@@ -9,8 +9,8 @@ use cpi::resource::RegionPlace;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Wall-clock time at the start of the simulation, in ms since the Unix epoch.
-const EPOCH_MS: u64 = 1_700_000_000_000;
+/// Wall-clock time at the start of the simulation, in ms since the Unix epoch: 30 s before a billing month ends.
+const EPOCH_MS: u64 = 1_701_388_770_000;
 /// Number of unsynced writes above which new work is queued. Matches the node's driver.
 pub const UNSYNCED_MAX: usize = 64;
 /// Maximum queued work; further submissions are rejected as busy. Matches the node's driver.

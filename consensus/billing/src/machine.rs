@@ -209,6 +209,13 @@ impl<S: Store> Billing<S> {
             let tree = Tree::new(batch.receipts.iter().map(Receipt::hash).collect());
             verify(provider, Role::Provider, &batch.signature, &tree).map(|()| tree)
         };
+        let is_genuine = |signed: &SignedReceipt| {
+            signed.is_agreed()
+                && (signed.receipt.provider, signed.receipt.buyer) == (me, from)
+                && owns(me, &signed.provider.signature.key)
+                && signed.buyer.as_ref().is_some_and(|proof| owns(from, &proof.signature.key))
+                && signed.verify(&federation).is_ok()
+        };
         match message {
             Message::Receipts(batch) => {
                 let receipts = open(&batch, from, me)?;
@@ -218,13 +225,6 @@ impl<S: Store> Billing<S> {
                 let receipts = open(&batch, me, from)?;
                 let answers = verdict_tree(&receipts, &verdicts);
                 verify(from, Role::Buyer, &signature, &answers)?;
-                let is_genuine = |signed: &SignedReceipt| {
-                    signed.is_agreed()
-                        && (signed.receipt.provider, signed.receipt.buyer) == (me, from)
-                        && owns(me, &signed.provider.signature.key)
-                        && signed.buyer.as_ref().is_some_and(|proof| owns(from, &proof.signature.key))
-                        && signed.verify(&federation).is_ok()
-                };
                 for (index, (receipt, verdict)) in batch.receipts.into_iter().zip(verdicts).enumerate() {
                     if matches!(&verdict, Verdict::Outdated(signed) if !is_genuine(signed)) {
                         continue;
@@ -234,6 +234,14 @@ impl<S: Store> Billing<S> {
                     self.seller.verdict(&mut self.book, signed, verdict)?;
                 }
                 self.seller.answered(now, from);
+            }
+            Message::Agreed(receipts) => {
+                if receipts.iter().any(|signed| (signed.receipt.provider, signed.receipt.buyer) != (me, from)) {
+                    return Err(ReceiveError::Parties);
+                }
+                for signed in receipts.into_iter().filter(is_genuine) {
+                    self.seller.verdict(&mut self.book, signed, Verdict::Accept)?;
+                }
             }
             Message::Statement(signed) => {
                 self.settlement.receive(&mut self.book, &self.identity, now, (from, *signed), &owns)?;
@@ -264,6 +272,13 @@ impl<S: Store> Billing<S> {
             };
             let (provider, buyer) = (receipts.proof(index, batch.signature), Some(answers.proof(index, signature)));
             Buyer::record(&mut self.book, SignedReceipt { receipt: receipt.clone(), provider, buyer, objection });
+        }
+        let disputed =
+            batch.receipts.iter().zip(&verdicts).filter(|(_, verdict)| matches!(verdict, Verdict::Object(_)));
+        let agreed = disputed.filter_map(|(receipt, _)| self.book.purchase(receipt.run)?.receipts.agreed.clone());
+        let agreed: Vec<SignedReceipt> = agreed.filter(|signed| signed.receipt.provider == from).collect();
+        if !agreed.is_empty() {
+            self.replies.push((from, Message::Agreed(agreed)));
         }
         // A provider that charges a closed month has missed its statement's countersignature, or has lost it.
         let closed = self.book.closed(Side::Buyer, from);

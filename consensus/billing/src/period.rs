@@ -103,7 +103,8 @@ impl Calendar {
     /// The first instant of a month.
     pub fn start(&self, period: Period) -> Timestamp {
         let (year, month) = period.year_month();
-        let start = jiff::civil::date(year, month, 1).to_zoned(self.0.clone()).expect("every period is in range");
+        let start =
+            jiff::civil::date(year, month, 1).to_zoned_datetime(self.0.clone()).expect("every period is in range");
         Timestamp(start.timestamp().as_millisecond().max(0) as u64)
     }
 

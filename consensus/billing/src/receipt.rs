@@ -241,6 +241,8 @@ pub enum Message {
     Statement(Box<SignedStatement>),
     /// Between payer and payee, until both have signed.
     Payment(Box<SignedPayment>),
+    /// Buyer to provider: the last agreed receipts of disputed runs, in case their countersignatures were lost.
+    Agreed(Vec<SignedReceipt>),
 }
 
 impl Message {
@@ -258,6 +260,7 @@ impl Message {
         let batch = match self {
             Self::Receipts(batch) | Self::Verdicts { batch, .. } => batch,
             Self::Statement(signed) => return signed.is_bounded(),
+            Self::Agreed(all) => return all.len() <= BATCH_MAX && all.iter().all(|it| it.receipt.is_bounded()),
             Self::Payment(signed) => return signed.payment.is_bounded(),
         };
         let is_bounded = |verdict: &Verdict| match verdict {

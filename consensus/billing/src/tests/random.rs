@@ -1,6 +1,7 @@
-//! Seeded histories with loss, duplication, reordering, partitions, crashes, adoption and cheating providers.
+//! Seeded histories with loss, duplication, reordering, partitions, crashes, adoption, cheating providers and a month end.
 
 use super::disputes::assert_disputed;
+use super::months::{before_month_end, close_and_audit};
 use super::world::{Deal, PRICE, STEP_MS, World, member};
 use crate::ledger::Account;
 use crate::observation::Outcome;
@@ -54,7 +55,7 @@ fn advance(world: &mut World, plan: &Plan) {
 }
 
 fn simulate(seed: u64) -> (World, Vec<Plan>) {
-    let (mut world, mut plans) = (World::new(seed), Vec::new());
+    let (mut world, mut plans) = (before_month_end(seed, 35_000), Vec::new());
     world.faults = 0.25;
     for step in 0..240 {
         if step < 140 && world.rng.random_bool(0.15) {
@@ -79,7 +80,7 @@ fn simulate(seed: u64) -> (World, Vec<Plan>) {
 fn both_ledgers_agree_or_name_a_dispute_and_no_second_is_charged_twice() {
     for seed in 0..40 {
         println!("seed {seed}");
-        let (world, plans) = simulate(seed);
+        let (mut world, plans) = simulate(seed);
         world.audit();
         let (mut owed, mut due) = ([[0_i128; 3]; 3], [[0_i128; 3]; 3]);
         for Plan { deal, fate, ran_ms, .. } in plans {
@@ -90,18 +91,18 @@ fn both_ledgers_agree_or_name_a_dispute_and_no_second_is_charged_twice() {
                 Fate::Overtime => assert_disputed(&world, deal, Ground::Time),
             }
             let [sold, bought] = world.receipts(deal).map(|receipts| receipts.agreed().map_or(0, |r| r.amount.micro()));
-            // The countersignature of the last interim receipt before a dispute may have been lost.
-            assert!(sold == bought || fate == Fate::Overtime, "{deal:?}");
+            assert_eq!(sold, bought, "{deal:?}");
             owed[deal.buyer][deal.provider] += i128::from(bought);
             due[deal.buyer][deal.provider] += i128::from(sold);
         }
         for (node, debts) in owed.iter().enumerate() {
             assert_eq!(world.balance(node, Account::Project("vision".into())), debts.iter().sum::<i128>());
             assert_eq!(world.balance(node, Account::Reserved("vision".into())), 0);
-            for (other, debt) in debts.iter().enumerate() {
-                assert_eq!(world.balance(node, Account::Partner(member(other))), due[other][node] - debt);
-            }
+            let partners: i128 = (0..3).map(|other| world.balance(node, Account::Partner(member(other)))).sum();
+            let net: i128 = debts.iter().enumerate().map(|(other, debt)| due[other][node] - debt).sum();
+            assert_eq!(partners + world.balance(node, Account::Tax), net);
         }
+        close_and_audit(&mut world);
     }
 }
 

@@ -33,7 +33,8 @@ fn an_award_reserves_receipts_post_and_the_end_releases() {
     );
     let seller = [Account::Partner(member(0)), Account::Supplier("main".into())];
     assert_eq!(seller.map(|account| world.balance(1, account)), [24_700, -24_700]);
-    assert!(world.nodes.iter().all(|node| node.billing.poll_timeout().is_none()), "nothing is left to do");
+    assert_eq!(world.nodes[0].billing.poll_timeout(), None);
+    assert!(world.nodes[1].billing.poll_timeout().unwrap().0 > 30 * crate::DAY_MS, "only the statement is left to do");
     world.audit();
 }
 
