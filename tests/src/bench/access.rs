@@ -2,6 +2,7 @@
 //!
 //! Both run on the same node in alternating rounds. Each request uses the next of all tokens, so none stays in a CPU cache.
 
+use super::compare;
 use super::http::{Load, drive, request};
 use super::resolve::door;
 use crate::ring::{PATIENCE, Ring, RingOptions, identifier, items, shell_task, until};
@@ -34,23 +35,6 @@ async fn create_users(admin: &Client, users: usize) -> anyhow::Result<Vec<String
         issued["token"].as_str().map(str::to_owned).context("no token")
     };
     futures::stream::iter(0..users).map(create).buffered(CONNECTIONS).try_collect().await
-}
-
-/// The median rates, and the median and range of the rounds' ratios.
-fn compare(rounds: &[[f64; 2]]) -> Value {
-    let sorted = |of: fn(&[f64; 2]) -> f64| {
-        let mut values: Vec<f64> = rounds.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values
-    };
-    let (ratios, middle) = (sorted(|round| round[1] / round[0]), rounds.len() / 2);
-    json!({
-        "api_key_per_second": sorted(|round| round[0])[middle],
-        "token_per_second": sorted(|round| round[1])[middle],
-        "ratio": ratios[middle],
-        "ratio_min": ratios.first(),
-        "ratio_max": ratios.last(),
-    })
 }
 
 /// Measures `rounds` pairs of each rate with `users` users and tokens.
@@ -88,7 +72,7 @@ pub async fn run(users: usize, rounds: usize) -> anyhow::Result<Value> {
             let open = || admin.get("/v1/tasks", vec![("state", Some("open".to_owned()))]);
             until(PATIENCE, || async { open().await.is_ok_and(|page| items(&page).is_empty()) }).await?;
         }
-        report[name] = compare(&rates);
+        report[name] = compare(&rates, ["api_key_per_second", "token_per_second"]);
     }
     Ok(report)
 }

@@ -19,14 +19,18 @@ use std::time::{Duration, Instant};
 /// # Errors
 /// Fails if a pool was overcommitted or a task does not end.
 pub async fn run(count: u64, durability: Option<Durability>) -> anyhow::Result<Value> {
-    let options = RingOptions {
-        backend: "fake",
-        servers: 2,
-        extra: "[negotiation]\nretry_ms_min = 100\nretry_ms_max = 2000\n".to_owned(),
-        ..RingOptions::default()
-    };
-    let ring = Ring::start(options).await?;
-    let (address, key) = door(&ring, 0)?;
+    burst(&federation("").await?, count, durability).await
+}
+
+/// Starts three regions with small pools. `extra` is added to their configuration.
+pub(super) async fn federation(extra: &str) -> anyhow::Result<Ring> {
+    let extra = format!("[negotiation]\nretry_ms_min = 100\nretry_ms_max = 2000\n{extra}");
+    Ring::start(RingOptions { backend: "fake", servers: 2, extra, ..RingOptions::default() }).await
+}
+
+/// Like [`run`], on a new federation that the caller has started.
+pub(super) async fn burst(ring: &Ring, count: u64, durability: Option<Durability>) -> anyhow::Result<Value> {
+    let (address, key) = door(ring, 0)?;
     let mut document = shell_task("flood", "exit 0", &[]);
     document["command"] = json!(["/bin/true"]);
     document["outputs"] = json!([]);

@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod available;
+pub mod billing;
 pub mod cities;
 pub mod etcd;
 pub mod fifty;
@@ -50,6 +51,23 @@ pub fn tails(mut us: Vec<u32>) -> Value {
         "p90_ms": at_share(&us, 0.9),
         "p99_ms": at_share(&us, 0.99),
         "max_ms": at_share(&us, 1.0),
+    })
+}
+
+/// The median rates of two sides under the given names, and the median and range of the rounds' ratios.
+fn compare(rounds: &[[f64; 2]], [first, second]: [&str; 2]) -> Value {
+    let sorted = |of: fn(&[f64; 2]) -> f64| {
+        let mut values: Vec<f64> = rounds.iter().map(of).collect();
+        values.sort_by(f64::total_cmp);
+        values
+    };
+    let (ratios, middle) = (sorted(|round| round[1] / round[0]), rounds.len() / 2);
+    json!({
+        first: sorted(|round| round[0])[middle],
+        second: sorted(|round| round[1])[middle],
+        "ratio": ratios[middle],
+        "ratio_min": ratios.first(),
+        "ratio_max": ratios.last(),
     })
 }
 

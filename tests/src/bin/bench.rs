@@ -3,7 +3,7 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, available, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, thirty, writes,
+    access, available, billing, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, thirty, writes,
 };
 use std::process::ExitCode;
 
@@ -14,6 +14,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench local [PER_SECOND] [SECONDS]     placement with real local processes
        bench flood [TASKS]
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
+       bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -81,6 +82,7 @@ fn main() -> ExitCode {
             Some("local") => place::run(placing(600, 15, "local", false)).await.map(Some),
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
+            Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),

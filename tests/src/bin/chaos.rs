@@ -1,6 +1,7 @@
 //! Runs the chaos test: `chaos --points 200 --seed 1`. A failure prints its seed, which reproduces the same kill
 //! points.
 
+use e2e::chaos::Audited;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -45,6 +46,9 @@ fn main() -> ExitCode {
                 tally.waiting,
                 tally.slowest_return
             );
+            let Audited { confirmed, disputes } = &tally.billing;
+            println!("the ledgers agree: {confirmed} receipts are countersigned, {} are disputed", disputes.len());
+            disputes.iter().for_each(|dispute| println!("  {dispute}"));
             ExitCode::SUCCESS
         }
         Err(error) => {

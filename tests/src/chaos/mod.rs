@@ -6,12 +6,17 @@
 //! - every acknowledged registration and revision, whether committed or pending, is committed and active at every node;
 //! - every acknowledged task succeeds and ends exactly once, its result comes from the attempt that was collected, and
 //!   that attempt's program started only once;
-//! - the killed nodes recover without intervention.
+//! - the killed nodes recover without intervention;
+//! - debits equal credits at each node, each pair's ledgers agree, nothing stays reserved, every run has a countersigned
+//!   receipt or a dispute that both parties show, and no task is charged for more time than it ran.
 
+mod ledgers;
 mod point;
 mod promises;
 mod registrations;
 mod tasks;
+
+pub use self::ledgers::Audited;
 
 use self::point::{Point, Role, Stage};
 use self::promises::{Promises, TaskEvent};
@@ -53,6 +58,8 @@ pub struct Tally {
     pub waiting: u32,
     /// The longest time that killed nodes took to become ready again.
     pub slowest_return: Duration,
+    /// The result of the last audit of the ledgers.
+    pub billing: Audited,
 }
 
 /// Runs `points` kill points against a fresh federation of three.
@@ -65,7 +72,8 @@ pub async fn run(seed: u64, points: u64, mut say: impl FnMut(&str)) -> anyhow::R
         format!("[negotiation]\nmode = \"{mode}\"\nlease_ttl_ms = 5000\nlease_renew_ms = 1500\nretry_ms_max = 1000\n")
     };
     let each = vec![section("hold"), section("commit_if"), section("hold")];
-    let ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await?;
+    let extra = "[billing]\ninterim_every_s = 1\n".to_owned();
+    let ring = Ring::start(RingOptions { each, extra, ..RingOptions::default() }).await?;
     let mut world = World {
         ring,
         random: ChaCha8Rng::seed_from_u64(seed),
@@ -84,8 +92,7 @@ pub async fn run(seed: u64, points: u64, mut say: impl FnMut(&str)) -> anyhow::R
         }
         *world.tally.by_stage.entry(point.name).or_default() += 1;
         if (number + 1).is_multiple_of(10) || number + 1 == points {
-            let all = world.promises.check_registered(&world.ring, world.promises.registered.keys()).await;
-            if let Err(error) = all {
+            if let Err(error) = world.check_all().await {
                 bail!("seed {seed}, after point {number}: {error:#}\nlogs and data: {}", world.ring.keep().display());
             }
             let Tally { kills, tasks, committed, waiting, .. } = world.tally;
@@ -115,6 +122,13 @@ struct World {
 }
 
 impl World {
+    /// Checks everything since the first point.
+    async fn check_all(&mut self) -> anyhow::Result<()> {
+        self.promises.check_registered(&self.ring, self.promises.registered.keys()).await?;
+        self.tally.billing = ledgers::audit(&self.ring, &self.promises.elapsed_ms).await?;
+        Ok(())
+    }
+
     async fn hit(&mut self, point: &Point) -> anyhow::Result<()> {
         let all: BTreeSet<usize> = (0..self.ring.nodes.len()).collect();
         let victims = match point.role {

@@ -43,6 +43,8 @@ pub struct Promises {
     pub registered: BTreeMap<String, Registered>,
     /// Tasks whose end was not checked yet.
     pub tasks: Vec<SubmittedTask>,
+    /// The elapsed time of each checked task's collected run, by task ID.
+    pub elapsed_ms: BTreeMap<String, i64>,
 }
 
 /// One event of a task.
@@ -98,6 +100,8 @@ impl Promises {
                 let lines: Vec<&str> = events.iter().map(|event| event.line.as_str()).collect();
                 format!("task {} ({}) of r{}:\n{}", task.id, task.name, task.origin, lines.join("\n"))
             })?;
+            let elapsed_ms = done["usage"]["wall_ms"].as_i64().with_context(|| format!("no elapsed time in {done}"))?;
+            self.elapsed_ms.insert(task.id.clone(), elapsed_ms);
             histories.push((task, events));
         }
         Ok(histories)

@@ -1,0 +1,137 @@
+//! Audits the receipts and ledgers of all nodes against each other and against the tasks that ran.
+
+use crate::ring::{Ring, items};
+use anyhow::{Context as _, anyhow, ensure};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Long enough for a lease to expire and for a receipt to be repeated at the longest interval.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// What an audit covered.
+#[derive(Debug, Default, Clone)]
+pub struct Audited {
+    /// Runs whose final receipt both parties signed.
+    pub confirmed: usize,
+    /// The id and ground of each open dispute.
+    pub disputes: Vec<String>,
+}
+
+/// The billing records of one node. Receipts are by id.
+struct Records {
+    balances: Vec<Value>,
+    entries: Vec<Value>,
+    purchases: BTreeMap<String, Value>,
+    sales: BTreeMap<String, Value>,
+}
+
+fn text<'a>(item: &'a Value, field: &str) -> &'a str {
+    item[field].as_str().unwrap_or_default()
+}
+
+fn number(item: &Value, field: &str) -> i64 {
+    item[field].as_i64().unwrap_or_default()
+}
+
+/// Repeats the audit until the receipt exchange has caught up. `elapsed_ms` has the reported time of each ended task.
+pub async fn audit(ring: &Ring, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<Audited> {
+    let begin = Instant::now();
+    loop {
+        let mut regions = BTreeMap::new();
+        for (at, node) in ring.nodes.iter().enumerate() {
+            regions.insert(node.region.as_str(), Records::read(ring, at).await?);
+        }
+        match check(&regions, elapsed_ms) {
+            Err(_) if begin.elapsed() < TIMEOUT => tokio::time::sleep(Duration::from_millis(250)).await,
+            result => return result,
+        }
+    }
+}
+
+fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<Audited> {
+    let (mut audited, mut by_task) = (Audited::default(), BTreeMap::<&str, Vec<&Value>>::new());
+    for (name, records) in regions {
+        records.check_ledger().with_context(|| format!("the ledger of {name}"))?;
+        for (id, sale) in &records.sales {
+            let bought = regions.get(text(sale, "buyer")).and_then(|buyer| buyer.purchases.get(id));
+            let bought = bought.with_context(|| format!("only its provider knows of {sale}"))?;
+            let fields = ["state", "provider", "billed_ms", "amount_micro", "agreed_micro", "currency"];
+            ensure!(fields.iter().all(|field| sale[field] == bought[field]), "the parties hold {sale} and {bought}");
+            if sale["state"] == "disputed" {
+                audited.disputes.push(format!("{id} ({})", text(&sale["dispute"], "ground")));
+            } else {
+                ensure!(sale["state"] == "confirmed", "no final receipt is agreed: {sale}");
+                audited.confirmed += 1;
+            }
+            by_task.entry(text(sale, "task")).or_default().push(sale);
+        }
+        for (id, bought) in &records.purchases {
+            // A provider that was killed before it stored the binding has no sale.
+            let is_sold = regions.get(text(bought, "provider")).is_some_and(|seller| seller.sales.contains_key(id));
+            ensure!(is_sold || bought["amount_micro"] == 0, "only its buyer knows of {bought}");
+        }
+        for (other, theirs) in regions {
+            let owed = [records.balance(&format!("partner:{other}")), theirs.balance(&format!("partner:{name}"))];
+            ensure!(owed[0] == -owed[1], "{name} and {other} hold the balances {owed:?} with each other");
+        }
+    }
+    for (task, elapsed_ms) in elapsed_ms {
+        let runs = by_task.get(task.as_str()).with_context(|| format!("task {task} has no receipt"))?;
+        let confirmed = runs.iter().filter(|run| run["state"] == "confirmed");
+        let billed_ms: i64 = confirmed.map(|run| number(run, "billed_ms")).sum();
+        ensure!(billed_ms <= *elapsed_ms, "{billed_ms} ms are charged for {elapsed_ms} ms of task {task}: {runs:?}");
+        let is_charged = runs.iter().any(|run| number(run, "amount_micro") > 0);
+        ensure!(is_charged, "task {task} ran for {elapsed_ms} ms and costs nothing: {runs:?}");
+    }
+    Ok(audited)
+}
+
+impl Records {
+    async fn read(ring: &Ring, at: usize) -> anyhow::Result<Self> {
+        let client = ring.client(at)?;
+        let all = async |path: &str, side: Option<&str>| {
+            let query = vec![("limit", Some("1000".to_owned())), ("side", side.map(str::to_owned))];
+            client.list(path, query, true).await.map(|page| items(&page)).map_err(|error| anyhow!("{path}: {error}"))
+        };
+        let by_id = |receipts: Vec<Value>| receipts.into_iter().map(|one| (text(&one, "id").to_owned(), one)).collect();
+        Ok(Self {
+            balances: all("/v1/ledger/balances", None).await?,
+            entries: all("/v1/ledger/entries", None).await?,
+            purchases: by_id(all("/v1/receipts", Some("buyer")).await?),
+            sales: by_id(all("/v1/receipts", Some("provider")).await?),
+        })
+    }
+
+    /// All pools have one currency.
+    fn balance(&self, account: &str) -> i64 {
+        self.balances.iter().find(|one| one["account"] == account).map_or(0, |one| number(one, "balance_micro"))
+    }
+
+    fn check_ledger(&self) -> anyhow::Result<()> {
+        let total = |field| self.balances.iter().map(|one| number(one, field)).sum::<i64>();
+        ensure!(total("debits_micro") == total("credits_micro"), "debits and credits differ: {:?}", self.balances);
+        let (mut by_account, mut by_run) = (BTreeMap::<&str, i64>::new(), BTreeMap::<(&str, &str), i64>::new());
+        for (entry, expected) in self.entries.iter().zip(1..) {
+            ensure!(number(entry, "number") == expected, "entry {expected} is missing");
+            for (account, sign) in [(text(entry, "debit"), 1), (text(entry, "credit"), -1)] {
+                let (kind, amount) = (account.split(':').next().unwrap_or_default(), number(entry, "amount_micro"));
+                *by_account.entry(account).or_default() += sign * amount;
+                *by_run.entry((text(entry, "receipt"), kind)).or_default() += sign * amount;
+            }
+        }
+        for (account, sum) in by_account {
+            ensure!(self.balance(account) == sum, "{account} holds {}, but its entries {sum}", self.balance(account));
+        }
+        let posted = |id: &str, kind: &str| by_run.get(&(id, kind)).copied().unwrap_or_default();
+        for (id, bought) in &self.purchases {
+            ensure!(posted(id, "project") == number(bought, "agreed_micro"), "{bought} is not posted exactly once");
+            ensure!(posted(id, "reserved") == 0, "an amount stays reserved for {bought}");
+            ensure!(posted(id, "unconfirmed") == 0 || bought["state"] == "disputed", "{bought} stays unconfirmed");
+        }
+        for (id, sale) in &self.sales {
+            ensure!(posted(id, "supplier") == -number(sale, "agreed_micro"), "{sale} is not posted exactly once");
+        }
+        Ok(())
+    }
+}
