@@ -267,6 +267,8 @@ impl Node {
             inbox: billing_inbox,
             records: records.clone(),
             tasks: Arc::clone(placement.negotiation.board()),
+            negotiation: placement.negotiation.clone(),
+            operations: placement.operations.clone(),
             members: placement.members.clone(),
             mesh: mesh.clone(),
             metrics: &metrics,

@@ -20,6 +20,7 @@ mod guests;
 mod isolation;
 mod joining;
 mod lab;
+mod machine_billing;
 mod operations;
 mod ownership;
 mod pending;

@@ -1,5 +1,6 @@
 //! The buyer's side: keeps its own record of each run, and judges receipts by it.
 
+use crate::allocation::Subject;
 use crate::book::Book;
 use crate::check::{Finding, check, has_plausible_months};
 use crate::machine::{Config, SettleError};
@@ -104,6 +105,10 @@ impl Buyer {
     /// Decides on a verified receipt. [`Self::record`] applies the decision once it is signed.
     pub fn judge(&self, book: &mut Book<impl Store>, now: Timestamp, receipt: &Receipt) -> Result<Verdict, ReadError> {
         let run = receipt.run;
+        let unknown = || Verdict::Object(Box::new(Objection { ground: Ground::UnknownRun, award: None, ending: None }));
+        if Subject::of(run) != Subject::Task && receipt.provider != self.me {
+            return Ok(unknown());
+        }
         book.load((run, Side::Buyer))?;
         let is_complete =
             |purchase: &Purchase| purchase.award.is_some() && (purchase.ending.is_some() || !receipt.is_closing());
@@ -116,7 +121,7 @@ impl Buyer {
             }
         }
         let Some(purchase) = book.purchase(run).filter(|purchase| purchase.provider == receipt.provider) else {
-            return Ok(Verdict::Object(Box::new(Objection { ground: Ground::UnknownRun, award: None, ending: None })));
+            return Ok(unknown());
         };
         let Receipts { agreed, open, .. } = &purchase.receipts;
         if let Some(agreed) = agreed.as_ref().filter(|_| !purchase.receipts.may_advance_to(receipt)) {

@@ -14,6 +14,7 @@
 //! Billing only observes placement ([`Observation`]) and has no way to affect it. A run in the buyer's own region is a
 //! sale and a purchase at one node, and takes the same path.
 
+pub mod allocation;
 mod book;
 mod buyer;
 mod check;

@@ -1,5 +1,6 @@
 //! The billing state machine of one node. It authenticates messages, and passes inputs to seller, buyer and settlement.
 
+use crate::allocation::{Allocations, Subject};
 use crate::book::Book;
 use crate::buyer::Buyer;
 use crate::money::{Money, MoneyError};
@@ -157,6 +158,7 @@ pub struct Billing<S> {
     seller: Seller,
     buyer: Buyer,
     settlement: Settlement,
+    allocations: Allocations,
     replies: Vec<(MemberId, Message)>,
 }
 
@@ -165,19 +167,23 @@ impl<S: Store> Billing<S> {
     pub fn open(identity: Identity, config: Config, store: S) -> Result<Self, ReadError> {
         let (book, settlement) = (Book::open(identity.me, store)?, Settlement::new(config.settlement.clone()));
         let (seller, buyer) = (Seller::new(identity.me, config.clone()), Buyer { me: identity.me, config });
-        Ok(Self { identity, book, seller, buyer, settlement, replies: Vec::new() })
+        Ok(Self { identity, book, seller, buyer, settlement, allocations: Allocations::default(), replies: Vec::new() })
     }
 
     /// Applies an observation that was made at `at`.
     pub fn observe(&mut self, at: Timestamp, observation: Observation) -> Result<(), ReadError> {
         let book = &mut self.book;
-        if let Observation::Restarted { leases } = &observation {
-            self.seller.close_orphans(book, leases);
+        match observation {
+            // Polls report late, so their times must not move the seller's clock.
+            Observation::Allocation(event) => return self.allocations.observe(book, &mut self.seller, at, event),
+            Observation::Restarted { ref leases } => self.seller.close_orphans(book, leases),
+            _ => {}
         }
         self.seller.watch(book, at);
         match observation {
             Observation::Restarted { .. } => {
-                let open: Vec<RunId> = book.live(Side::Buyer).collect();
+                let open: Vec<RunId> =
+                    book.live(Side::Buyer).filter(|run| Subject::of(*run) == Subject::Task).collect();
                 open.into_iter().try_for_each(|run| self.buyer.refresh(book, at, run).map(drop))
             }
             Observation::Task(progress) => self.buyer.progress(book, at, &progress),
@@ -349,7 +355,8 @@ impl<S: Store> Billing<S> {
         self.seller.sign(&mut self.book, &self.identity, now, &mut messages);
         self.book.stage();
         self.settlement.step(&mut self.book, &self.identity, now, &mut messages);
-        let writes = self.book.commit(now);
+        let mut writes = self.book.commit(now);
+        self.allocations.commit(&mut writes);
         self.seller.arm_retries(&self.book, now);
         Commit { writes, messages }
     }

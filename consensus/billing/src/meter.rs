@@ -19,11 +19,13 @@ pub(crate) struct Meter {
     pub phase: Phase,
     pub read_at: Timestamp,
     pub usage: Usage,
+    /// The meter of an allocation does not advance beyond this time.
+    pub limit: Option<Timestamp>,
 }
 
 impl Meter {
     pub fn start(at: Timestamp) -> Self {
-        Self { phase: Phase::Staging, read_at: at, usage: Usage::default() }
+        Self { phase: Phase::Staging, read_at: at, usage: Usage::default(), limit: None }
     }
 
     /// The usage up to `at`.
@@ -32,7 +34,13 @@ impl Meter {
         self.usage
     }
 
+    /// The end of the time that a reading at `at` covers.
+    pub fn covered(&self, at: Timestamp) -> Timestamp {
+        self.limit.map_or(at, |limit| limit.min(at))
+    }
+
     fn advance(&mut self, to: Timestamp) {
+        let to = self.covered(to);
         let counter = match self.phase {
             Phase::Staging => &mut self.usage.staging_ms,
             Phase::Running => &mut self.usage.running_ms,

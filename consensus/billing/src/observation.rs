@@ -1,5 +1,6 @@
 //! What billing learns from placement, and its derivation from the negotiator's records.
 
+use crate::allocation::Event;
 use crate::money::Currency;
 use crate::rating::Terms;
 use consensus_core::custody::CustodyRecord;
@@ -11,11 +12,12 @@ use cpi::ids::{Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Fault, Reason};
 use cpi::resource::Quantity;
 use cpi::run::RunId;
+use cpi::task::TaskSpec;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A fact about a run. Observations may be repeated.
+/// A fact about a run. All observations but `Sent` may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observation {
     /// The node started. Must be the first observation; meters of other runs than these are closed.
@@ -34,6 +36,10 @@ pub enum Observation {
         /// Whether the run is frozen when its lease expires.
         freezes: bool,
     },
+    /// Provider: the run has volumes of this size in addition to its leased capacity.
+    Volumes(RunId, u64),
+    /// Provider: this many more bytes of the run's outputs or logs were sent to another region.
+    Sent(RunId, u64),
     /// Provider: the program runs, for the first time or again.
     Running(RunId),
     /// Provider: the run is frozen.
@@ -46,6 +52,8 @@ pub enum Observation {
     Task(TaskProgress),
     /// Buyer: a run is over, but is not the one whose outcome ends its task.
     Replaced(RunId, Ending),
+    /// Both: a machine or reservation changed.
+    Allocation(Event),
 }
 
 /// How a run ended, according to its provider's signed report.
@@ -124,6 +132,16 @@ fn is_provider_fault(reason: Option<&Reason>) -> bool {
 fn terms(lease: LeaseId, target: &Target, price_hour_micro: u64, currency: &str) -> Terms {
     let (pool, class) = (target.pool.clone(), target.class.clone());
     Terms { lease, pool, class, price_hour_micro, currency: Currency::new(currency) }
+}
+
+/// The storage that a run's task requests beyond its lease: that of the volumes which are not on its servers.
+fn platform_volume_bytes(lease: &LeaseRecord) -> Option<u64> {
+    // This runs on the placement path, and few tasks have volumes.
+    let document = str::from_utf8(&lease.document).ok().filter(|text| text.contains("\"volumes\""))?;
+    let task: TaskSpec = serde_json::from_str(document).ok()?;
+    let mut variants = std::iter::once(&task.resources).chain(task.variants.iter().map(|variant| &variant.resources));
+    let each = variants.nth(lease.target.variant.into())?.storage.0.saturating_add(task.volume_bytes());
+    each.saturating_mul(task.ranks.into()).checked_sub(lease.quantity.storage_bytes)
 }
 
 impl From<&RunOutcome> for Outcome {
@@ -213,6 +231,9 @@ impl Observation {
         }
         let terms = terms(lease.lease, &lease.target, lease.price_hour_micro, &lease.currency);
         emit(Self::Leased { run: lease.attempt, terms, quantity: lease.quantity, freezes: !lease.finish_on_partition });
+        if let Some(bytes @ 1..) = platform_volume_bytes(lease) {
+            emit(Self::Volumes(lease.attempt, bytes));
+        }
         if let (LeasePhase::Ended, Some(outcome)) = (lease.phase, &lease.outcome) {
             emit(Self::Ended(lease.attempt, outcome.into()));
         }

@@ -85,6 +85,10 @@ pub struct Usage {
     pub memory_peak_bytes: u64,
     /// Size of the outputs and logs; 0 before the end.
     pub result_bytes: u64,
+    /// Bytes of outputs and logs that were sent to other regions.
+    pub egress_bytes: u64,
+    /// Size of the volumes in the platform's own storage, which the leased capacity does not include.
+    pub volume_bytes: u64,
 }
 
 impl Usage {

@@ -143,6 +143,8 @@ pub struct Purchase {
     pub receipts: Receipts,
     pub(crate) max_runtime_ms: u64,
     pub(crate) started_at: Option<Timestamp>,
+    /// An allocation is not charged beyond this time.
+    pub(crate) limit: Option<Timestamp>,
     /// The open receipt is accepted when it next arrives, on an operator's word.
     pub(crate) is_approved: bool,
 }
@@ -158,12 +160,14 @@ impl Purchase {
             receipts,
             max_runtime_ms: 0,
             started_at: None,
+            limit: None,
             is_approved: false,
         }
     }
 
     /// The time to be charged up to `now`, by the buyer's own record.
     pub fn estimated_ms(&self, now: Timestamp) -> u64 {
+        let now = self.limit.map_or(now, |limit| limit.min(now));
         let since = |start: Timestamp| self.ending.map_or(now, |ending| ending.at).0.saturating_sub(start.0);
         match (&self.award, self.ending) {
             (None, _) | (_, Some(Ending { is_lost: true, .. })) => 0,

@@ -1,5 +1,6 @@
 //! The provider's side: meters runs, issues receipts, and repeats each until it is countersigned.
 
+use crate::allocation::Subject;
 use crate::book::Book;
 use crate::machine::{Config, Identity, SettleError};
 use crate::meter::{Meter, Phase};
@@ -32,7 +33,7 @@ struct Retry {
 }
 
 pub(crate) struct Seller {
-    me: MemberId,
+    pub me: MemberId,
     config: Config,
     /// Receipts to sign and send at the next commit.
     unsigned: BTreeMap<RunId, Receipt>,
@@ -110,7 +111,8 @@ impl Seller {
     /// Closes, at their last checkpoint, the meters of leases that ended just before a crash.
     pub fn close_orphans(&mut self, book: &mut Book<impl Store>, leases: &BTreeSet<RunId>) {
         let at = book.state.alive_at;
-        for run in book.live(Side::Provider).filter(|run| !leases.contains(run)).collect::<Vec<_>>() {
+        let is_orphan = |run: &RunId| Subject::of(*run) == Subject::Task && !leases.contains(run);
+        for run in book.live(Side::Provider).filter(is_orphan).collect::<Vec<_>>() {
             let Some(sale) = book.sale_mut(run) else { continue };
             sale.meter.enter(at, Phase::Stopped);
             (sale.is_settled, sale.may_be_lost) = (true, true);
@@ -137,6 +139,8 @@ impl Seller {
                         period: self.current(book, at),
                         marks: Vec::new(),
                     };
+                    // A meter that starts in a month which has ended must be moved too.
+                    self.period.take_if(|period| *period != sale.period);
                     book.insert((run, Side::Provider), Run::Sale(Box::new(sale)));
                 }
             }
@@ -144,6 +148,16 @@ impl Seller {
                 let phase = if seen == Observation::Running(run) { Phase::Running } else { Phase::Frozen };
                 if let Some(sale) = book.sale_mut(run) {
                     sale.meter.enter(at, phase);
+                }
+            }
+            Observation::Volumes(run, bytes) => {
+                if let Some(sale) = book.sale_mut(run) {
+                    sale.meter.usage.volume_bytes = bytes;
+                }
+            }
+            Observation::Sent(run, bytes) => {
+                if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled && sale.buyer != self.me) {
+                    sale.meter.usage.egress_bytes = sale.meter.usage.egress_bytes.saturating_add(bytes);
                 }
             }
             Observation::Ended(run, outcome) => {
@@ -163,7 +177,10 @@ impl Seller {
                     self.issue(run, sale, Kind::Final, at);
                 }
             }
-            Observation::Restarted { .. } | Observation::Task(_) | Observation::Replaced(..) => {}
+            Observation::Restarted { .. }
+            | Observation::Task(_)
+            | Observation::Replaced(..)
+            | Observation::Allocation(_) => {}
         }
         Ok(())
     }
@@ -173,7 +190,7 @@ impl Seller {
         if sale.receipts.is_closed() {
             return;
         }
-        let until = if sale.is_ended() { sale.meter.read_at } else { now };
+        let until = if sale.is_ended() { sale.meter.read_at } else { sale.meter.covered(now) };
         match sale.terms.rate(&sale.usage(until)) {
             Ok(amount) => self.queue(run, sale, kind, amount, until),
             Err(error) => tracing::warn!(task_id = %run.task, fence = %run.fence, %error, "failed to rate a run"),

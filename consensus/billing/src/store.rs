@@ -40,6 +40,8 @@ pub enum Table {
     Charges,
     /// Payments, by payer, payee and reference.
     Payments,
+    /// Machines and reservations; see [`crate::allocation`].
+    Allocations,
 }
 
 /// A failure to read or decode a row.

@@ -19,6 +19,7 @@ const STALL: Duration = Duration::from_secs(60);
 type TakesPart = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 type Decides = dyn Fn(MemberId, RunKey) -> bool + Send + Sync;
 type NoteTransfer = dyn Fn(MemberId, Transfer) + Send + Sync;
+type NoteEgress = dyn Fn(RunKey, u64) + Send + Sync;
 type NoteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 
 /// Serves artifact streams.
@@ -29,6 +30,7 @@ pub struct ArtifactServer {
     decides: Arc<Decides>,
     note_copy: Arc<NoteCopy>,
     note_transfer: Arc<NoteTransfer>,
+    note_egress: Arc<NoteEgress>,
 }
 
 impl ArtifactServer {
@@ -41,6 +43,7 @@ impl ArtifactServer {
             decides: Arc::new(|_, _| false),
             note_copy: Arc::new(|_, _| false),
             note_transfer: Arc::new(|_, _| ()),
+            note_egress: Arc::new(|_, _| ()),
         }
     }
 
@@ -61,6 +64,12 @@ impl ArtifactServer {
     #[must_use]
     pub fn noting_transfers(self, note: impl Fn(MemberId, Transfer) + Send + Sync + 'static) -> Self {
         Self { note_transfer: Arc::new(note), ..self }
+    }
+
+    /// Calls `note` with the size of each piece of a run's results that is sent.
+    #[must_use]
+    pub fn noting_egress(self, note: impl Fn(RunKey, u64) + Send + Sync + 'static) -> Self {
+        Self { note_egress: Arc::new(note), ..self }
     }
 
     /// Serves one stream that `from` opened with `header`.
@@ -111,6 +120,17 @@ impl ArtifactServer {
             }))
     }
 
+    /// The latest run of `task` in this region that has `digest` as a result.
+    async fn run_with(&self, task: TaskId, digest: ContentDigest) -> std::io::Result<Option<RunKey>> {
+        let store = self.store.clone();
+        // Runs sort after their task.
+        let owner = tokio::task::spawn_blocking(move || store.pins().owners_of(task, &digest).max()).await;
+        Ok(match owner.map_err(std::io::Error::other)? {
+            Some(PinOwner::Run(key)) => Some(key),
+            _ => None,
+        })
+    }
+
     async fn check(&self, from: MemberId, check: Check, stream: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
         match check {
             Check::Prove { task, digest, challenge } if self.allows(from, task, digest).await? => {
@@ -152,12 +172,14 @@ impl ArtifactServer {
         };
         Answer::Here { size_bytes: content.size_bytes() }.write(stream).await?;
         content.skip_to(ask.offset);
+        let run = self.run_with(ask.task, ask.digest).await?;
         let (mut sent, begun) = (0, Instant::now());
         while let Some(piece) = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))? {
             tokio::time::timeout(STALL, stream.write_all(&piece))
                 .await
                 .map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))??;
             sent += piece.len() as u64;
+            run.into_iter().for_each(|run| (self.note_egress)(run, piece.len() as u64));
         }
         stream.shutdown().await?;
         // The data may still be buffered, so only the receiver's acknowledgement marks the end of the transfer.

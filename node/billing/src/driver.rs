@@ -1,6 +1,7 @@
 //! Drives the billing state machine in ticks. A tick handles all queued inputs on a blocking thread, writes once, and then
 //! sends. Short runs therefore share their writes and signatures.
 
+use crate::allocations::AllocationWatch;
 use crate::inbox::{Decision, Inbox, Input, Reply, now};
 use crate::service::Accounts;
 use crate::store::NodeStore;
@@ -15,7 +16,8 @@ use node_api::access::DEFAULT_PROJECT;
 use node_config::NodeConfig;
 use node_membership::known::KnownMembers;
 use node_mesh::{MeshHandle, StreamClass};
-use node_tasks::negotiation::TaskReadModel;
+use node_supply::operations::service::OperationService;
+use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
@@ -41,6 +43,10 @@ pub struct BillingParts<'a> {
     pub records: Records,
     /// The stored tasks.
     pub tasks: Arc<TaskReadModel>,
+    /// Knows the current prices of this region's pools.
+    pub negotiation: NegotiationHandle,
+    /// The operations on machines and reservations.
+    pub operations: Arc<OperationService>,
     /// The members and their keys.
     pub members: KnownMembers,
     /// Carries the exchange.
@@ -51,7 +57,7 @@ pub struct BillingParts<'a> {
 
 /// Returns the service for the routes, and the driver, which runs until `stop`.
 pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, impl Future<Output = ()> + use<>) {
-    let BillingParts { config, identity, inbox, records, tasks, members, mesh, metrics } = parts;
+    let BillingParts { config, identity, inbox, records, tasks, members, mesh, metrics, .. } = parts;
     let (section, negotiation) = (&config.billing, &config.negotiation);
     let settings = Config {
         interim_every_ms: section.interim_every_s * 1000,
@@ -72,6 +78,8 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
     let (me, federation, own_key) = (identity.me, identity.federation, identity.key.verifying_key().to_bytes());
     let accounts =
         Accounts { me, federation, store: store.clone(), members: members.clone(), inbox: Arc::clone(&inbox) };
+    let (negotiation, operations) = (parts.negotiation, parts.operations);
+    let allocations = AllocationWatch { me, inbox: Arc::clone(&inbox), store: store.clone(), operations, negotiation };
     let is_enabled = section.enabled;
     let run = async move {
         if is_enabled {
@@ -92,7 +100,11 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
                     disputes,
                 })
             };
-            if let Err(error) = drive(open, &stop).await {
+            let result = tokio::select! {
+                result = drive(open, &stop) => result,
+                () = allocations.run() => Ok(()),
+            };
+            if let Err(error) = result {
                 tracing::error!(%error, "billing has stopped; runs are not metered until the node is restarted");
             }
         }

@@ -115,6 +115,10 @@ impl RunObserver for Inbox {
         self.append(|push| Observation::of_records(self.me, records, |seen| push(Input::Observed(at, seen))));
     }
 
+    fn sent(&self, run: Attempt, bytes: u64) {
+        self.append(|push| push(Input::Observed(now(), Observation::Sent(run, bytes))));
+    }
+
     fn reported(&self, run: Attempt, notice: &RunNotice) {
         if let Some(seen) = Observation::of_notice(run, notice) {
             self.append(|push| push(Input::Observed(now(), seen)));

@@ -7,6 +7,7 @@
 //!
 //! Placement only appends to the inbox, so a slow or failed driver cannot delay or fail a task.
 
+mod allocations;
 mod driver;
 mod inbox;
 pub mod routes;

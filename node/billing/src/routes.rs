@@ -36,7 +36,7 @@ pub fn router() -> OpenApiRouter<AppState> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct ReceiptQuery {
-    /// Only the runs of this task.
+    /// Only the runs of this task, or the periods of this machine or reservation.
     task: Option<String>,
     /// Only the runs that this project pays for.
     project: Option<String>,

@@ -3,6 +3,7 @@
 use crate::inbox::{Decision, Inbox, Input, now};
 use crate::store::NodeStore;
 use consensus_billing::SettleError;
+use consensus_billing::allocation;
 use consensus_billing::ledger::{Account, Entry, Source};
 use consensus_billing::money::{Currency, Money};
 use consensus_billing::proof::Hash;
@@ -102,7 +103,9 @@ impl Accounts {
             None if may_read(caller, None) => None,
             None => Some(caller.rights().projects.keys().filter(|name| caller.may(Cost, name)).cloned().collect()),
         };
-        let (last, first) = filter.task.map_or_else(
+        let allocation = filter.task.map(|id| allocation::find(&self.store, id)).transpose().map_err(internal)?;
+        let task = allocation.flatten().map(|allocation| allocation.task()).or(filter.task);
+        let (last, first) = task.map_or_else(
             || (store::keys_of(TaskId([0; 16])).0, store::keys_of(TaskId([u8::MAX; 16])).1),
             store::keys_of,
         );

@@ -24,6 +24,7 @@ fn id_of(table: Table) -> consensus_store::Table {
         Table::Journal => tables::LEDGER_ENTRIES,
         Table::Balances => tables::LEDGER_BALANCES,
         Table::State => tables::BILLING_STATE,
+        Table::Allocations => tables::ALLOCATIONS,
         Table::Months => tables::BILLED_MONTHS,
         Table::Charges => tables::MONTH_RUNS,
         Table::Payments => tables::PAYMENTS,

@@ -12,6 +12,7 @@ use consensus_core::codec::CodecError;
 use cpi::ids::MemberId;
 use node_mesh::{FrameHandler, MeshError, MeshHandle, StreamClass};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
@@ -66,12 +67,19 @@ pub enum ReadLogError {
 #[derive(Clone)]
 pub struct LogService {
     table: RunTable,
+    note_egress: Arc<dyn Fn(RunKey, u64) + Send + Sync>,
 }
 
 impl LogService {
     /// Creates a service for the runs in `table`.
     pub fn new(table: RunTable) -> Self {
-        Self { table }
+        Self { table, note_egress: Arc::new(|_, _| ()) }
+    }
+
+    /// Calls `note` with the size of each chunk of a run's log that is sent to another member.
+    #[must_use]
+    pub fn noting_egress(self, note: impl Fn(RunKey, u64) + Send + Sync + 'static) -> Self {
+        Self { note_egress: Arc::new(note), ..self }
     }
 
     /// Reads a chunk of a run's log from `member`, which may be this node. Waits up to `wait_ms` for new bytes.
@@ -129,8 +137,11 @@ impl LogService {
 #[async_trait]
 impl FrameHandler for LogService {
     async fn on_request(&self, from: MemberId, _: StreamClass, frame: Bytes) -> Result<Bytes, String> {
-        let ask = codec::decode(VERSION, &frame, ASK_BYTES_MAX).map_err(|error| error.to_string())?;
+        let ask: LogAsk = codec::decode(VERSION, &frame, ASK_BYTES_MAX).map_err(|error| error.to_string())?;
         let chunk = self.answer(from, ask).await?;
+        if !chunk.bytes.is_empty() {
+            (self.note_egress)(ask.key, chunk.bytes.len() as u64);
+        }
         codec::encode(VERSION, &chunk).map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -147,7 +158,6 @@ mod tests {
     use adapter_contract::contract::{Adapter as _, RunRequest};
     use cpi::ids::{Epoch, Fence, TaskId};
     use cpi::resource::Quantity;
-    use std::sync::Arc;
 
     const ORIGIN: MemberId = MemberId(1);
 

@@ -162,7 +162,9 @@ impl Placement {
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         let table = RunTable::default();
-        let logs = LogService::new(table.clone());
+        let egress = observer.clone();
+        let note_egress = move |run, bytes| egress.iter().for_each(|observer| observer.sent(run, bytes));
+        let logs = LogService::new(table.clone()).noting_egress(note_egress.clone());
         let members = follow_members(&parts);
 
         let (frames, queues) = negotiation::inbox(*me, parts.federation, members.clone());
@@ -261,6 +263,7 @@ impl Placement {
         let bulk = ArtifactServer::new(store.clone(), move |member, task| board.takes_part(member, task))
             .with_deciders(move |member, run| leases.decides(member, run))
             .noting_copies(move |member, task| copies.note_copy(member, task))
+            .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),

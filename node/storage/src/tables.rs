@@ -45,6 +45,8 @@ tables! {
     LEDGER_BALANCES = b'5';
     /// Counters and the meters' checkpoint.
     BILLING_STATE = b'6';
+    /// The metered machines and reservations.
+    ALLOCATIONS = b'm';
     /// The totals and the statement of each month with each partner.
     BILLED_MONTHS = b's';
     /// The index of billed runs, by month.

@@ -117,7 +117,7 @@ impl Records {
             for (account, sign) in [(text(entry, "debit"), 1), (text(entry, "credit"), -1)] {
                 let (kind, amount) = (account.split(':').next().unwrap_or_default(), number(entry, "amount_micro"));
                 *by_account.entry(account).or_default() += sign * amount;
-                *by_run.entry((text(entry, "receipt"), kind)).or_default() += sign * amount;
+                *by_run.entry((text(entry, "source"), kind)).or_default() += sign * amount;
             }
         }
         for (account, sum) in by_account {

@@ -3,6 +3,7 @@
 
 use super::{DisputeView, FreeTimeView, MeteredView, ReceiptSide, ReceiptState, ReceiptView};
 use crate::time::rfc3339;
+use consensus_billing::allocation::Subject;
 use consensus_billing::money::MICRO_MAX;
 use consensus_billing::proof::Hash;
 use consensus_billing::rating::{FreeReason, Terms, Usage};
@@ -10,6 +11,7 @@ use consensus_billing::receipt::{Kind, Objection, Receipt, SignedReceipt, Verify
 use consensus_billing::run::Receipts;
 use consensus_core::codec;
 use cpi::ids::{Epoch, Fence, MemberId};
+use cpi::resource::GIB;
 use cpi::run::RunId;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
@@ -17,9 +19,12 @@ use serde_json::{Value, json};
 const VERSION: u8 = 1;
 const EVIDENCE_BYTES_MAX: usize = 64 << 10;
 
-/// A receipt's id: `TASK-FENCE`.
+/// A receipt's id: `TASK-FENCE`. For a machine or reservation, that word replaces the fence's counter.
 pub fn receipt_id(run: RunId) -> String {
-    format!("{}-{}", run.task, run.fence)
+    match Subject::of(run) {
+        Subject::Task => format!("{}-{}", run.task, run.fence),
+        subject => format!("{}-{}.{}.{}", run.task, subject.name(), run.fence.epoch.member, run.fence.attempt),
+    }
 }
 
 /// The inverse of [`receipt_id`].
@@ -27,7 +32,9 @@ pub fn parse_receipt_id(text: &str) -> Option<RunId> {
     let (task, fence) = text.split_once('-')?;
     let (counter, rest) = fence.split_once('.')?;
     let (member, attempt) = rest.split_once('.')?;
-    let epoch = Epoch { counter: counter.parse().ok()?, member: member.parse().ok()? };
+    let subject = [Subject::Machine, Subject::Reservation].into_iter().find(|subject| subject.name() == counter);
+    let counter = subject.map_or_else(|| counter.parse().ok(), Subject::counter)?;
+    let epoch = Epoch { counter, member: member.parse().ok()? };
     Some(RunId { task: task.parse().ok()?, fence: Fence { epoch, attempt: attempt.parse().ok()? } })
 }
 
@@ -68,7 +75,9 @@ impl ReceiptView {
             |(reason, duration_ms): (FreeReason, u64)| FreeTimeView { reason: reason.name().to_owned(), duration_ms };
         Self {
             id: receipt_id(run),
+            kind: Subject::of(run).name().to_owned(),
             task: run.task.to_string(),
+            resource: (Subject::of(run) != Subject::Task).then(|| terms.lease.to_string()),
             side: parties.side,
             state: ReceiptState::Running,
             project: parties.project,
@@ -148,16 +157,25 @@ impl ReceiptView {
 
 fn metered(receipt: &Receipt) -> MeteredView {
     let Receipt { usage, quantity, .. } = receipt;
+    let storage_bytes = quantity.storage_bytes.saturating_add(usage.volume_bytes);
+    let time = |amount: u64, unit: u64| {
+        u64::try_from(u128::from(amount) * u128::from(usage.running_ms) / u128::from(unit)).unwrap_or(u64::MAX)
+    };
     MeteredView {
         until: rfc3339(receipt.until),
         running_ms: usage.running_ms,
         cpu_milli: quantity.cpu_milli,
         memory_bytes: quantity.memory_bytes,
         chip_milli: quantity.chip_milli,
-        storage_bytes: quantity.storage_bytes,
+        storage_bytes,
+        core_ms: time(quantity.cpu_milli, 1000),
+        memory_gib_ms: time(quantity.memory_bytes, GIB),
+        chip_ms: time(quantity.chip_milli, 1000),
+        storage_gib_ms: time(storage_bytes, GIB),
         cpu_ms: usage.cpu_ms,
         memory_peak_bytes: usage.memory_peak_bytes,
         result_bytes: usage.result_bytes,
+        egress_bytes: usage.egress_bytes,
     }
 }
 

@@ -51,8 +51,13 @@ pub enum ReceiptSide {
 pub struct ReceiptView {
     /// The task and the fence of the run. The same at both parties.
     pub id: String,
-    /// The task.
+    /// `task`, `machine` or `reservation`.
+    pub kind: String,
+    /// The task. All periods of a machine or reservation share an id that no task has.
     pub task: String,
+    /// The machine or reservation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
     /// This region's part.
     pub side: ReceiptSide,
     /// How far the parties have got.
@@ -120,14 +125,24 @@ pub struct MeteredView {
     pub memory_bytes: u64,
     /// Allocated thousandths of chips.
     pub chip_milli: u64,
-    /// Allocated storage.
+    /// Allocated storage, including volumes.
     pub storage_bytes: u64,
+    /// Allocated cores times the running time.
+    pub core_ms: u64,
+    /// Allocated GiB of memory times the running time.
+    pub memory_gib_ms: u64,
+    /// Allocated chips times the running time.
+    pub chip_ms: u64,
+    /// Allocated GiB of storage times the running time.
+    pub storage_gib_ms: u64,
     /// Processor time used; 0 before the end.
     pub cpu_ms: u64,
     /// Peak memory use; 0 before the end.
     pub memory_peak_bytes: u64,
     /// Size of the outputs and logs; 0 before the end.
     pub result_bytes: u64,
+    /// Bytes of outputs and logs that the provider sent to other regions; 0 for a run in the buyer's own region.
+    pub egress_bytes: u64,
 }
 
 /// A dispute, with the buyer's signed record of the run.

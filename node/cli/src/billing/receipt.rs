@@ -15,6 +15,8 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 
 const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
+    wide("KIND", "kind", Kind::Text),
+    wide("RESOURCE", "resource", Kind::Text),
     column("PROJECT", "project", Kind::Text),
     column("BUYER", "buyer", Kind::Text),
     column("PROVIDER", "provider", Kind::Text),
@@ -35,6 +37,15 @@ const DETAILS: &[Column] = &[
     column("CORES", "metered.cpu_milli", Kind::Milli),
     column("MEMORY", "metered.memory_bytes", Kind::Bytes),
     column("CHIPS", "metered.chip_milli", Kind::Milli),
+    column("STORAGE", "metered.storage_bytes", Kind::Bytes),
+    column("CORE TIME", "core_time", Kind::Text),
+    column("MEMORY TIME", "memory_time", Kind::Text),
+    column("CHIP TIME", "chip_time", Kind::Text),
+    column("STORAGE TIME", "storage_time", Kind::Text),
+    column("PROCESSOR USED", "processor_used", Kind::Text),
+    column("MEMORY PEAK", "memory_peak", Kind::Bytes),
+    column("RESULTS", "metered.result_bytes", Kind::Bytes),
+    column("EGRESS", "metered.egress_bytes", Kind::Bytes),
     column("AWARDED PRICE/H", "awarded_price", Kind::Text),
     column("AWARDED", "dispute.awarded_at", Kind::Text),
     column("END RECORDED", "dispute.ended_at", Kind::Text),
@@ -60,7 +71,7 @@ pub enum ReceiptCommand {
     /// Lists what each run cost, the newest task first.
     #[command(after_help = "Example:\n  causeway receipt list --state disputed")]
     List {
-        /// Only the runs of this task.
+        /// Only the runs of this task, or the periods of this machine or reservation.
         #[arg(long, value_name = "ID")]
         task: Option<String>,
         /// Only the runs that this region bought, or provided.
@@ -75,7 +86,7 @@ pub enum ReceiptCommand {
     /// Shows a run's receipt: what is charged, what is free and why. With `-o json` it includes the signatures.
     #[command(after_help = "Example:\n  causeway receipt show ID -o json > receipt.json")]
     Show {
-        /// The receipt's id, or a task's id for its last run.
+        /// The receipt's id, or the id of a task, machine or reservation for its last receipt.
         id: String,
     },
     /// Checks the signatures and figures of a saved receipt. Needs no node.
@@ -163,6 +174,16 @@ fn show(output: &Output, receipt: &Reply<ReceiptView>) -> Result<(), CliError> {
     if matches!(output.format, Format::Table | Format::Wide) {
         let free = receipt.free.iter().map(|free| format!("{} {:.3} s", free.reason, free.duration_ms as f64 / 1e3));
         item["free_time"] = json!(free.collect::<Vec<_>>().join(", "));
+        if let Some(metered) = &receipt.metered {
+            let seconds = |ms: u64, unit: &str| json!(format!("{}.{:03} {unit}-s", ms / 1000, ms % 1000));
+            item["core_time"] = seconds(metered.core_ms, "core");
+            item["memory_time"] = seconds(metered.memory_gib_ms, "GiB");
+            item["chip_time"] = seconds(metered.chip_ms, "chip");
+            item["storage_time"] = seconds(metered.storage_gib_ms, "GiB");
+            // Zero means that the backend has reported nothing.
+            item["processor_used"] = json!((metered.cpu_ms > 0).then(|| seconds(metered.cpu_ms, "core")));
+            item["memory_peak"] = json!(Some(metered.memory_peak_bytes).filter(|bytes| *bytes > 0));
+        }
         item["awarded_price"] = json!(receipt.dispute.as_ref().and_then(|dispute| {
             Some(format!("{} {}", decimal(dispute.price_hour_micro?.into()), dispute.currency.as_ref()?))
         }));

@@ -33,7 +33,7 @@ pub fn reservation_key(resource: TaskId) -> RunKey {
 /// Converts a backend's resource report to the state machine's observation.
 ///
 /// Truncates it to fit in a row, because a row too long to decode would prevent the node from starting.
-fn sight(resource: Resource) -> Observation {
+pub fn sight(resource: Resource) -> Observation {
     let addresses = resource.addresses.into_iter().filter(|address| address.len() <= TEXT_CHARS_MAX);
     Observation {
         state: match resource.state {

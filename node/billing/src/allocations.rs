@@ -1,0 +1,168 @@
+//! Reports machines and reservations to billing: follows their operations, and polls the platforms for what still exists.
+
+use crate::inbox::{Inbox, Input, now};
+use crate::store::NodeStore;
+use adapter_contract::resources::{ProvisionRequest, ReserveRequest, ResourceTag};
+use consensus_billing::Observation;
+use consensus_billing::allocation::{self, Allocation, Event, Order, Stage};
+use consensus_core::operation::{ObservedState, OperationRecord, Verb};
+use consensus_core::time::Timestamp;
+use cpi::ids::{MemberId, TaskId};
+use cpi::resource::{PriceList, Quantity};
+use futures::StreamExt as _;
+use node_api::access::Owner;
+use node_supply::operations::{service::OperationService, sight};
+use node_tasks::negotiation::NegotiationHandle;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+
+/// Interval between polls of one machine, and the timeout of a poll.
+const POLL_MS: u64 = 8_000;
+/// Concurrent polls, and the least time that each takes: at most 20 polls a second.
+const POLL_RATE: (usize, Duration) = (4, Duration::from_millis(200));
+/// Delay before operations or prices are read again after a failure.
+const RETRY: Duration = Duration::from_secs(1);
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+pub(crate) struct AllocationWatch {
+    pub me: MemberId,
+    pub inbox: Arc<Inbox>,
+    pub store: NodeStore,
+    pub operations: Arc<OperationService>,
+    pub negotiation: NegotiationHandle,
+}
+
+impl AllocationWatch {
+    /// Runs until it is dropped.
+    pub async fn run(&self) {
+        self.report(now(), Event::Started);
+        let follow = async {
+            while let Err(error) = self.follow().await {
+                tracing::warn!(%error, "failed to follow the operations on machines; will read them again");
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        tokio::join!(follow, self.poll());
+    }
+
+    fn report(&self, at: Timestamp, event: Event) {
+        self.inbox.append(|push| push(Input::Observed(at, Observation::Allocation(event))));
+    }
+
+    /// Reports the stored operations, in case a crash lost their events, and then each change.
+    async fn follow(&self) -> Result<(), Error> {
+        let handle = self.operations.handle.clone();
+        let mut changes = handle.subscribe();
+        let stored = tokio::task::spawn_blocking(move || handle.list(None, usize::MAX)).await??;
+        let mut batch: Vec<_> = stored.into_iter().map(Arc::new).collect();
+        // Within one millisecond, the list's order is not that of the operations.
+        batch.sort_by_key(|operation| (operation.begun, !creates(operation), operation.ended));
+        loop {
+            let prices = if batch.iter().any(|one| creates(one)) { self.prices().await? } else { BTreeMap::new() };
+            for operation in batch {
+                if let Some(order) = order(&operation, &prices) {
+                    self.report(now(), Event::Ordered(Box::new(order)));
+                }
+                self.report(now(), Event::Operation(operation));
+            }
+            batch = match changes.recv().await {
+                Err(RecvError::Closed) => return Ok(()),
+                change => vec![change?],
+            };
+        }
+    }
+
+    /// The current prices of this region's pools. A pool whose plugin has not started has its configured prices.
+    async fn prices(&self) -> Result<BTreeMap<String, PriceList>, Error> {
+        let configured = self.operations.plugins.backends().pools().into_iter().map(|pool| (pool.name, pool.price));
+        let offered = self.negotiation.pools().await?.into_iter().filter(|pool| pool.member == self.me);
+        Ok(configured.chain(offered.map(|pool| (pool.digest.name.to_string(), pool.digest.price))).collect())
+    }
+
+    async fn poll(&self) {
+        let mut polled_at = BTreeMap::<TaskId, Timestamp>::new();
+        loop {
+            let (store, begin) = (self.store.clone(), now());
+            let open = match tokio::task::spawn_blocking(move || allocation::open(&store)).await {
+                Ok(Ok(open)) => open,
+                failure => {
+                    tracing::error!(?failure, "failed to read the metered machines");
+                    Vec::new()
+                }
+            };
+            let (mut due, mut next_ms, earlier) = (Vec::new(), POLL_MS, std::mem::take(&mut polled_at));
+            for allocation in open.into_iter().filter(|allocation| allocation.stage == Stage::Active) {
+                let resource = allocation.order.resource;
+                let mut last = earlier.get(&resource).copied().unwrap_or_default().max(allocation.seen_at);
+                match begin.0.checked_sub(last.0).filter(|age_ms| *age_ms < POLL_MS) {
+                    Some(age_ms) => next_ms = next_ms.min(POLL_MS - age_ms),
+                    None => {
+                        due.push(allocation);
+                        last = begin;
+                    }
+                }
+                polled_at.insert(resource, last);
+            }
+            // Each round reads all allocations, so rounds must not follow each other closely.
+            let pause = tokio::time::sleep(Duration::from_millis(next_ms).max(RETRY));
+            futures::stream::iter(due).for_each_concurrent(POLL_RATE.0, |one| self.poll_one(one)).await;
+            pause.await;
+        }
+    }
+
+    async fn poll_one(&self, Allocation { order, .. }: Allocation) {
+        let (at, resource) = (now(), order.resource);
+        if order.ttl_ms.is_some() {
+            // A reservation cannot be queried. It lasts until it expires.
+            return self.report(at, Event::Polled(resource, ObservedState::Ready, order.need));
+        }
+        let pause = tokio::time::sleep(POLL_RATE.1);
+        let query = async {
+            let adapter = self.operations.plugins.backends().get(&order.adapter).ok_or("its adapter was removed")?;
+            let found = tokio::time::timeout(Duration::from_millis(POLL_MS), adapter.resource(ResourceTag(resource)));
+            Ok::<_, Error>(found.await??.map(sight))
+        };
+        match query.await {
+            Ok(Some(seen)) => self.report(at, Event::Polled(resource, seen.state, seen.has)),
+            Ok(None) => self.report(at, Event::Polled(resource, ObservedState::Released, Quantity::default())),
+            Err(error) => tracing::debug!(machine = %resource, %error, "failed to poll a machine; its meter waits"),
+        }
+        pause.await;
+    }
+}
+
+fn creates(operation: &OperationRecord) -> bool {
+    matches!(operation.verb, Verb::Provision | Verb::Reserve)
+}
+
+/// The order in an operation that creates a machine or reservation. An operation whose request is damaged fails.
+fn order(operation: &OperationRecord, prices: &BTreeMap<String, PriceList>) -> Option<Order> {
+    let (pool, class, need, volume_bytes, ttl_ms) = match operation.verb {
+        Verb::Provision => {
+            let ProvisionRequest { pool, class, need, volumes, .. } =
+                serde_json::from_slice(&operation.request).ok()?;
+            let volume_bytes = volumes.iter().fold(0, |sum: u64, volume| sum.saturating_add(volume.size_bytes));
+            (pool, class, need, volume_bytes, None)
+        }
+        Verb::Reserve => {
+            let ReserveRequest { pool, class, need, ttl_ms, .. } = serde_json::from_slice(&operation.request).ok()?;
+            (pool, class, need, 0, Some(ttl_ms))
+        }
+        _ => return None,
+    };
+    Some(Order {
+        resource: operation.resource,
+        adapter: operation.adapter.clone(),
+        project: Owner::parse(&operation.principal).project.into(),
+        prices: prices.get(&pool).cloned().unwrap_or_default(),
+        pool: pool.into(),
+        class: class.into(),
+        need,
+        volume_bytes,
+        ttl_ms,
+        requested_at: operation.begun,
+    })
+}
