@@ -312,6 +312,16 @@ impl Node {
         tasks.spawn(parts::prune_uploads(project_artifacts.clone(), stop.clone()));
         let alerts = node_alerts::Alerts::open(&config, records.clone(), &metrics).context("reading alerts")?;
         tasks.spawn(alerts.clone().run(Arc::clone(plugins.vault()), stop.clone()));
+        let intake = node_intake::Intake::open(node_intake::IntakeParts {
+            region: config.region.name.to_string(),
+            records: records.clone(),
+            plugins: Arc::clone(&plugins),
+            negotiation: placement.negotiation.clone(),
+            dictionary: dictionary.clone(),
+            alerts: alerts.clone(),
+        });
+        let intake = intake.context("reading pools and partners")?;
+        tasks.spawn(intake.clone().run(stop.clone()));
         let raised = alerts.clone();
         let guard = node_http::guard::Guard::new(&config, records.clone(), move |event| raised.raise(event));
         tasks.spawn(guard.clone().maintain(stop.clone()));
@@ -348,6 +358,8 @@ impl Node {
         extensions.insert(audit);
         extensions.insert(checkpoints);
         extensions.insert(alerts);
+        extensions.insert(intake);
+        extensions.insert(Arc::clone(&plugins));
         extensions.insert(guard);
         extensions.insert(accounts);
         extensions.insert(member_service);

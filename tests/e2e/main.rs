@@ -36,6 +36,7 @@ mod sdk;
 mod services;
 mod setup;
 mod signin;
+mod supply;
 mod terminal;
 mod tickets;
 mod tidy;

@@ -260,6 +260,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("key", key),
         ("member", "m1".to_owned()),
         ("pool", "main".to_owned()),
+        ("partner", "acme".to_owned()),
         ("adapter", "fake".to_owned()),
         ("release", "1".to_owned()),
         ("seq", "1".to_owned()),

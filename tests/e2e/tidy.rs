@@ -24,6 +24,7 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("consensus-core", &["rocksdb", "openraft", "tokio"]),
     ("consensus-billing", &["rocksdb", "openraft", "tokio"]),
     ("netsim", &["rocksdb", "openraft", "tokio"]),
+    ("node-import", &["rocksdb", "openraft", "tokio"]),
     ("node-cli", &["rocksdb", "openraft", "libp2p"]),
     ("node", &["kube", "adapter-kubernetes", "adapter-platforms"]),
     ("causeway-adapter-skeleton", &["cpi"]),

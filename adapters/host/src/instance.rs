@@ -191,9 +191,10 @@ impl Instance {
             }
         };
         let mut client = self.client();
+        let pools = adapter_contract::sync::lock(&self.setting.pools).clone();
         let request = proto::ConfigureRequest {
             config_json: self.setting.spec.config.to_string(),
-            pools: self.setting.pools.iter().cloned().map(Into::into).collect(),
+            pools: pools.into_iter().map(Into::into).collect(),
             owner: self.setting.owner.clone(),
         };
         let request =

@@ -210,7 +210,7 @@ impl PluginHost {
         let mut setting = Setting {
             credentials: Credentials::new(self.config.vault.clone(), spec.credentials.clone()),
             spec: Arc::new(spec),
-            pools,
+            pools: Arc::new(pools.into()),
             timing: self.config.timing,
             programs_dir: self.config.data_dir.join("programs"),
             sockets_dir: self.sockets.path().to_owned(),
@@ -320,6 +320,19 @@ impl PluginHost {
         version: Launch,
     ) -> BoxFuture<'a, Result<Result<(), SwapError>, UnknownPlugin>> {
         Box::pin(async move { Ok(self.unit(name)?.swap(version).await) })
+    }
+
+    /// Replaces a plugin's pools. A plugin receives its pools when it starts, so its processes are replaced as in a swap.
+    ///
+    /// # Errors
+    /// As for [`Self::swap`]. After a [`SwapError`], the old processes keep running with the old pools, and the next ones
+    /// get the new pools.
+    pub fn set_pools<'a>(
+        &'a self,
+        name: &'a str,
+        pools: Vec<PoolSpec>,
+    ) -> BoxFuture<'a, Result<Result<(), SwapError>, UnknownPlugin>> {
+        Box::pin(async move { Ok(self.unit(name)?.set_pools(pools).await) })
     }
 
     /// Goes back to the program before the last swap.

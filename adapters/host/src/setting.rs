@@ -9,14 +9,14 @@ use adapter_contract::contract::RunKey;
 use adapter_runner::RunnerGateway;
 use cpi::resource::PoolSpec;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 
 /// What a process needs to be started.
 #[derive(Clone)]
 pub(super) struct Setting {
     pub(super) spec: Arc<PluginSpec>,
-    pub(super) pools: Vec<PoolSpec>,
+    pub(super) pools: Arc<Mutex<Vec<PoolSpec>>>,
     pub(super) timing: Timing,
     pub(super) programs_dir: PathBuf,
     pub(super) sockets_dir: PathBuf,

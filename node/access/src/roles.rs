@@ -28,6 +28,8 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
             Inspect,
             Identifiers,
             Pools,
+            Supply,
+            Partners,
             Adapters,
             Backup,
             Guests,
@@ -40,7 +42,7 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
         "Runs tasks and fetches their results",
         &[View, Submit, Cancel, Logs, Outputs, Cost, Secrets, Catalog],
     ),
-    ("supplier", "Describes and offers capacity", &[Catalog, Inspect, Identifiers, Pools]),
+    ("supplier", "Works for a partner, and manages its pools and documents", &[Catalog, Supply]),
     ("viewer", "Reads tasks and their logs", &[View, Logs, Catalog]),
 ];
 

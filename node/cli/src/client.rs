@@ -222,6 +222,19 @@ impl Client {
         self.call(Method::POST, path, Extra { body: Some(body), ..Extra::default() }).await
     }
 
+    /// Sends a POST request whose body is the content of a file.
+    pub async fn post_bytes(
+        &self,
+        path: &str,
+        query: Vec<(&str, Option<String>)>,
+        content: Vec<u8>,
+    ) -> Result<Value, CliError> {
+        let headers = vec![("content-type", "application/octet-stream".to_owned())];
+        let request = self.request(Method::POST, path, &Extra { query, headers, body: None });
+        let response = self.send(request.body(content).timeout(self.timeout)).await?;
+        response.json().await.map_err(|error| self.network_error(&error))
+    }
+
     /// Fetches a list up to the query's `limit` or, with `all`, completely, and merges its pages. A filtered page can be
     /// short or empty although more items match.
     pub async fn list(&self, path: &str, query: Vec<(&str, Option<String>)>, all: bool) -> Result<Value, CliError> {

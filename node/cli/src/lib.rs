@@ -23,7 +23,9 @@ pub mod machine;
 pub mod member;
 pub mod output;
 mod own_certificate;
+pub mod partner;
 pub mod pool;
+pub mod pool_definition;
 pub mod quota;
 mod rate_limit;
 pub mod region;
@@ -268,6 +270,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// It cannot be read, is not Unicode text, or is too long.
 pub fn read_text(path: &str, bytes_max: u64) -> Result<String, CliError> {
+    node_config::decode_text(&read_bytes(path, bytes_max)?).map_err(|error| CliError::usage(format!("{path}: {error}")))
+}
+
+/// The last component of a path, or `None` for standard input.
+pub(crate) fn file_name(path: &str) -> Option<String> {
+    Some(Path::new(path).file_name().filter(|_| path != "-")?.to_string_lossy().into_owned())
+}
+
+/// Like [`read_text`], for any content.
+pub(crate) fn read_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CliError> {
     use std::io::Read as _;
     let mut bytes = Vec::new();
     let wrong = |error: std::io::Error| CliError::usage(format!("{path}: {error}"));
@@ -279,7 +291,7 @@ pub fn read_text(path: &str, bytes_max: u64) -> Result<String, CliError> {
     if bytes.len() as u64 > bytes_max {
         return Err(CliError::usage(format!("{path}: longer than {bytes_max} bytes")));
     }
-    node_config::decode_text(&bytes).map_err(wrong)
+    Ok(bytes)
 }
 
 /// Asks for confirmation of an irreversible action. Without a terminal, `--yes` is required.

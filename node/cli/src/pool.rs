@@ -3,6 +3,7 @@
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
+use crate::pool_definition::{self, DefinitionCommand};
 use crate::{Context, ListArgs, confirm};
 use clap::Subcommand;
 use node_api::pools::{Eviction, GuestView, InventoryView, PoolSignal, PoolView};
@@ -138,13 +139,19 @@ pub enum PoolCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    #[command(flatten)]
+    Definition(DefinitionCommand),
 }
 
 /// Runs a subcommand.
 pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliError> {
+    if let PoolCommand::Definition(command) = command {
+        return pool_definition::run(command, context).await;
+    }
     let client = context.client()?;
     let output = &context.output;
     match command {
+        PoolCommand::Definition(_) => unreachable!("handled above, because `import --template` needs no node"),
         PoolCommand::List { own, list } => {
             let mut query = list.query();
             query.push(("own", own.then(|| "true".to_owned())));
@@ -211,6 +218,9 @@ async fn act(
     body: &impl Serialize,
 ) -> Result<(), CliError> {
     let answer = client.post_as::<PoolView>(&format!("/v1/pools/{}/{verb}", encode(pool)), body).await?;
+    if verb == "uncordon" && answer.cordoned {
+        context.output.say(format!("the pool is still closed; `causeway pool describe {}` shows why", answer.name));
+    }
     match context.output.format {
         Format::Table | Format::Wide => {
             context.output.list(&by_class(slice::from_ref(&*answer), None), COLUMNS, "name")

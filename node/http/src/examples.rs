@@ -93,6 +93,21 @@ pub fn request(operation: &str) -> Option<Value> {
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
         "pools_signal" => json!({ "carbon_g_per_kwh": 320, "chip_hour_micro": 25_000_000 }),
+        "pools_define" => json!({ "definition": {
+            "backend": "local", "class": "GC", "firmness": "held",
+            "classes": [{
+                "name": "std-8", "cpu_model": "INX8480P", "servers": 1,
+                "per_server": { "cpu_milli": 8000, "memory_bytes": 34_359_738_368_u64, "storage_bytes": 0, "chip_milli": 0 },
+            }],
+        }}),
+        "pools_activate" | "pools_deactivate" | "pools_retire" => json!({}),
+        "pools_import" => json!("pool,backend,servers,cores,memory\nsmall,local,1,8,32G\n"),
+        "partners_apply" => json!({
+            "name": "acme", "legal_name": "Acme Computing", "enterprise": "C91210231MA00CP027A",
+            "contacts": [{ "name": "Sales", "email": "sales@example.com" }],
+        }),
+        "partners_change" => json!({ "revision": 1, "backends": ["slurm-east"] }),
+        "partners_decide" => json!({ "action": "review" }),
         "adapters_register" => json!({ "name": "slurm-east", "sha256": DIGEST, "config": {}, "pools": [] }),
         "adapters_swap" => json!({ "path": "slurm/slurm-2", "sha256": DIGEST }),
         "adapters_begin_test" => json!({ "starts_runs": true, "pool": "east" }),

@@ -4,8 +4,7 @@
 //! services and the mesh handlers: `frames` for the `Negotiation`, `Custody` and `RunEvents` classes, `logs` for
 //! `Logs`, `bulk` for bulk streams, and `digests` for `Digests` and gossip.
 
-use adapter_builtin::fake::{FakeAdapter, FakeScript};
-use adapter_builtin::local::{LocalAdapter, OpenLocalError};
+use adapter_builtin::local::OpenLocalError;
 use consensus_core::custody::CustodyConfig;
 use consensus_core::envelope::Federation;
 use consensus_core::negotiation::{DigestPace, Input, NegotiationConfig, ProviderPolicy, Weights};
@@ -20,6 +19,7 @@ use ed25519_dalek::SigningKey;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
 use node_config::{AwardMode, NegotiationSection, NodeConfig, WeightsSection};
+use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
 use node_mesh::MeshHandle;
 use node_runs::backends::Backends;
@@ -30,7 +30,7 @@ use node_supply::adapters::Adapters;
 use node_supply::digests::{DigestGate, DigestParts, IdentifierLookup};
 use node_supply::operations::service::OperationService;
 use node_supply::operations::{OperationParts, OperationRows, OperationRowsError};
-use node_supply::plugins::{Plugins, PluginsError};
+use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
 use node_supply::pools::PoolService;
 use node_supply::{digests, operations};
 use node_tasks::negotiation;
@@ -69,6 +69,9 @@ pub enum StartPlacementError {
     /// The plugins cannot be set up.
     #[error(transparent)]
     Plugins(#[from] PluginsError),
+    /// The pools that were defined at run time cannot be restored.
+    #[error("failed to restore the stored pools")]
+    Pools(#[source] RestoreError),
     /// The stored operations cannot be read.
     #[error("failed to read the stored operations")]
     Operations(#[from] OperationRowsError),
@@ -153,9 +156,14 @@ impl Placement {
     ) -> Result<Self, StartPlacementError> {
         let PlacementParts { config, me, mesh, stop, tasks, .. } = &parts;
         let backends = Backends::new(config.pools.clone());
-        let own_only_pools = start_builtin(config, &parts.supervisor_exe, &backends).await?;
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
         let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
+        plugins.set_supervisor(parts.supervisor_exe.clone()).await;
+        node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
+            RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
+            error => StartPlacementError::Pools(error),
+        })?;
+        let restrictions = plugins.initial_restrictions().await;
         let store =
             ArtifactStore::open(config.artifacts_dir(), &config.artifacts_key_file(), config.data.free_bytes_min)?
                 .bounded(config.artifacts.object_bytes_max, config.artifacts.total_bytes_max);
@@ -171,11 +179,10 @@ impl Placement {
         let (runs, runs_in) = mpsc::channel(RUNS_WAITING_MAX);
         let (reports, reports_in) = mpsc::channel(RUNS_WAITING_MAX);
         let section = &config.negotiation;
-        let mut negotiator = negotiation_config(section);
-        negotiator.provider.own_only_pools = own_only_pools;
+        let negotiator = negotiation_config(section);
         // Read once; `follow_dictionary` sends later releases to the negotiator.
         let dictionary = (parts.dictionary)();
-        let (negotiation, own_digests, driver) = negotiation::start(NegotiationParts {
+        let negotiation_parts = NegotiationParts {
             me: *me,
             federation: parts.federation,
             signing_key: Arc::clone(&parts.signing_key),
@@ -192,7 +199,8 @@ impl Placement {
             digest_ttl_ms: section.digest_ttl_ms,
             seed: rand::random(),
             stop: stop.clone(),
-        })?;
+        };
+        let (negotiation, own_digests, driver) = negotiation::start_restricted(negotiation_parts, restrictions)?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));
         let (operations, operations_driver) = operations::start(OperationParts {
             rows: OperationRows::new(parts.records.clone()),
@@ -368,32 +376,6 @@ fn weights(section: &WeightsSection) -> Weights {
         external,
     } = *section;
     Weights { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external }
-}
-
-/// Starts the built-in backends. Returns the pools that must decline other regions' tasks, each with the reason.
-async fn start_builtin(
-    config: &NodeConfig,
-    supervisor_exe: &std::path::Path,
-    backends: &Backends,
-) -> Result<BTreeMap<String, String>, StartPlacementError> {
-    let mut own_only_pools = BTreeMap::new();
-    if config.adapters.local.enabled && !config.pools_of("local").is_empty() {
-        let local = LocalAdapter::with_options(config.local_backend(supervisor_exe), config.local_options()).await?;
-        for pool in config.pools_of("local").into_iter().filter(|_| config.adapters.local.require_isolation) {
-            let gaps = local.unenforced(&pool.name).join("; ");
-            if !gaps.is_empty() {
-                tracing::warn!(pool = pool.name, gaps, "the pool declines other regions' tasks");
-                own_only_pools.insert(pool.name, format!("`adapters.local.require_isolation` is set, and {gaps}"));
-            }
-        }
-        backends.insert("local", Arc::new(local));
-    }
-    if config.adapters.fake.enabled {
-        let fake = FakeAdapter::new(config.pools_of("fake"));
-        fake.script_all(FakeScript { run_ms: config.adapters.fake.run_ms, ..FakeScript::default() });
-        backends.insert("fake", Arc::new(fake));
-    }
-    Ok(own_only_pools)
 }
 
 /// Keeps the drivers' snapshot of the members up to date.

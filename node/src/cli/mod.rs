@@ -76,9 +76,12 @@ enum Command {
     /// Members of the federation: invite, approve, list, suspend, expel.
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Pools: list, inventory, cordon, drain.
+    /// Pools: list, add, change, import, cordon, drain, retire.
     #[command(subcommand)]
     Pool(pool::PoolCommand),
+    /// Suppliers without a node: apply, upload documents, approve, suspend.
+    #[command(subcommand)]
+    Partner(node_cli::partner::PartnerCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
@@ -215,6 +218,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Dict(command) => block_on(dict::run(command, context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
         Command::Pool(command) => block_on(pool::run(command, context)),
+        Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
         Command::Region(command) => block_on(region::run(command, context)),
         Command::Adapter(command) => block_on(adapter::run(command, context)),

@@ -16,6 +16,7 @@ fn api() -> OpenApiRouter<AppState> {
         .merge(node_registry::routes::router())
         .merge(node_membership::routes::router())
         .merge(node_supply::routes::router())
+        .merge(node_intake::routes::router())
         .merge(node_tasks::routes::router())
         .merge(node_artifacts::routes::router())
         .merge(node_alerts::routes::router())

@@ -64,6 +64,14 @@ tables! {
     /// Sequence numbers reserved for signed statements.
     SIGNER_SEQUENCES = b'q';
 
+    // node-intake
+    /// Pools that were defined at run time.
+    POOL_DEFINITIONS = b'b';
+    /// Partners that this region sponsors.
+    PARTNERS = b'd';
+    /// The content of partners' qualification documents.
+    PARTNER_DOCUMENTS = b'e';
+
     // node-membership
     /// Signed votes on membership proposals.
     VOTES = b'v';

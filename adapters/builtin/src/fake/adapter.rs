@@ -34,7 +34,6 @@ struct FakeRun {
 
 struct Inner {
     machines: Arc<Machines>,
-    pools: Vec<PoolSpec>,
     runs: Mutex<BTreeMap<RunKey, FakeRun>>,
     scripts: Mutex<(FakeScript, BTreeMap<TaskId, FakeScript>)>,
     down: Mutex<bool>,
@@ -67,8 +66,7 @@ impl FakeAdapter {
         let (events, _) = broadcast::channel(EVENTS_KEPT);
         Self {
             inner: Arc::new(Inner {
-                machines: Arc::new(Machines::new(pools.clone())),
-                pools,
+                machines: Arc::new(Machines::new(pools)),
                 runs: Mutex::default(),
                 scripts: Mutex::default(),
                 down: Mutex::new(false),
@@ -79,6 +77,11 @@ impl FakeAdapter {
                 files_dir,
             }),
         }
+    }
+
+    /// Replaces the pools. Runs and machines are not affected.
+    pub fn set_pools(&self, pools: Vec<PoolSpec>) {
+        self.machines().set_pools(pools);
     }
 
     /// Sets the default script.
@@ -285,7 +288,7 @@ impl Adapter for FakeAdapter {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         self.up().await?;
-        Ok(self.inner.pools.clone())
+        Ok(self.machines().pools().to_vec())
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
@@ -293,7 +296,7 @@ impl Adapter for FakeAdapter {
         if request.command.first().is_none_or(String::is_empty) && request.image.is_none() {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
-        adapter_contract::contract::fits_class(&self.inner.pools, &request)?;
+        adapter_contract::contract::fits_class(&self.machines().pools(), &request)?;
         let script = self.script_of(&request)?;
         let key = request.key;
         if let Some(code) = script.refuse {

@@ -24,7 +24,7 @@ struct Allocations {
 
 /// The fake platform's machines.
 pub(super) struct Machines {
-    pools: Vec<PoolSpec>,
+    pools: Mutex<Arc<[PoolSpec]>>,
     given: Mutex<Allocations>,
     /// Grows with each change.
     changes: watch::Sender<u64>,
@@ -32,7 +32,16 @@ pub(super) struct Machines {
 
 impl Machines {
     pub(super) fn new(pools: Vec<PoolSpec>) -> Self {
-        Self { pools, given: Mutex::default(), changes: watch::channel(0).0 }
+        Self { pools: Mutex::new(pools.into()), given: Mutex::default(), changes: watch::channel(0).0 }
+    }
+
+    pub(super) fn pools(&self) -> Arc<[PoolSpec]> {
+        Arc::clone(&adapter_contract::sync::lock(&self.pools))
+    }
+
+    pub(super) fn set_pools(&self, pools: Vec<PoolSpec>) {
+        *adapter_contract::sync::lock(&self.pools) = pools.into();
+        self.changed();
     }
 
     fn given(&self) -> std::sync::MutexGuard<'_, Allocations> {
@@ -52,7 +61,8 @@ impl Machines {
 
     /// The first server of the class with enough free capacity.
     fn room(&self, given: &Allocations, pool: &str, class: &str, need: Quantity) -> Result<Place, AdapterError> {
-        let known = self.pools.iter().find(|known| known.name == pool);
+        let pools = self.pools();
+        let known = pools.iter().find(|known| known.name == pool);
         let classes = known.ok_or_else(|| AdapterError::fatal(ReasonCode::InvalidTask, "pool: no such pool"))?;
         let class = classes
             .classes
@@ -129,7 +139,8 @@ impl Machines {
     }
 
     fn total_of(&self, (pool, class, _): &Place) -> Quantity {
-        let pool = self.pools.iter().find(|known| known.name == *pool);
+        let pools = self.pools();
+        let pool = pools.iter().find(|known| known.name == *pool);
         let class = pool.and_then(|pool| pool.classes.iter().find(|known| known.name == *class));
         class.map_or_else(Quantity::default, |class| class.per_server)
     }
@@ -185,7 +196,7 @@ impl Machines {
     fn servers_now(&self) -> Vec<Server> {
         let given = self.given();
         let mut servers = Vec::new();
-        for pool in &self.pools {
+        for pool in self.pools().iter() {
             for class in &pool.classes {
                 for number in 0..class.servers {
                     let place = (pool.name.clone(), class.name.clone(), number);

@@ -104,6 +104,7 @@ impl LocalAdapter {
             let inner = Arc::new(Runs {
                 controllers: Controllers::detect(&config.cgroup_parent),
                 launcher: Launcher::new(config.clone(), options, notices),
+                pools: Mutex::new(config.pools.clone()),
                 config,
                 runs_dir,
                 runs: Mutex::default(),
@@ -124,6 +125,11 @@ impl LocalAdapter {
             }
             Ok(Self { inner, _tasks: cancelled.drop_guard() })
         })
+    }
+
+    /// Replaces the pools. Runs are not affected.
+    pub fn set_pools(&self, pools: Vec<PoolSpec>) {
+        *lock(&self.inner.pools) = pools;
     }
 
     /// Describes how runs are isolated and limited on this machine, for `causeway doctor` and the log.
@@ -149,7 +155,7 @@ impl LocalAdapter {
     fn health_of(&self, hello: &LaunchHello) -> AdapterHealth {
         let mut warnings = hello.gaps.clone();
         let options = &self.inner.launcher.options;
-        if self.inner.config.pools.iter().any(|pool| options.network_of(&pool.name) == Network::Host) {
+        if lock(&self.inner.pools).iter().any(|pool| options.network_of(&pool.name) == Network::Host) {
             warnings.extend(hello.host_network_gap.clone());
         }
         for (pool, network) in options.networks.iter().filter(|(_, network)| **network != Network::Host) {
@@ -208,13 +214,13 @@ impl Adapter for LocalAdapter {
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
-        Ok(self.inner.config.pools.clone())
+        Ok(lock(&self.inner.pools).clone())
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
         check(&request)?;
         adapter_contract::contract::on_one_server(&request)?;
-        adapter_contract::contract::fits_class(&self.inner.config.pools, &request)?;
+        adapter_contract::contract::fits_class(&lock(&self.inner.pools), &request)?;
         let key = request.key;
         let name = folder::name_of(&key);
         let uid = {

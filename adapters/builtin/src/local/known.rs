@@ -37,6 +37,8 @@ pub(super) struct Known {
 
 pub(super) struct Runs {
     pub(super) config: LocalConfig,
+    /// The current pools; at first those of `config`.
+    pub(super) pools: Mutex<Vec<cpi::resource::PoolSpec>>,
     /// The runs folder, held open so that sockets in it have short names.
     pub(super) runs_dir: File,
     pub(super) runs: Mutex<BTreeMap<String, Known>>,

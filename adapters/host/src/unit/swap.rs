@@ -5,7 +5,9 @@ use crate::config::Launch;
 use crate::instance::Instance;
 use crate::life::StartFailed;
 use adapter_contract::sync::lock;
+use cpi::resource::PoolSpec;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Why a swap failed. The old version keeps running.
@@ -46,6 +48,28 @@ impl Unit {
             return Err(SwapError::Dialled { name: self.setting.spec.name.clone() });
         }
         let _one = self.swapping.try_lock().map_err(|_| SwapError::UnderWay)?;
+        self.replace(version, true).await
+    }
+
+    /// Stores `pools` and replaces the processes, if any were started, with others of the same version.
+    pub async fn set_pools(self: &Arc<Self>, pools: Vec<PoolSpec>) -> Result<(), SwapError> {
+        *lock(&self.setting.pools) = pools;
+        if self.setting.spec.launch == Launch::Dialled {
+            // A remote plugin connects again, and is then configured again.
+            for instance in self.live.borrow().iter().flatten() {
+                instance.stop("its pools changed");
+            }
+            return Ok(());
+        }
+        if !self.wanted.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let _one = self.swapping.lock().await;
+        self.replace(self.current(), false).await
+    }
+
+    /// The caller holds `swapping`. Only an upgrade can be rolled back.
+    async fn replace(self: &Arc<Self>, version: Launch, is_upgrade: bool) -> Result<(), SwapError> {
         self.want();
         let replicas = self.live.borrow().len();
         let unhealthy = |failure: StartFailed| SwapError::Unhealthy { why: failure.why };
@@ -75,9 +99,13 @@ impl Unit {
         }
         {
             let mut state = lock(&self.state);
-            note(&mut state, format!("swapped to {version}"));
-            state.previous = state.current.replace(version);
-            state.probation_until = Some(Instant::now() + Duration::from_millis(self.timing.probation_ms));
+            if is_upgrade {
+                note(&mut state, format!("swapped to {version}"));
+                state.previous = state.current.replace(version);
+                state.probation_until = Some(Instant::now() + Duration::from_millis(self.timing.probation_ms));
+            } else {
+                note(&mut state, "restarted with changed pools".to_owned());
+            }
             state.failures.clear();
             state.quarantine = None;
         }

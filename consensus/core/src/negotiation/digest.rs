@@ -13,6 +13,8 @@ use smol_str::SmolStr;
 pub const DIGEST_BYTES_MAX: usize = 2048;
 /// Maximum size of the body; the envelope takes about 180 bytes.
 pub const DIGEST_BODY_BYTES_MAX: usize = DIGEST_BYTES_MAX - 192;
+/// More server classes or pools than this never fit a digest: each takes at least 14 bytes.
+const ENTRIES_MAX: usize = DIGEST_BODY_BYTES_MAX / 14;
 /// Maximum number of identifiers listed per pool.
 pub const IDENTIFIERS_MAX: usize = 8;
 const VERSION: u8 = 4;
@@ -171,6 +173,38 @@ impl Digest {
     /// Truncates the digest to the size limit and returns its encoding. Drops identifiers first, then the rarest
     /// shapes, then trailing pools.
     pub fn fit(&mut self) -> Vec<u8> {
+        // Each step below encodes the digest again, so first drop in one step what cannot possibly fit.
+        if self.entries() > ENTRIES_MAX {
+            self.truncated = true;
+            self.shapes.clear();
+            self.pools.truncate(ENTRIES_MAX);
+            let mut entries = 0;
+            self.pools.retain_mut(|pool| {
+                let is_kept = entries <= ENTRIES_MAX;
+                pool.identifiers.clear();
+                pool.classes.truncate(ENTRIES_MAX + 1);
+                entries += pool.classes.len().max(1);
+                is_kept
+            });
+        }
+        self.shrink(true)
+    }
+
+    /// Like [`Self::fit`], but keeps every pool and class, so that a region can use those that its peers do not see.
+    pub(super) fn fit_shapes(&mut self) {
+        if self.entries() > ENTRIES_MAX {
+            self.shapes.clear();
+        } else {
+            self.shrink(false);
+        }
+    }
+
+    /// The number of server classes. A pool without any counts as one.
+    fn entries(&self) -> usize {
+        self.pools.iter().map(|pool| pool.classes.len().max(1)).sum()
+    }
+
+    fn shrink(&mut self, drops_pools: bool) -> Vec<u8> {
         let digest = self;
         loop {
             let bytes = codec::encode(VERSION, &*digest).expect("a digest has only plain fields");
@@ -186,6 +220,8 @@ impl Digest {
                 let over = bytes.len() - DIGEST_BODY_BYTES_MAX;
                 let kept = digest.shapes.len().saturating_sub(over.div_ceil(SHAPE_BYTES_MAX).max(1));
                 digest.shapes.truncate(kept);
+            } else if !drops_pools {
+                return bytes;
             } else if digest.pools.len() > 1 {
                 digest.pools.pop();
             } else if digest.pools.first_mut().is_some_and(|pool| pool.classes.pop().is_some()) {

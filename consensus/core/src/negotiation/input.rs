@@ -6,7 +6,7 @@ use super::external::Scores;
 use super::message::{Attempt, Message};
 use super::need::{Need, Preferences};
 use super::outcome::RunOutcome;
-use super::provider::{OwnPool, Signal};
+use super::provider::{OwnPool, Restrictions, Signal};
 use super::quota::Quota;
 use bytes::Bytes;
 use cpi::dictionary::Dictionary;
@@ -175,6 +175,8 @@ pub enum Input {
         /// Whether it refuses new work.
         cordoned: bool,
     },
+    /// Replaces the restrictions on new work in local pools.
+    Restrict(Restrictions),
     /// The price or carbon intensity of a local pool changed.
     Signal {
         /// The pool.

@@ -82,7 +82,7 @@ pub use outcome::{EndedRun, FileRef, RunOutcome};
 pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
-pub use provider::{OwnPool, ProviderStats, Signal};
+pub use provider::{OwnPool, ProviderStats, Restrictions, Signal};
 pub use quota::{Quota, Usage};
 pub use ranking::question::Question;
 pub use ranking::rank::{Ranking, rank};

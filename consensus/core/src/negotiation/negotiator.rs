@@ -164,6 +164,7 @@ impl Negotiator {
             Input::Others { pool, class, taken } => provider.set_others(pool, class, taken),
             Input::Cordon { pool, cordoned } => provider.cordon(&pool, cordoned),
             Input::Signal { pool, signal } => provider.signal(&pool, signal),
+            Input::Restrict(restrictions) => provider.restrict(restrictions),
             Input::PoolDown { pool, why } => provider.set_down(pool, why),
             Input::Draining(draining) => provider.set_draining(draining),
             Input::OwnOnly(own_only) => provider.set_own_only(own_only),
@@ -297,13 +298,17 @@ impl Negotiator {
             let (volumes, gangs) = (self.provider.volumes_in(index as u16), self.provider.gangs_in(index as u16));
             let stops = self.provider.stops_in(index as u16);
             let identifiers = spec.identifiers.iter().filter_map(|text| Some(Cpi::parse(text).ok()?.stable_key()));
+            let restrictions = self.provider.restrictions();
+            let if_open = |class: &str, free| {
+                if restrictions.closes_class(&spec.name, class) { cpi::resource::Quantity::default() } else { free }
+            };
             let classes = spec.classes.iter().enumerate().map(|(class, c)| ClassDigest {
                 name: c.name.as_str().into(),
                 chip: c.chip.clone(),
                 per_server: c.per_server,
                 servers: c.servers,
-                free: book.free(index as u16, class as u16),
-                largest_fit: book.largest_fit(index as u16, class as u16),
+                free: if_open(&c.name, book.free(index as u16, class as u16)),
+                largest_fit: if_open(&c.name, book.largest_fit(index as u16, class as u16)),
                 whole_chips: book.chips_free(index as u16, class as u16).0,
                 chip_parts: with_abilities(book.chips_free(index as u16, class as u16).1, volumes, gangs, stops)
                     | disk_bit(self.provider.is_disk_full()),
@@ -316,7 +321,7 @@ impl Negotiator {
                 images,
                 price: spec.price.clone(),
                 carbon_g_per_kwh: spec.carbon_g_per_kwh,
-                cordoned: spec.cordoned,
+                cordoned: spec.cordoned || restrictions.closed_pools.contains(&spec.name),
                 down: self.provider.is_down(&spec.name),
                 queue: self.provider.waiting_of(index as u16),
                 identifiers: identifiers.take(IDENTIFIERS_MAX).collect(),
@@ -334,7 +339,7 @@ impl Negotiator {
             truncated: false,
         };
         if !digest.shapes.is_empty() {
-            digest.fit();
+            digest.fit_shapes();
         }
         digest
     }

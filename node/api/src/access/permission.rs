@@ -53,6 +53,8 @@ permissions! {
     Identifiers, "identifiers", false, "Register, revise and retire identifiers.";
     Dictionary, "dictionary", false, "Publish dictionary releases.";
     Pools, "pools", false, "Cordon, drain and price pools, and evict guests.";
+    Supply, "supply", false, "Define pools: one's own partner's, or with `pools` all. Apply as a partner and keep its documents.";
+    Partners, "partners", false, "Review, approve, suspend and end partners, and assign their staff and backends.";
     Adapters, "adapters", false, "Register, swap, test and remove plugins.";
     Members, "members", false, "Invite members, vote, change the federation's policy and rotate this node's keys.";
     Backup, "backup", false, "Take snapshots and checkpoints.";
@@ -197,6 +199,11 @@ impl Rights {
             return if self.region.has(Permission::Guests) { self.region } else { Permissions::default() };
         }
         self.region | self.projects.get(project).copied().unwrap_or_default()
+    }
+
+    /// Whether these are the rights of a partner's staff and no more.
+    pub fn is_supplier_only(&self) -> bool {
+        self.projects.is_empty() && self.region == [Permission::Catalog, Permission::Supply].into_iter().collect()
     }
 
     /// Whether `permission` is held in the region or in any project.

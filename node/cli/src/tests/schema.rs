@@ -105,6 +105,9 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<members::PolicyView>(member::POLICY, &[]);
     check::<PoolRow>(pool::COLUMNS, &["servers", "price", "core_price", "memory_price", "condition"]);
     check::<pools::RunView>(pool::RUNS, &[]);
+    check::<node_api::pool_definitions::PoolDefinitionView>(crate::pool_definition::COLUMNS, &[]);
+    check::<node_api::partners::PartnerView>(crate::partner::COLUMNS, &[]);
+    check::<node_api::partners::PartnerDocument>(crate::partner::DOCUMENTS, &[]);
     check::<operations::OperationView>(resource::COLUMNS, &[]);
     check::<operations::OperationView>(resource::MACHINES, &[]);
     check::<tasks::TaskView>(task::COLUMNS, &[]);

@@ -363,7 +363,9 @@ impl From<RegisterError> for ApiError {
             }
             RegisterError::Add(_) => Self::new(Code::Invalid, detail),
             RegisterError::Unknown(_) => Self::new(Code::NotFound, detail),
-            RegisterError::Configured(_) | RegisterError::InUse { .. } => Self::new(Code::Conflict, detail),
+            RegisterError::Configured(_) | RegisterError::InUse { .. } | RegisterError::HasPools { .. } => {
+                Self::new(Code::Conflict, detail)
+            }
             RegisterError::Store(_) => Self::new(Code::DiskFull, detail),
             RegisterError::Negotiation(HandleError::Busy) => Self::new(Code::Busy, detail),
             RegisterError::Negotiation(HandleError::Stopped) => Self::new(Code::Unavailable, detail),

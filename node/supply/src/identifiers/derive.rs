@@ -12,20 +12,33 @@ use node_config::IdentifiersSection;
 
 /// The start of a derived identifier's partition.
 const PARTITION_PREFIX: &str = "AUTO";
+/// The same for a pool that is defined at run time.
+const STORED_PARTITION_PREFIX: &str = "POOL";
 /// The largest number that the grammar allows before a unit.
 const NUMBER_MAX: u64 = 999_999;
 
-/// Whether a node derived this identifier.
+/// Whether a node derived this identifier for a pool that is not defined at run time.
 pub(super) fn is_derived(cpi: &Cpi) -> bool {
-    cpi.extension("PN").is_some_and(|partition| partition.len() == 16 && partition.starts_with(PARTITION_PREFIX))
+    has_partition(cpi, PARTITION_PREFIX)
 }
 
-/// What all derived identifiers of a region have in common.
+/// Whether a node derived this identifier for a pool that is defined at run time.
+pub(super) fn is_of_stored_pool(cpi: &Cpi) -> bool {
+    has_partition(cpi, STORED_PARTITION_PREFIX)
+}
+
+fn has_partition(cpi: &Cpi, prefix: &str) -> bool {
+    cpi.extension("PN").is_some_and(|partition| partition.len() == 16 && partition.starts_with(prefix))
+}
+
+/// What all derived identifiers of a pool have in common.
 pub(super) struct Deriver<'a> {
     pub(super) place: &'a RegionPlace,
     pub(super) enterprise: &'a str,
     pub(super) settings: &'a IdentifiersSection,
     pub(super) dictionary: &'a Dictionary,
+    /// Whether the pool is defined at run time.
+    pub(super) is_stored: bool,
 }
 
 impl Deriver<'_> {
@@ -48,7 +61,8 @@ impl Deriver<'_> {
             _ => "RS",
         };
         let name = format!("{}\0{}\0{}\0{generation}", self.place.region, pool.name, class.name);
-        let partition = format!("{PARTITION_PREFIX}{}", &ContentDigest::of(name.as_bytes()).hex()[..12]);
+        let prefix = if self.is_stored { STORED_PARTITION_PREFIX } else { PARTITION_PREFIX };
+        let partition = format!("{prefix}{}", &ContentDigest::of(name.as_bytes()).hex()[..12]);
         let fields = CpiFields {
             enterprise: self.enterprise.to_owned(),
             industry: industry.to_owned(),
@@ -149,7 +163,8 @@ mod tests {
             cordoned: false,
         };
         let settings = &IdentifiersSection::default();
-        Deriver { place: &place, enterprise: "PTEST0001", settings, dictionary }.derive(&pool, class, generation)
+        Deriver { place: &place, enterprise: "PTEST0001", settings, dictionary, is_stored: false }
+            .derive(&pool, class, generation)
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Keeps the registry's identifiers in line with this region's pools, if `identifiers.automatic` is set.
+//! Keeps the registry's identifiers in line with this region's pools: those defined at run time, and with
+//! `identifiers.automatic` all others.
 //!
 //! The driver stores nothing: it compares the pools with the local replica. It writes only after a linearizable read
 //! has succeeded, so a stale replica causes no wrong writes, and a lost quorum queues none.
@@ -11,7 +12,7 @@ use consensus_core::registry::{IdentifierRecord, IdentifierState, MemberRecord, 
 use cpi::identifier::{Cpi, CpiError};
 use cpi::ids::StableKey;
 use cpi::resource::{PoolSpec, ServerClass};
-use derive::{Deriver, is_derived};
+use derive::{Deriver, is_derived, is_of_stored_pool};
 use node_config::IdentifiersSection;
 use node_registry::dictionary::DictionaryService;
 use node_registry::identifiers::IdentifierService;
@@ -35,6 +36,8 @@ pub struct IdentifierDriver {
     planner: Planner,
     /// Keys of this member's derived identifiers, including those of earlier configurations.
     derived: BTreeSet<StableKey>,
+    /// The pool of each key that was derived for a pool defined at run time, since the node started.
+    stored: BTreeMap<StableKey, String>,
     /// The current problems, so that each is logged once.
     problems: BTreeSet<String>,
 }
@@ -45,7 +48,11 @@ struct Target {
     desired: BTreeMap<StableKey, Desired>,
     /// Texts of derived identifiers by pool.
     derived: BTreeMap<String, Vec<String>>,
-    /// Whether a class may be missing from `desired`, in which case nothing is retired.
+    /// The keys in `desired` that belong to pools defined at run time, with their pools.
+    stored: BTreeMap<StableKey, String>,
+    /// Pools whose classes may be missing from `desired` only for a while.
+    uncertain: BTreeSet<String>,
+    /// Whether a class may be missing from `desired`, in which case only explicit removals are retired.
     incomplete: bool,
     problems: BTreeSet<String>,
 }
@@ -59,18 +66,22 @@ impl IdentifierDriver {
         dictionary: DictionaryService,
     ) -> Self {
         let planner = Planner::new(Duration::from_millis(settings.settle_ms));
-        Self { settings, plugins, registry, dictionary, planner, derived: BTreeSet::new(), problems: BTreeSet::new() }
+        let (derived, stored, problems) = Default::default();
+        Self { settings, plugins, registry, dictionary, planner, derived, stored, problems }
     }
 
-    /// Runs until it is dropped, which is safe at any point. Returns at once if `identifiers.automatic` is off.
+    /// Runs until it is dropped, which is safe at any point.
     pub async fn run(mut self) {
-        if !self.settings.automatic {
-            return;
+        while !self.settings.automatic && !self.plugins.stored().in_use {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let mut scanned = false;
         let (mut retry_at, mut delay) = (Instant::now(), RETRY_DELAY.0);
         loop {
+            let began = Instant::now();
             let is_due = !self.plan().is_empty() || !scanned;
+            // With thousands of classes, poll less often.
+            let pause = POLL_INTERVAL.max(began.elapsed() * 20);
             if is_due && Instant::now() >= retry_at && self.registry.catch_up().await.is_ok() {
                 scanned = scanned || self.scan().await;
                 if self.write().await {
@@ -79,7 +90,7 @@ impl IdentifierDriver {
                     (retry_at, delay) = (Instant::now() + delay, (delay * 2).min(RETRY_DELAY.1));
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -91,8 +102,8 @@ impl IdentifierDriver {
             let mut query = SearchQuery { prefix, owner: Some(me.member), limit: 1000, ..SearchQuery::default() };
             loop {
                 let page = self.registry.reader().search(&query, &self.dictionary.current());
-                let derived =
-                    page.items.iter().filter(|record| Cpi::parse(&record.text).is_ok_and(|cpi| is_derived(&cpi)));
+                let is_managed = |cpi: Cpi| is_of_stored_pool(&cpi) || self.settings.automatic && is_derived(&cpi);
+                let derived = page.items.iter().filter(|record| Cpi::parse(&record.text).is_ok_and(is_managed));
                 self.derived.extend(derived.map(|record| record.key));
                 query.after = page.next;
                 if query.after.is_none() {
@@ -118,8 +129,12 @@ impl IdentifierDriver {
         let derived = target.derived.values().flatten().filter_map(|text| Cpi::parse(text).ok());
         self.derived.extend(derived.map(|cpi| cpi.stable_key()));
         self.plugins.set_derived_identifiers(target.derived);
-        let obsolete = self.derived.iter().filter(|key| !target.incomplete && !target.desired.contains_key(key));
-        let obsolete = obsolete.copied().collect();
+        self.stored.extend(target.stored);
+        let obsolete = self.derived.iter().filter(|key| !target.desired.contains_key(key)).filter_map(|key| {
+            let is_removed = self.stored.get(key).is_some_and(|pool| !target.uncertain.contains(pool));
+            (is_removed || !target.incomplete).then_some((*key, !is_removed))
+        });
+        let obsolete = obsolete.collect();
         let mut writes = self.planner.plan(&target.desired, &obsolete, |key| reader.identifier(key), Instant::now());
         // The registry client resends a pending write by itself.
         writes.retain(|(key, _)| self.registry.pending_of(key).iter().all(|claim| claim.issuer != me.member));
@@ -132,14 +147,25 @@ impl IdentifierDriver {
         let is_available = |cpi: &Cpi| reader.identifier(&cpi.stable_key()).is_none_or(is_ours);
         let dictionary = self.dictionary.current();
         let enterprise = me.enterprises.iter().find(|code| ["", code.as_str()].contains(&&*self.settings.enterprise));
-        let deriver = enterprise.map(|enterprise| Deriver {
-            place: &me.place,
-            enterprise,
-            settings: &self.settings,
-            dictionary: &dictionary,
-        });
         let mut target = Target::default();
-        for (pool, source) in self.plugins.inventory() {
+        let (inventory, stored) = self.plugins.inventory();
+        for (pool, source) in inventory {
+            let is_stored = stored.pools.contains_key(&pool.name);
+            if !is_stored && !self.settings.automatic {
+                continue;
+            }
+            // A partner's code is used only if the federation lets this member register under it.
+            let of_partner = stored.enterprises.get(&pool.name).filter(|code| me.enterprises.contains(*code));
+            let deriver = of_partner.or(enterprise).map(|enterprise| Deriver {
+                place: &me.place,
+                enterprise,
+                settings: &self.settings,
+                dictionary: &dictionary,
+                is_stored,
+            });
+            if source != InventorySource::Declared {
+                target.uncertain.insert(pool.name.clone());
+            }
             for cpi in pool.identifiers.iter().filter_map(|text| Cpi::parse(text).ok()) {
                 if is_available(&cpi) {
                     target.desired.insert(cpi.stable_key(), Desired { text: cpi.as_str().to_owned(), volatile: false });
@@ -163,9 +189,11 @@ impl IdentifierDriver {
                         let (text, volatile) = (cpi.as_str().to_owned(), source == InventorySource::Reported);
                         target.derived.entry(pool.name.clone()).or_default().push(text.clone());
                         target.desired.insert(cpi.stable_key(), Desired { text, volatile });
+                        target.stored.extend(is_stored.then(|| (cpi.stable_key(), pool.name.clone())));
                     }
                     Err(problem) => {
                         target.incomplete = true;
+                        target.uncertain.insert(pool.name.clone());
                         target.problems.insert(format!("pool {}, class {}: {problem}", pool.name, class.name));
                     }
                 }

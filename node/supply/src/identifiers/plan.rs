@@ -2,7 +2,7 @@
 
 use consensus_core::registry::{IdentifierRecord, IdentifierState};
 use cpi::ids::StableKey;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// An identifier that a pool should have.
@@ -32,13 +32,14 @@ impl Planner {
         Self { settle, due: BTreeMap::new() }
     }
 
-    /// Returns the writes to make now. `obsolete` are derived identifiers that no class needs any more.
+    /// Returns the writes to make now. `obsolete` are derived identifiers that no class needs any more, each with whether
+    /// the class may return.
     ///
-    /// Retirements and volatile revisions are returned only once the same write has been due for the settling time.
+    /// Such retirements and volatile revisions are returned only once the same write has been due for the settling time.
     pub(super) fn plan(
         &mut self,
         desired: &BTreeMap<StableKey, Desired>,
-        obsolete: &BTreeSet<StableKey>,
+        obsolete: &BTreeMap<StableKey, bool>,
         registered: impl Fn(&StableKey) -> Option<IdentifierRecord>,
         now: Instant,
     ) -> Vec<(StableKey, Write)> {
@@ -47,9 +48,9 @@ impl Planner {
             Some(record) if record.text == *text => None,
             Some(record) => Some((*key, Write::Revise { revision: record.revision, text: text.clone() }, *volatile)),
         });
-        let retirements = obsolete.iter().filter_map(|key| {
+        let retirements = obsolete.iter().filter_map(|(key, may_return)| {
             let record = registered(key).filter(|record| record.state == IdentifierState::Registered)?;
-            Some((*key, Write::Retire { revision: record.revision }, true))
+            Some((*key, Write::Retire { revision: record.revision }, *may_return))
         });
         let before = std::mem::take(&mut self.due);
         let mut ready = Vec::new();
@@ -89,7 +90,7 @@ mod tests {
         let (mut planner, start, mut writes) = (Planner::new(Duration::from_secs(60)), Instant::now(), Vec::new());
         for &(second, text) in moments {
             let desired = text.map(|text| (KEY, Desired { text: text.to_owned(), volatile })).into_iter().collect();
-            let obsolete = text.is_none().then_some(KEY).into_iter().collect();
+            let obsolete = text.is_none().then_some((KEY, true)).into_iter().collect();
             let ready = planner.plan(&desired, &obsolete, |_| record.clone(), start + Duration::from_secs(second));
             writes.extend(ready.into_iter().map(|(_, write)| (second, write)));
         }

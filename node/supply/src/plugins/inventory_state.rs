@@ -1,7 +1,7 @@
 //! Pool inventories as reported by plugins, and the pool state last sent to the negotiator.
 
 use super::inventories::Inventories;
-use consensus_core::negotiation::OwnPool;
+use consensus_core::negotiation::{OwnPool, Restrictions};
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use node_runs::backends::Backends;
 use std::collections::BTreeMap;
@@ -14,6 +14,7 @@ const SERVERS_MAX: u64 = 1_000_000;
 pub(super) struct InventoryState {
     pub(super) down: BTreeMap<String, String>,
     pub(super) pools: Vec<OwnPool>,
+    pub(super) restrictions: Restrictions,
     /// The server classes that plugins reported, by pool.
     pub(super) told: BTreeMap<String, PoolSpec>,
     pub(super) inventories: Inventories,

@@ -1,10 +1,12 @@
 //! Sets up this node's plugins for the pools that name them. Monitoring is in `watching`, and runtime changes are in
 //! `registering`.
 
+use super::builtin::Builtin;
 use super::inventory_state::{InventorySource, InventoryState, own_pools};
 use super::others::Others;
 use super::rows::{PluginRows, PluginRowsError};
 use super::settings::{desk_config, plugins_dir, spec_of, timing};
+use super::stored::StoredPools;
 use adapter_contract::vault::{OpenVaultError, Vault};
 use adapter_host::{
     AddPluginError, Authority, AuthorityError, ContainersConfig, HostConfig, ImageSpec, Launch, OpenListenerError,
@@ -58,10 +60,15 @@ pub struct Plugins {
     pub(super) config: Mutex<NodeConfig>,
     /// Names of the plugins in the configuration file.
     pub(super) configured: BTreeSet<String>,
+    /// The pools defined at run time. `config` includes them.
+    pub(super) stored: Mutex<Arc<StoredPools>>,
+    pub(super) builtin: tokio::sync::Mutex<Builtin>,
     pub(super) seen: Mutex<InventoryState>,
     pub(super) others: Mutex<Others>,
     /// In-memory copy of the persisted swap records.
     pub(super) swapped: tokio::sync::Mutex<BTreeMap<String, Versions>>,
+    /// Serializes updates of the negotiator's pools, so that an older one cannot arrive last.
+    pub(super) sending: tokio::sync::Mutex<()>,
     /// Serializes registrations and removals.
     pub(super) registering: tokio::sync::Mutex<()>,
     /// Notified on each registration, so the plugin starts immediately.
@@ -162,9 +169,12 @@ impl Plugins {
             rows,
             config: Mutex::new(config),
             configured,
+            stored: Mutex::default(),
+            builtin: tokio::sync::Mutex::default(),
             seen: Mutex::new(seen),
             others: Mutex::default(),
             swapped: tokio::sync::Mutex::new(swapped),
+            sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),
             registered: Notify::new(),
         }))
@@ -195,16 +205,19 @@ impl Plugins {
         lock(&self.seen).pools.clone()
     }
 
-    /// The declared pools with their current server classes.
-    pub(crate) fn inventory(&self) -> Vec<(PoolSpec, InventorySource)> {
-        let declared = lock(&self.config).pools.clone();
+    /// The declared pools with their current server classes, and the run-time definitions of the same moment.
+    pub(crate) fn inventory(&self) -> (Vec<(PoolSpec, InventorySource)>, Arc<StoredPools>) {
+        let (declared, stored) = {
+            let config = lock(&self.config);
+            (config.pools.clone(), self.stored())
+        };
         let seen = lock(&self.seen);
         let current = |pool: PoolSpec| match seen.told.get(&pool.name) {
             Some(reported) => (PoolSpec { classes: reported.classes.clone(), ..pool }, InventorySource::Reported),
             None if matches!(pool.backend.as_str(), "local" | "fake") => (pool, InventorySource::Declared),
             None => (pool, InventorySource::Awaited),
         };
-        declared.into_iter().map(current).collect()
+        (declared.into_iter().map(current).collect(), stored)
     }
 
     /// Sets the identifiers of the pools that declare none, so that capacity digests list them.

@@ -4,8 +4,10 @@
 //! - `watching` reports pool health and inventory to the negotiator; `inventory_state` detects changes and
 //!   `inventories` schedules the polls.
 //! - `registering` adds and removes plugins, and `rows` persists them.
+//! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
+mod builtin;
 mod inventories;
 mod inventory_state;
 mod manager;
@@ -14,6 +16,7 @@ mod platform;
 mod registering;
 mod rows;
 mod settings;
+mod stored;
 mod watching;
 
 pub(crate) use inventory_state::InventorySource;
@@ -22,3 +25,4 @@ pub use node_runs::backends::Backends;
 pub use platform::Platform;
 pub use registering::RegisterError;
 pub use rows::{PluginRows, PluginRowsError, Registration, Swapped};
+pub use stored::{PoolProblem, StoredPools, StoredPoolsError};

@@ -34,6 +34,14 @@ pub enum RegisterError {
         /// Comma-separated names of its pools.
         pools: String,
     },
+    /// Pools that were defined at run time use it.
+    #[error("pool {pool} uses plugin {plugin}: run `causeway pool retire {pool}` first")]
+    HasPools {
+        /// The plugin's name.
+        plugin: String,
+        /// One of the pools.
+        pool: String,
+    },
     /// The change could not be persisted.
     #[error("failed to persist the plugin registration")]
     Store(#[from] StoreError),
@@ -101,6 +109,9 @@ impl Plugins {
         }
         if !self.is_registered(name) {
             return Err(RegisterError::Unknown(name.to_owned()));
+        }
+        if let Some(pool) = self.stored().pools.values().find(|pool| pool.backend == name) {
+            return Err(RegisterError::HasPools { plugin: name.to_owned(), pool: pool.name.clone() });
         }
         let pools = self.backends.pools_of(name);
         let runs = negotiation.runs().await?.iter().filter(|run| pools.contains(&run.pool)).count();

@@ -40,7 +40,7 @@ impl Plugins {
         let every = Duration::from_millis(config.adapters.host.inventory_ms);
         for pool in &config.pools {
             let why = match pool.backend.as_str() {
-                "local" | "fake" => continue,
+                "local" | "fake" => None,
                 name => match standing.get(name) {
                     None => Some(format!(
                         "plugin {name} has no [[adapters.plugin]] with its sha256 (or remote = true) in the configuration"
@@ -122,19 +122,29 @@ impl Plugins {
         Ok(())
     }
 
-    /// Sends the pools to the negotiator if they have changed.
+    /// Sends the pools and their restrictions to the negotiator if they have changed.
     pub(super) async fn tell_pools(&self, negotiation: &NegotiationHandle) -> Result<(), RegisterError> {
-        let declared = lock(&self.config).pools.clone();
-        let told = {
+        let _one = self.sending.lock().await;
+        let (declared, restrictions) = self.pools_and_restrictions().await;
+        let (pools, mut interim) = {
             let seen = lock(&self.seen);
             let pools = own_pools(&declared, &self.backends, &seen);
-            (pools != seen.pools).then_some(pools)
+            if pools == seen.pools && restrictions == seen.restrictions {
+                return Ok(());
+            }
+            ((pools != seen.pools).then_some(pools), seen.restrictions.clone())
         };
-        if let Some(pools) = told {
+        if let Some(pools) = pools {
             tracing::info!(pools = pools.len(), "pool inventory changed");
+            // A closed pool that is being added or removed must not be open in between.
+            interim.extend(restrictions.clone());
+            negotiation.feed(Input::Restrict(interim.clone())).await?;
+            lock(&self.seen).restrictions = interim;
             negotiation.feed(Input::Pools(pools.clone())).await?;
             lock(&self.seen).pools = pools;
         }
+        negotiation.feed(Input::Restrict(restrictions.clone())).await?;
+        lock(&self.seen).restrictions = restrictions;
         Ok(())
     }
 }

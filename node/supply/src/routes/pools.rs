@@ -1,13 +1,16 @@
 //! `/v1/pools` and `/v1/region`: list pools, and take pools or the region in and out of service.
 
+use crate::plugins::Plugins;
 use axum::extract::State;
 use node_api::page::{Page, PageRequest};
 use node_api::pools::{InventoryView, PoolSignal, PoolView};
 use node_api::problem::ApiError;
+use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query};
 use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
 use serde::Deserialize;
+use std::sync::Arc;
 use utoipa::IntoParams;
 
 /// Filter and paging for the pool list.
@@ -25,15 +28,23 @@ pub struct PoolQuery {
     pub page_token: Option<String>,
 }
 
-/// Lists this region's pools, and other regions' pools as of their latest capacity digests.
+/// Lists this region's pools, and other regions' pools as of their latest capacity digests. A partner's staff
+/// see only its pools.
 #[utoipa::path(get, path = "/v1/pools", tag = "pools", params(PoolQuery),
     responses((status = 200, description = "A page", body = Page<PoolView>)))]
 pub async fn list(
     State(state): State<AppState>,
+    caller: Caller,
     Query(query): Query<PoolQuery>,
 ) -> Result<Json<Page<PoolView>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("pools\n{}", query.own))?;
     let mut all = state.services().pools()?.list(query.own).await?;
+    if caller.rights().is_supplier_only()
+        && let Some(plugins) = state.extension::<Arc<Plugins>>()
+    {
+        let stored = plugins.stored();
+        all.retain(|pool| pool.backend.is_some() && stored.is_staff_of_pool(caller.user(), &pool.name));
+    }
     let order = |pool: &PoolView| format!("{}\n{}", pool.region, pool.name);
     all.sort_by_key(order);
     Ok(Json(page.cut(all, order)))

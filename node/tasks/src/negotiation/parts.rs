@@ -15,7 +15,7 @@ use super::views::NegotiationGauges;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
 use consensus_core::envelope::Federation;
-use consensus_core::negotiation::{Digest, Input, NegotiationConfig, Negotiator, OwnPool, PersistId};
+use consensus_core::negotiation::{Digest, Input, NegotiationConfig, Negotiator, OwnPool, PersistId, Restrictions};
 use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
@@ -76,6 +76,11 @@ pub type Started = (NegotiationHandle, watch::Receiver<Option<Digest>>, tokio::t
 /// # Errors
 /// [`TaskRecordsError`] if the records cannot be read.
 pub fn start(parts: NegotiationParts) -> Result<Started, TaskRecordsError> {
+    start_restricted(parts, Restrictions::default())
+}
+
+/// Like [`start`], with restrictions on the pools that apply before any restored task is placed.
+pub fn start_restricted(parts: NegotiationParts, restrictions: Restrictions) -> Result<Started, TaskRecordsError> {
     let parts = NegotiationParts { config: super::flaw::planted(parts.config), ..parts };
     let incarnation = parts.records.next_incarnation()?;
     let restored = parts.records.restore()?;
@@ -157,6 +162,7 @@ pub fn start(parts: NegotiationParts) -> Result<Started, TaskRecordsError> {
     for (subject, quota) in driver.records.quotas()? {
         driver.input(subject.input(quota));
     }
+    driver.input(Input::Restrict(restrictions));
     driver.machine.restore(now, restored);
     driver.input(Input::Pools(parts.pools));
     driver.input(Switch::Draining { on: draining }.input());

@@ -159,7 +159,8 @@ impl Provider {
         if let Some(why) = self.down.get(&spec.name) {
             return Err((Reason::new(ReasonCode::AdapterDown, why.clone()), DOWN_RETRY_MS));
         }
-        if let Some(why) = self.config.provider.own_only_pools.get(&spec.name).filter(|_| from != self.me) {
+        let own_only = self.config.provider.own_only_pools.get(&spec.name);
+        if let Some(why) = own_only.or(self.restrictions.own_only_pools.get(&spec.name)).filter(|_| from != self.me) {
             let detail = format!("pool {} runs only its own region's tasks: {why}", spec.name);
             return Err(refuse(ReasonCode::PolicyRefused, detail));
         }
@@ -206,7 +207,9 @@ impl Provider {
             let detail = format!("the price is {price} millionths of {} per hour", spec.price.currency);
             return Err(refuse(ReasonCode::BudgetExceeded, detail));
         }
-        if spec.cordoned {
+        let is_closed = self.restrictions.closed_pools.contains(&spec.name)
+            || self.restrictions.closes_class(&spec.name, &target.class);
+        if spec.cordoned || is_closed {
             return Err((Reason::new(ReasonCode::PoolCordoned, spec.name.clone()), 60_000));
         }
         self.check_quota(from, &quantity, need.input_bytes)?;

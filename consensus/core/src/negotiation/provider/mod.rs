@@ -19,6 +19,7 @@ mod lease;
 mod leased;
 mod partners;
 mod renewing;
+mod restrictions;
 mod shared;
 mod signal;
 mod waitlist;
@@ -51,6 +52,7 @@ use std::sync::Arc;
 use waitlist::Waitlist;
 
 pub(super) use eviction::is_eviction;
+pub use restrictions::Restrictions;
 pub use signal::Signal;
 
 /// A local pool and the capabilities of its backend.
@@ -115,6 +117,7 @@ pub struct Provider {
     pub(super) signals: BTreeMap<String, Signal>,
     /// Pools whose backend is not responding, with the error.
     pub(super) down: BTreeMap<String, String>,
+    restrictions: Restrictions,
     pub(super) draining: bool,
     pub(super) own_only: bool,
     pub(super) disk_full: bool,
@@ -165,6 +168,7 @@ impl Provider {
             stops: Vec::new(),
             signals: BTreeMap::new(),
             down: BTreeMap::new(),
+            restrictions: Restrictions::default(),
             draining: false,
             own_only: false,
             disk_full: false,

@@ -1,0 +1,45 @@
+//! Restrictions on new work that the node derives from its pool definitions and partners. Unlike a cordon, an operator
+//! cannot lift them directly.
+
+use super::Provider;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The restrictions on all local pools. Existing runs and offers are not affected.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Restrictions {
+    /// Pools that accept no new work. Capacity digests show them as cordoned.
+    pub closed_pools: BTreeSet<String>,
+    /// Server classes that accept no new work, by pool. Capacity digests show them as full.
+    pub closed_classes: BTreeMap<String, BTreeSet<String>>,
+    /// Pools that decline other regions' tasks, each with the reason.
+    pub own_only_pools: BTreeMap<String, String>,
+}
+
+impl Restrictions {
+    /// Adds the restrictions of `other`.
+    pub fn extend(&mut self, other: Self) {
+        self.closed_pools.extend(other.closed_pools);
+        self.own_only_pools.extend(other.own_only_pools);
+        for (pool, classes) in other.closed_classes {
+            self.closed_classes.entry(pool).or_default().extend(classes);
+        }
+    }
+
+    /// Whether a server class is closed on its own.
+    pub fn closes_class(&self, pool: &str, class: &str) -> bool {
+        self.closed_classes.get(pool).is_some_and(|classes| classes.contains(class))
+    }
+}
+
+impl Provider {
+    /// Replaces the restrictions.
+    pub fn restrict(&mut self, restrictions: Restrictions) {
+        self.changes += u64::from(self.restrictions != restrictions);
+        self.restrictions = restrictions;
+    }
+
+    /// The current restrictions.
+    pub fn restrictions(&self) -> &Restrictions {
+        &self.restrictions
+    }
+}

@@ -1,0 +1,159 @@
+//! Request and response types of `/v1/pool-definitions`.
+
+use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+
+/// What a pool consists of. Apart from `partner`, the fields are those of `PoolSpec`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolDefinition {
+    /// A built-in backend or a plugin of this node.
+    pub backend: String,
+    /// The partner that owns the pool, if the region does not.
+    #[serde(default)]
+    pub partner: Option<String>,
+    /// `GC`, `IC`, `SC`, `EC` or `HC`.
+    #[schema(value_type = String, example = "IC")]
+    pub class: ComputeClass,
+    /// `held`, `reserved` or `estimate`.
+    #[schema(value_type = String)]
+    pub firmness: Firmness,
+    /// Its servers, each item a `ServerClass`. May be empty if a plugin reports them.
+    #[schema(value_type = Vec<Object>)]
+    #[serde(default)]
+    pub classes: Vec<ServerClass>,
+    /// Hourly prices, as a `PriceList`.
+    #[schema(value_type = Object)]
+    #[serde(default)]
+    pub price: PriceList,
+    /// Grams of CO2 per kWh.
+    #[serde(default)]
+    pub carbon_g_per_kwh: Option<u32>,
+}
+
+impl PoolDefinition {
+    /// A pool without prices. Its compute class follows from its chips, and only built-in backends hold capacity.
+    pub fn new(backend: String, classes: Vec<ServerClass>) -> Self {
+        let has_chips = classes.iter().any(|class| class.chip.is_some());
+        let class = if has_chips { ComputeClass::Intelligent } else { ComputeClass::General };
+        let firmness = if matches!(backend.as_str(), "local" | "fake") { Firmness::Held } else { Firmness::Estimate };
+        Self { backend, partner: None, class, firmness, classes, price: PriceList::default(), carbon_g_per_kwh: None }
+    }
+
+    /// The pool as backends and the negotiator take it.
+    pub fn to_spec(&self, name: &str) -> PoolSpec {
+        let Self { backend, class, firmness, classes, price, carbon_g_per_kwh, partner: _ } = self.clone();
+        let (name, identifiers) = (name.to_owned(), Vec::new());
+        PoolSpec { name, backend, class, identifiers, classes, firmness, price, carbon_g_per_kwh, cordoned: false }
+    }
+}
+
+impl From<PoolSpec> for PoolDefinition {
+    fn from(spec: PoolSpec) -> Self {
+        let PoolSpec { backend, class, classes, firmness, price, carbon_g_per_kwh, .. } = spec;
+        Self { backend, partner: None, class, firmness, classes, price, carbon_g_per_kwh }
+    }
+}
+
+/// Where a definition came from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolSource {
+    /// The API or the CLI.
+    Api,
+    /// A spreadsheet.
+    Import,
+    /// The configuration file; change it there.
+    Config,
+    /// The registration of a plugin; register the plugin again to change it.
+    Plugin,
+}
+
+/// A pool's place in its life cycle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolLifeCycle {
+    /// In service.
+    Active,
+    /// It accepts no new work, and keeps its runs and identifiers.
+    Inactive,
+    /// It is gone, and its identifiers are retired.
+    Retired,
+}
+
+/// One of this region's pools, as it is defined.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolDefinitionView {
+    /// The pool's name.
+    pub name: String,
+    /// Its place in the life cycle.
+    pub state: PoolLifeCycle,
+    /// What it consists of.
+    pub definition: PoolDefinition,
+    /// The server classes that accept no new work.
+    pub inactive_classes: BTreeSet<String>,
+    /// Grows with each change. 0 for a pool that cannot be changed at run time.
+    pub revision: u64,
+    /// Where the definition came from.
+    pub source: PoolSource,
+    /// The name of the imported file.
+    pub file: Option<String>,
+    /// Who last changed the definition.
+    pub defined_by: Option<String>,
+    /// When, in RFC 3339.
+    pub defined_at: Option<String>,
+    /// Why the pool gets no new work although it is active.
+    pub blocked: Option<String>,
+    /// In the response to a change: what limits its effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// Adds a pool or replaces its definition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DefinePool {
+    /// The new definition.
+    pub definition: PoolDefinition,
+    /// The revision that it replaces. Omit it to add a pool.
+    #[serde(default)]
+    pub revision: Option<u64>,
+}
+
+/// What to activate, deactivate or retire.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolTransition {
+    /// Only this server class.
+    #[serde(default)]
+    pub server_class: Option<String>,
+    /// Fail unless the pool is at this revision.
+    #[serde(default)]
+    pub revision: Option<u64>,
+}
+
+/// What an import does to one pool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImportedPool {
+    /// The pool.
+    pub pool: String,
+    /// `add`, `change` or `none`.
+    pub action: String,
+    /// The differences, in words.
+    pub changes: Vec<String>,
+}
+
+/// The result of an import.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImportResult {
+    /// Whether nothing was stored.
+    pub dry_run: bool,
+    /// The number of rows that describe servers.
+    pub rows: usize,
+    /// The file's pools, by name.
+    pub pools: Vec<ImportedPool>,
+    /// What was skipped or assumed, and what limits the import's effect.
+    pub notes: Vec<String>,
+}

@@ -1,0 +1,266 @@
+//! `partner`: suppliers without a node, their documents and their review.
+
+use crate::client::encode;
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Format, Kind, column, print, wide};
+use crate::{Context, Extra, ListArgs, confirm, read_bytes};
+use clap::{Args, Subcommand};
+use futures::TryStreamExt as _;
+use jiff::civil::Date;
+use node_api::partners::{
+    DOCUMENT_BYTES_MAX, PartnerAction, PartnerApplication, PartnerChange, PartnerContact, PartnerDecision, PartnerView,
+};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+pub(crate) const COLUMNS: &[Column] = &[
+    column("PARTNER", "name", Kind::Text),
+    column("LEGAL NAME", "legal_name", Kind::Text),
+    column("ENTERPRISE", "enterprise", Kind::Text),
+    wide("SPONSOR", "sponsor", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("QUALIFIED UNTIL", "qualified_until", Kind::Text),
+    wide("STAFF", "staff", Kind::Text),
+    wide("BACKENDS", "backends", Kind::Text),
+    column("REVISION", "revision", Kind::Text),
+];
+
+const CONTACTS: &[Column] = &[
+    column("CONTACT", "name", Kind::Text),
+    column("EMAIL", "email", Kind::Text),
+    column("PHONE", "phone", Kind::Text),
+];
+
+pub(crate) const DOCUMENTS: &[Column] = &[
+    column("DOCUMENT", "id", Kind::Text),
+    column("KIND", "kind", Kind::Text),
+    column("FILE", "file_name", Kind::Text),
+    column("SIZE", "size_bytes", Kind::Bytes),
+    column("FROM", "valid_from", Kind::Text),
+    column("UNTIL", "valid_until", Kind::Text),
+    column("ACCEPTED BY", "accepted_by", Kind::Text),
+];
+
+const HISTORY: &[Column] = &[
+    column("AGE", "at", Kind::Age),
+    column("USER", "user", Kind::Text),
+    column("EVENT", "event", Kind::Text),
+    column("REASON", "reason", Kind::Text),
+];
+
+/// The `partner` subcommands.
+#[derive(Debug, Subcommand)]
+pub enum PartnerCommand {
+    /// Lists partners. Staff see only their own.
+    List(ListArgs),
+    /// Shows a partner with its contacts, documents and history.
+    #[command(visible_alias = "get")]
+    Show {
+        /// The partner.
+        partner: String,
+    },
+    /// Applies for a partnership, with this region as the sponsor.
+    #[command(after_help = "Example:\n  \
+        causeway partner apply acme --legal-name Acme --enterprise C91210231MA00CP027A --contact Sales,sales@example.com")]
+    Apply(Details),
+    /// Changes a partner. Each option replaces the whole list. Staff may change only the contacts.
+    Change {
+        #[command(flatten)]
+        details: Details,
+        /// Fail unless the partner is at this revision.
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+    },
+    /// Uploads a qualification document. It counts once the partner is approved with it.
+    #[command(
+        after_help = "Example:\n  causeway partner upload acme licence.pdf --kind licence --valid-until 2030-06-30"
+    )]
+    Upload {
+        /// The partner.
+        partner: String,
+        /// The file, or - for standard input.
+        file: String,
+        /// What it proves. A renewal has the same kind.
+        #[arg(long, default_value = "qualification")]
+        kind: String,
+        /// Its first day, in UTC.
+        #[arg(long, value_name = "YYYY-MM-DD")]
+        valid_from: Option<Date>,
+        /// Its last day, in UTC. Default: it does not expire.
+        #[arg(long, value_name = "YYYY-MM-DD")]
+        valid_until: Option<Date>,
+    },
+    /// Saves a document in a file.
+    Download {
+        /// The partner.
+        partner: String,
+        /// The document's number.
+        document: u64,
+        /// The file to write.
+        file: PathBuf,
+    },
+    /// Removes a document.
+    RemoveDocument {
+        /// The partner.
+        partner: String,
+        /// The document's number.
+        document: u64,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Marks an application as being reviewed.
+    Review(Decision),
+    /// Accepts all of a partner's documents, and approves its application or renewal.
+    Approve(Decision),
+    /// Rejects an application.
+    Reject(Decision),
+    /// Stops new work in a partner's pools. Runs continue.
+    Suspend(Decision),
+    /// Ends a suspension.
+    Resume(Decision),
+    /// Ends a partnership for good. Runs continue.
+    End {
+        #[command(flatten)]
+        decision: Decision,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// A partner's details.
+#[derive(Debug, Args)]
+pub struct Details {
+    /// The partner's short name.
+    partner: String,
+    /// Its registered name.
+    #[arg(long, value_name = "TEXT")]
+    legal_name: Option<String>,
+    /// Its enterprise code, as in identifiers.
+    #[arg(long, value_name = "CODE")]
+    enterprise: Option<String>,
+    /// A name, then a mail address, a telephone number or both. May be repeated.
+    #[arg(long, value_name = "NAME,EMAIL,PHONE", value_parser = contact)]
+    contact: Vec<PartnerContact>,
+    /// The users who work for it. They also need the role `supplier`.
+    #[arg(long, value_name = "USERS", value_delimiter = ',')]
+    staff: Option<Vec<String>>,
+    /// The backends on which its staff may define pools.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    backends: Option<Vec<String>>,
+}
+
+/// A reviewer's decision.
+#[derive(Debug, Args)]
+pub struct Decision {
+    /// The partner.
+    partner: String,
+    /// Shown to the partner. Needed to reject, suspend or end.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Fail unless the partner is at this revision, such as the one that you reviewed.
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+fn contact(text: &str) -> Result<PartnerContact, String> {
+    let mut parts = text.split([',', '，']).map(str::trim);
+    let mut contact = PartnerContact { name: parts.next().unwrap_or_default().to_owned(), email: None, phone: None };
+    for part in parts.filter(|part| !part.is_empty()) {
+        let is_email = part.contains('@');
+        let field = if is_email { &mut contact.email } else { &mut contact.phone };
+        if field.replace(part.to_owned()).is_some() || !is_email && !part.contains(|c: char| c.is_ascii_digit()) {
+            return Err("expected a name, then at most one mail address and one telephone number".to_owned());
+        }
+    }
+    Ok(contact)
+}
+
+fn names(list: Option<Vec<String>>) -> Option<BTreeSet<String>> {
+    Some(list?.into_iter().filter(|name| !name.is_empty()).collect())
+}
+
+fn path(partner: &str) -> String {
+    format!("/v1/partners/{}", encode(partner))
+}
+
+/// Runs a subcommand.
+pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, CliError> {
+    let (client, output) = (context.client()?, &context.output);
+    let decide = async |action, Decision { partner, reason, revision }: Decision| {
+        client.post(&format!("{}/decisions", path(&partner)), json!(PartnerDecision { action, reason, revision })).await
+    };
+    let mut lists: &[(&str, &[Column])] = &[("documents", DOCUMENTS)];
+    let partner: Value = match command {
+        PartnerCommand::List(list) => {
+            output.list(&client.list("/v1/partners", list.query(), list.all).await?, COLUMNS, "name")?;
+            return Ok(Exit::Ok);
+        }
+        PartnerCommand::Show { partner } => {
+            lists = &[("contacts", CONTACTS), ("documents", DOCUMENTS), ("history", HISTORY)];
+            client.get(&path(&partner), Vec::new()).await?
+        }
+        PartnerCommand::Apply(Details {
+            partner: name,
+            legal_name,
+            enterprise,
+            contact: contacts,
+            staff,
+            backends,
+        }) => {
+            let (Some(legal_name), Some(enterprise), false) = (legal_name, enterprise, contacts.is_empty()) else {
+                return Err(CliError::usage("an application needs --legal-name, --enterprise and --contact"));
+            };
+            let [staff, backends] = [staff, backends].map(|list| names(list).unwrap_or_default());
+            let application = PartnerApplication { name, legal_name, enterprise, contacts, staff, backends };
+            client.post("/v1/partners", json!(application)).await?
+        }
+        PartnerCommand::Change { details, revision } => {
+            let Details { partner, legal_name, enterprise, contact, staff, backends } = details;
+            let revision = match revision {
+                Some(revision) => revision,
+                None => client.get_as::<PartnerView>(&path(&partner), Vec::new()).await?.revision,
+            };
+            let (contacts, staff, backends) = ((!contact.is_empty()).then_some(contact), names(staff), names(backends));
+            let change = PartnerChange { revision, legal_name, enterprise, contacts, staff, backends };
+            client.call(Method::PATCH, &path(&partner), Extra::json(&change)).await?
+        }
+        PartnerCommand::Upload { partner, file, kind, valid_from, valid_until } => {
+            let content = read_bytes(&file, DOCUMENT_BYTES_MAX as u64)?;
+            let [from, until] = [valid_from, valid_until].map(|day| day.map(|day| day.to_string()));
+            let name = crate::file_name(&file);
+            let query = vec![("kind", Some(kind)), ("file_name", name), ("valid_from", from), ("valid_until", until)];
+            client.post_bytes(&format!("{}/documents", path(&partner)), query, content).await?
+        }
+        PartnerCommand::Download { partner, document, file } => {
+            let (_, pieces) = client.bytes(&format!("{}/documents/{document}", path(&partner)), Vec::new()).await?;
+            let content = pieces.try_collect::<Vec<_>>().await?.concat();
+            std::fs::write(&file, content).map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
+            return Ok(Exit::Ok);
+        }
+        PartnerCommand::RemoveDocument { partner, document, yes } => {
+            confirm(&format!("remove document {document} of partner {partner}"), yes)?;
+            client.call(Method::DELETE, &format!("{}/documents/{document}", path(&partner)), Extra::default()).await?
+        }
+        PartnerCommand::Review(decision) => decide(PartnerAction::Review, decision).await?,
+        PartnerCommand::Approve(decision) => decide(PartnerAction::Approve, decision).await?,
+        PartnerCommand::Reject(decision) => decide(PartnerAction::Reject, decision).await?,
+        PartnerCommand::Suspend(decision) => decide(PartnerAction::Suspend, decision).await?,
+        PartnerCommand::Resume(decision) => decide(PartnerAction::Resume, decision).await?,
+        PartnerCommand::End { decision, yes } => {
+            confirm(&format!("end the partnership with {}", decision.partner), yes)?;
+            decide(PartnerAction::End, decision).await?
+        }
+    };
+    let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
+    output.one(&partner, &every, "name")?;
+    if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
+        for (field, columns) in lists.iter().filter(|(field, _)| partner[field] != json!([])) {
+            print(&format!("\n{}", output.list_text(&partner[field], columns, "name")?))?;
+        }
+    }
+    Ok(Exit::Ok)
+}

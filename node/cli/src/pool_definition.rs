@@ -1,0 +1,358 @@
+//! The `pool` verbs that define pools at run time: add, change, deactivate, retire and import.
+
+use crate::client::encode;
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Format, Kind, column, print, wide};
+use crate::{Client, Context, Extra, ListArgs, Reply, confirm, read_bytes};
+use clap::{Args, Subcommand};
+use cpi::resource::{ComputeClass, Firmness, Quantity, ServerClass};
+use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinition, PoolDefinitionView, PoolTransition};
+use node_import::{Match, Models, values};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+pub(crate) const COLUMNS: &[Column] = &[
+    column("POOL", "name", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("BACKEND", "definition.backend", Kind::Text),
+    column("PARTNER", "definition.partner", Kind::Text),
+    column("SOURCE", "source", Kind::Text),
+    wide("FILE", "file", Kind::Text),
+    wide("DEFINED BY", "defined_by", Kind::Text),
+    column("DEFINED", "defined_at", Kind::Age),
+    column("REVISION", "revision", Kind::Text),
+    wide("INACTIVE CLASSES", "inactive_classes", Kind::Text),
+    column("BLOCKED", "blocked", Kind::Text),
+];
+
+const CLASSES: &[Column] = &[
+    column("SERVER CLASS", "name", Kind::Text),
+    column("SERVERS", "servers", Kind::Text),
+    column("CPU", "cpu_model", Kind::Text),
+    column("CORES", "per_server.cpu_milli", Kind::Milli),
+    column("MEMORY", "per_server.memory_bytes", Kind::Bytes),
+    column("STORAGE", "per_server.storage_bytes", Kind::Bytes),
+    column("CHIP", "chip.model", Kind::Text),
+    column("CHIPS", "per_server.chip_milli", Kind::Milli),
+];
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum DefinitionCommand {
+    /// Lists this region's pools as they are defined, each with its source.
+    Definitions {
+        /// Only the pools of this partner.
+        #[arg(long, value_name = "NAME")]
+        partner: Option<String>,
+        /// Include retired pools.
+        #[arg(long)]
+        retired: bool,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Shows the definition of one of this region's pools.
+    Describe {
+        /// The pool.
+        pool: String,
+    },
+    /// Adds a pool, without a restart.
+    #[command(after_help = "Example:\n  \
+        causeway pool add a100 --backend local --servers 4 --cores 64 --memory 512G --chip A100-80G --chips 8")]
+    Add {
+        /// The pool's name.
+        pool: String,
+        #[command(flatten)]
+        fields: Box<Fields>,
+    },
+    /// Changes a pool that was added or imported, or adds a server class to it.
+    #[command(after_help = "Example:\n  causeway pool change a100 --servers 6 --chip-price 12.5 --currency CNY")]
+    Change {
+        /// The pool.
+        pool: String,
+        #[command(flatten)]
+        fields: Box<Fields>,
+        /// Fail unless the pool is at this revision.
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+    },
+    /// Stops new work in a pool or server class. Runs continue, and identifiers stay registered.
+    Deactivate(Selection),
+    /// Lets a deactivated pool or server class accept new work again.
+    Activate(Selection),
+    /// Removes a pool or server class that has no runs, and retires its identifiers.
+    Retire {
+        #[command(flatten)]
+        selection: Selection,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Adds and changes pools from a CSV or xlsx file: all rows or none.
+    #[command(
+        after_help = "Examples:\n  causeway pool import --template\n  causeway pool import servers.xlsx --dry-run"
+    )]
+    Import(ImportArgs),
+}
+
+/// A pool or one of its server classes.
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// The pool.
+    pool: String,
+    /// Only this server class.
+    #[arg(long, value_name = "NAME")]
+    server_class: Option<String>,
+    /// Fail unless the pool is at this revision.
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+/// The options of `pool import`.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The file, or - for standard input.
+    #[arg(required_unless_present = "template")]
+    file: Option<String>,
+    /// Print an example as CSV.
+    #[arg(long, conflicts_with = "file")]
+    template: bool,
+    /// Check the file and show the changes, but make none.
+    #[arg(long)]
+    dry_run: bool,
+    /// The backend of pools for which the file names none.
+    #[arg(long, value_name = "NAME")]
+    backend: Option<String>,
+    /// The partner of pools for which the file names none.
+    #[arg(long, value_name = "NAME")]
+    partner: Option<String>,
+    /// The currency of pools for which the file names none.
+    #[arg(long, value_name = "CODE", value_parser = values::currency)]
+    currency: Option<String>,
+    /// The sheet of a workbook.
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+}
+
+/// The settings of a pool and of one server class.
+#[derive(Debug, Args)]
+pub struct Fields {
+    /// A built-in backend or a plugin. `local` runs tasks on the node's machine.
+    #[arg(long, value_name = "NAME")]
+    backend: Option<String>,
+    /// The partner that owns the pool; empty for the region itself.
+    #[arg(long, value_name = "NAME")]
+    partner: Option<String>,
+    /// GC, IC, SC, EC or HC. Default: IC with chips, else GC.
+    #[arg(long, value_name = "CLASS", value_parser = values::compute_class)]
+    compute_class: Option<ComputeClass>,
+    /// held, reserved or estimate. Default: estimate for a plugin, else held.
+    #[arg(long, value_parser = values::firmness)]
+    firmness: Option<Firmness>,
+    /// The currency of the prices, such as CNY.
+    #[arg(long, value_name = "CODE", value_parser = values::currency)]
+    currency: Option<String>,
+    /// Price per core-hour.
+    #[arg(long, value_name = "PRICE", value_parser = price)]
+    core_price: Option<u64>,
+    /// Price per GiB-hour of memory.
+    #[arg(long, value_name = "PRICE", value_parser = price)]
+    memory_price: Option<u64>,
+    /// Price per chip-hour.
+    #[arg(long, value_name = "PRICE", value_parser = price)]
+    chip_price: Option<u64>,
+    /// Grams of CO2 per kWh.
+    #[arg(long, value_name = "GRAMS")]
+    carbon: Option<u32>,
+    /// The server class that the options below describe. Default: the pool's only one, or `default`.
+    #[arg(long, value_name = "NAME")]
+    server_class: Option<String>,
+    /// The number of servers. Default: 1.
+    #[arg(long, value_name = "N")]
+    servers: Option<u32>,
+    /// The CPU model, by name or dictionary code.
+    #[arg(long, value_name = "MODEL")]
+    cpu_model: Option<String>,
+    /// Cores of each server.
+    #[arg(long, value_name = "N", value_parser = values::milli)]
+    cores: Option<u64>,
+    /// Memory of each server, such as 512G.
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::memory(text, ""))]
+    memory: Option<u64>,
+    /// Scratch storage of each server, such as 3.84T.
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::storage(text, ""))]
+    storage: Option<u64>,
+    /// The accelerator model, by name or dictionary code.
+    #[arg(long, value_name = "MODEL")]
+    chip: Option<String>,
+    /// Accelerators in each server; 0 removes them.
+    #[arg(long, value_name = "N", value_parser = values::milli)]
+    chips: Option<u64>,
+}
+
+fn price(text: &str) -> Result<u64, String> {
+    match values::price(text, "")? {
+        (micro, None) => Ok(micro),
+        (_, Some(_)) => Err("expected only a number; name the currency with --currency".to_owned()),
+    }
+}
+
+impl Fields {
+    fn apply(&self, pool: &mut PoolDefinition) {
+        if let Some(backend) = &self.backend {
+            pool.backend.clone_from(backend);
+        }
+        if let Some(partner) = &self.partner {
+            pool.partner = (!partner.is_empty()).then(|| partner.clone());
+        }
+        pool.class = self.compute_class.unwrap_or(pool.class);
+        pool.firmness = self.firmness.unwrap_or(pool.firmness);
+        pool.carbon_g_per_kwh = self.carbon.or(pool.carbon_g_per_kwh);
+        let price = &mut pool.price;
+        price.currency = self.currency.as_ref().unwrap_or(&price.currency).clone();
+        price.cpu_core_hour_micro = self.core_price.unwrap_or(price.cpu_core_hour_micro);
+        price.memory_gib_hour_micro = self.memory_price.unwrap_or(price.memory_gib_hour_micro);
+        price.chip_hour_micro = self.chip_price.unwrap_or(price.chip_hour_micro);
+    }
+
+    /// Changes or adds the server class that the options describe, if they describe one.
+    async fn apply_class(
+        &self,
+        classes: &mut Vec<ServerClass>,
+        context: &Context,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        let amounts = self.cores.or(self.memory).or(self.storage).or(self.chips);
+        if amounts.is_none() && self.servers.is_none() && self.chip.is_none() && self.cpu_model.is_none() {
+            return Ok(());
+        }
+        let name = match (&self.server_class, &classes[..]) {
+            (Some(name), _) | (None, [ServerClass { name, .. }]) => name.clone(),
+            (None, []) => "default".to_owned(),
+            (None, _) => {
+                return Err(CliError::usage("the pool has several server classes: choose one with --server-class"));
+            }
+        };
+        let mut class = match classes.iter().position(|class| class.name == name) {
+            Some(index) => classes.remove(index),
+            None if self.cores.is_none() || self.memory.is_none() => {
+                return Err(CliError::usage(format!("the new server class {name:?} needs --cores and --memory")));
+            }
+            None => {
+                ServerClass { name, cpu_model: String::new(), chip: None, per_server: Quantity::default(), servers: 1 }
+            }
+        };
+        let models = Models::new(&crate::dict::active(client).await?);
+        let model = |found: Result<Match, String>| {
+            let Match { model, note } = found.map_err(CliError::usage)?;
+            note.into_iter().for_each(|note| context.output.say(format!("note: {note}")));
+            Ok::<_, CliError>(model)
+        };
+        if let Some(text) = &self.cpu_model {
+            class.cpu_model = model(models.cpu(text))?.model;
+        }
+        let chip = self.chip.as_ref().map(|text| model(models.chip(text))).transpose()?;
+        class.chip = chip.or(class.chip.filter(|_| self.chips != Some(0)));
+        class.servers = self.servers.unwrap_or(class.servers);
+        let each = &mut class.per_server;
+        each.cpu_milli = self.cores.unwrap_or(each.cpu_milli);
+        each.memory_bytes = self.memory.unwrap_or(each.memory_bytes);
+        each.storage_bytes = self.storage.unwrap_or(each.storage_bytes);
+        each.chip_milli = self.chips.unwrap_or(each.chip_milli);
+        if class.chip.is_some() != (each.chip_milli > 0) {
+            return Err(CliError::usage("give --chip and --chips together"));
+        }
+        classes.push(class);
+        Ok(())
+    }
+}
+
+fn path(pool: &str) -> String {
+    format!("/v1/pool-definitions/{}", encode(pool))
+}
+
+/// Runs a subcommand.
+pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, CliError> {
+    if let DefinitionCommand::Import(ImportArgs { template: true, .. }) = command {
+        return print(node_import::TEMPLATE).map(|()| Exit::Ok);
+    }
+    let (client, output) = (&context.client()?, &context.output);
+    let define =
+        async |pool: &str, request: DefinePool| client.call(Method::PUT, &path(pool), Extra::json(&request)).await;
+    let transition = async |verb: &str, Selection { pool, server_class, revision }: Selection| {
+        client.post(&format!("{}/{verb}", path(&pool)), json!(PoolTransition { server_class, revision })).await
+    };
+    let pool = match command {
+        DefinitionCommand::Definitions { partner, retired, list } => {
+            let query = [vec![("partner", partner), ("retired", Some(retired.to_string()))], list.query()].concat();
+            output.list(&client.list("/v1/pool-definitions", query, list.all).await?, COLUMNS, "name")?;
+            return Ok(Exit::Ok);
+        }
+        DefinitionCommand::Import(arguments) => return import(arguments, context, client).await,
+        DefinitionCommand::Describe { pool } => client.get(&path(&pool), Vec::new()).await?,
+        DefinitionCommand::Add { pool, fields } => {
+            let backend = fields.backend.clone().ok_or_else(|| CliError::usage("a new pool needs --backend"))?;
+            let mut classes = Vec::new();
+            fields.apply_class(&mut classes, context, client).await?;
+            let mut definition = PoolDefinition::new(backend, classes);
+            fields.apply(&mut definition);
+            define(&pool, DefinePool { definition, revision: None }).await?
+        }
+        DefinitionCommand::Change { pool, fields, revision } => {
+            let old = client.get(&path(&pool), Vec::new()).await?;
+            let mut old: PoolDefinitionView = serde_json::from_value(old).map_err(anyhow::Error::new)?;
+            fields.apply_class(&mut old.definition.classes, context, client).await?;
+            fields.apply(&mut old.definition);
+            define(&pool, DefinePool { definition: old.definition, revision: revision.or(Some(old.revision)) }).await?
+        }
+        DefinitionCommand::Deactivate(selection) => transition("deactivate", selection).await?,
+        DefinitionCommand::Activate(selection) => transition("activate", selection).await?,
+        DefinitionCommand::Retire { selection, yes } => {
+            let class = selection.server_class.as_ref().map(|class| format!("class {class} of ")).unwrap_or_default();
+            confirm(&format!("retire {class}pool {}", selection.pool), yes)?;
+            transition("retire", selection).await?
+        }
+    };
+    show(context, pool).map(|()| Exit::Ok)
+}
+
+fn show(context: &Context, pool: Value) -> Result<(), CliError> {
+    let (pool, output) = (Reply::<PoolDefinitionView>::parse(pool)?, &context.output);
+    let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
+    output.one(&pool.json, &every, "name")?;
+    if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
+        print(&format!("\n{}", output.list_text(&pool.json["definition"]["classes"], CLASSES, "name")?))?;
+    }
+    pool.notes.iter().for_each(|note| output.say(format!("note: {note}")));
+    Ok(())
+}
+
+async fn import(arguments: ImportArgs, context: &Context, client: &Client) -> Result<Exit, CliError> {
+    let ImportArgs { file, dry_run, backend, partner, currency, sheet, .. } = arguments;
+    let (file, output) = (file.unwrap_or_default(), &context.output);
+    let content = read_bytes(&file, node_import::FILE_BYTES_MAX as u64)?;
+    let query = vec![
+        ("dry_run", Some(dry_run.to_string())),
+        ("backend", backend),
+        ("partner", partner),
+        ("currency", currency),
+        ("sheet", sheet),
+        ("file_name", crate::file_name(&file)),
+    ];
+    let result: Reply<ImportResult> =
+        Reply::parse(client.post_bytes("/v1/pool-definitions:import", query, content).await?)?;
+    let changed = result.pools.iter().filter(|pool| pool.action != "none");
+    match output.format {
+        Format::Table | Format::Wide => {
+            let lines = changed.map(|pool| format!("{} {}\n  {}\n", pool.action, pool.pool, pool.changes.join("\n  ")));
+            print(&lines.collect::<String>())?;
+        }
+        Format::Name => print(&changed.map(|pool| format!("{}\n", pool.pool)).collect::<String>())?,
+        _ => print(&output.document(&result.json)?)?,
+    }
+    result.notes.iter().for_each(|note| output.say(format!("note: {note}")));
+    let [added, changed, same] =
+        ["add", "change", "none"].map(|action| result.pools.iter().filter(|pool| pool.action == action).count());
+    let ending = if dry_run { " (dry run: nothing was stored)" } else { "" };
+    output.say(format!("rows: {}; pools: {added} added, {changed} changed, {same} unchanged{ending}", result.rows));
+    Ok(Exit::Ok)
+}

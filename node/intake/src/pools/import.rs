@@ -1,0 +1,165 @@
+//! Imports a spreadsheet: each pool in it gets exactly the file's server classes, and other pools stay as they are.
+
+use super::{check, new_pool, put, visibility};
+use crate::Intake;
+use bytes::Bytes;
+use cpi::resource::ServerClass;
+use cpi::units::ByteSize;
+use node_api::access::Permission;
+use node_api::pool_definitions::{ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolSource};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_http::caller::Caller;
+use node_import::{Import, Pool};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The options of an import.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportQuery {
+    /// Only check the file and return the changes.
+    #[serde(default)]
+    dry_run: bool,
+    /// The backend of pools for which the file names none.
+    backend: Option<String>,
+    /// The partner of pools for which the file names none. Default for staff: their own.
+    partner: Option<String>,
+    /// The currency of pools for which the file names none.
+    currency: Option<String>,
+    /// The sheet of a workbook.
+    sheet: Option<String>,
+    /// The file's name, which is stored with the definitions.
+    file_name: Option<String>,
+}
+
+impl Intake {
+    pub(crate) async fn import(
+        &self,
+        caller: &Caller,
+        mut query: ImportQuery,
+        file: Bytes,
+    ) -> Result<ImportResult, ApiError> {
+        if query.file_name.as_ref().is_some_and(|name| name.len() > 255 || name.contains(char::is_control)) {
+            return Err(ApiError::parameter("file_name", "expected at most 255 bytes of text"));
+        }
+        let Import { pools, rows, mut notes } = self.read_file(file, query.sheet.take()).await?;
+        let (mut draft, configured) = (self.draft().await, self.configured_pools());
+        let before = self.state();
+        if !caller.rights().region.has(Permission::Pools) && query.partner.is_none() {
+            query.partner = before.employer(caller.user()).map(str::to_owned);
+        }
+        let first_rows: BTreeMap<String, usize> = pools.iter().map(|pool| (pool.name.clone(), pool.row)).collect();
+        let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
+        let (mut specs, mut results, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let is_visible = visibility(&before, caller);
+        for pool in pools {
+            let name = pool.name.clone();
+            let old = before.current_pool(&name).map(|old| &old.definition).filter(|old| is_visible(old));
+            let Some(new) = definition(pool, old, &query) else {
+                problems
+                    .push(FieldError::new(place(&name), "has no backend: add the column `backend`, or use --backend"));
+                continue;
+            };
+            match check::may_define(&before, &configured, caller, &name, &new) {
+                Ok(()) => specs.push(new.to_spec(&name)),
+                Err(error) if error.code == Code::Denied => {
+                    return Err(ApiError { detail: format!("{}: {}", place(&name), error.detail), ..error });
+                }
+                Err(error) => problems.push(FieldError::new(place(&name), error.detail)),
+            }
+            let action = old.map_or("add", |old| if *old == new { "none" } else { "change" }).to_owned();
+            results.push(ImportedPool { pool: name.clone(), action, changes: differences(old, &new) });
+            let pool = PoolDefinitionView { file: query.file_name.clone(), ..new_pool(&name, new, PoolSource::Import) };
+            put(&mut draft.state, caller, pool);
+        }
+        let invalid = self.problems(&specs).into_iter();
+        problems.extend(invalid.map(|one| FieldError::new(place(&one.pool), one.message)));
+        check::refuse(problems)?;
+        check::totals(&draft.state)?;
+        self.check_runs(&draft.state).await?;
+        notes.extend(self.dictionary_note(&specs));
+        if !query.dry_run {
+            self.commit(draft).await?;
+            notes.extend(self.digest_note().await);
+        }
+        Ok(ImportResult { dry_run: query.dry_run, rows, pools: results, notes })
+    }
+
+    async fn read_file(&self, file: Bytes, sheet: Option<String>) -> Result<Import, ApiError> {
+        let (reading, dictionary) = (Arc::clone(&self.reading).lock_owned().await, self.parts.dictionary.current());
+        let read = tokio::task::spawn_blocking(move || {
+            let _reading = reading;
+            node_import::read(&file, sheet.as_deref(), &dictionary)
+        });
+        // The workbook library may panic on a damaged file.
+        let read = read.await.map_err(|_| ApiError::field(FieldError::new("file", "is damaged: save it as CSV")))?;
+        read.or_else(|problems| {
+            let problems = problems.into_iter().map(|one| FieldError::new(one.place, one.message));
+            check::refuse(problems.collect()).map(|()| Import::default())
+        })
+    }
+}
+
+/// Takes each setting from the file, or else from the options, or else from the `old` definition. `None` if none of them
+/// names a backend.
+fn definition(pool: Pool, old: Option<&PoolDefinition>, query: &ImportQuery) -> Option<PoolDefinition> {
+    let Pool { settings, classes, .. } = pool;
+    let backend = settings.backend.or(query.backend.clone()).or(old.map(|old| old.backend.clone()))?;
+    let mut new = match old {
+        Some(old) => PoolDefinition { backend, classes, ..old.clone() },
+        None => PoolDefinition::new(backend, classes),
+    };
+    new.partner = settings.partner.or(query.partner.clone()).or(new.partner);
+    new.class = settings.class.unwrap_or(new.class);
+    new.firmness = settings.firmness.unwrap_or(new.firmness);
+    new.carbon_g_per_kwh = settings.carbon_g_per_kwh.or(new.carbon_g_per_kwh);
+    let price = &mut new.price;
+    if let Some(currency) = settings.currency.or(query.currency.clone()) {
+        price.currency = currency;
+    }
+    price.cpu_core_hour_micro = settings.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro);
+    price.memory_gib_hour_micro = settings.memory_gib_hour_micro.unwrap_or(price.memory_gib_hour_micro);
+    price.chip_hour_micro = settings.chip_hour_micro.unwrap_or(price.chip_hour_micro);
+    Some(new)
+}
+
+/// The settings and classes of a pool in words, by label.
+fn describe(pool: &PoolDefinition) -> BTreeMap<String, String> {
+    let price = &pool.price;
+    let amount = |micro: u64| (micro > 0).then(|| format!("{} {}", micro as f64 / 1e6, price.currency));
+    let settings = [
+        ("backend", Some(pool.backend.clone())),
+        ("partner", pool.partner.clone()),
+        ("compute class", Some(pool.class.code().to_owned())),
+        ("firmness", Some(format!("{:?}", pool.firmness).to_lowercase())),
+        ("price per core-hour", amount(price.cpu_core_hour_micro)),
+        ("price per GiB-hour", amount(price.memory_gib_hour_micro)),
+        ("price per chip-hour", amount(price.chip_hour_micro)),
+        ("carbon", pool.carbon_g_per_kwh.map(|grams| format!("{grams} g/kWh"))),
+    ];
+    let settings = settings.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value?)));
+    settings.chain(pool.classes.iter().map(|class| (format!("server class {}", class.name), hardware(class)))).collect()
+}
+
+fn hardware(class: &ServerClass) -> String {
+    let (each, units) = (&class.per_server, |milli: u64| milli as f64 / 1000.0);
+    let parts = [
+        Some(format!("{} cores {}", units(each.cpu_milli), class.cpu_model).trim_end().to_owned()),
+        Some(format!("{} memory", ByteSize(each.memory_bytes))),
+        (each.storage_bytes > 0).then(|| format!("{} storage", ByteSize(each.storage_bytes))),
+        class.chip.as_ref().map(|chip| format!("{} {}", units(each.chip_milli), chip.model)),
+    ];
+    format!("{} x ({})", class.servers, parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
+}
+
+fn differences(old: Option<&PoolDefinition>, new: &PoolDefinition) -> Vec<String> {
+    let mut old = old.map(describe).unwrap_or_default();
+    let changed = describe(new).into_iter().filter_map(|(label, new)| match old.remove(&label) {
+        None => Some(format!("{label}: {new}")),
+        Some(old) => (old != new).then(|| format!("{label}: {old} -> {new}")),
+    });
+    let mut changes: Vec<String> = changed.collect();
+    changes.extend(old.into_iter().map(|(label, old)| format!("{label}: {old} -> removed")));
+    changes
+}

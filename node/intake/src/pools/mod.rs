@@ -1,0 +1,201 @@
+//! Lists, defines, deactivates and retires pools.
+
+mod check;
+mod import;
+
+pub(crate) use import::ImportQuery;
+
+use crate::Intake;
+use crate::service::{check_revision, conflict};
+use crate::state::{State, now, today};
+use consensus_core::negotiation::Digest;
+use cpi::resource::PoolSpec;
+use node_api::access::Permission;
+use node_api::pool_definitions::{
+    DefinePool, PoolDefinition, PoolDefinitionView, PoolLifeCycle, PoolSource, PoolTransition,
+};
+use node_api::problem::{ApiError, FieldError};
+use node_http::caller::Caller;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Returns whether `caller` may see a pool with this definition.
+fn visibility<'a>(state: &'a State, caller: &Caller) -> impl Fn(&PoolDefinition) -> bool + use<'a> {
+    let held = caller.rights().region;
+    let sees_all = [Permission::Inspect, Permission::Pools, Permission::Partners].into_iter().any(|one| held.has(one));
+    let employer = state.employer(caller.user()).filter(|_| held.has(Permission::Supply));
+    move |pool| sees_all || employer.is_some() && pool.partner.as_deref() == employer
+}
+
+fn view(state: &State, pool: &PoolDefinitionView) -> PoolDefinitionView {
+    let blocked = state.blocked(pool, today()).filter(|_| pool.state != PoolLifeCycle::Retired);
+    PoolDefinitionView { blocked, ..pool.clone() }
+}
+
+fn new_pool(name: &str, definition: PoolDefinition, source: PoolSource) -> PoolDefinitionView {
+    PoolDefinitionView {
+        name: name.to_owned(),
+        state: PoolLifeCycle::Active,
+        definition,
+        inactive_classes: BTreeSet::new(),
+        revision: 0,
+        source,
+        file: None,
+        defined_by: None,
+        defined_at: None,
+        blocked: None,
+        notes: Vec::new(),
+    }
+}
+
+/// Stores a definition with its origin. An existing pool keeps its state, and an equal definition changes nothing.
+fn put(state: &mut State, caller: &Caller, mut pool: PoolDefinitionView) {
+    if let Some(old) = state.current_pool(&pool.name) {
+        if old.definition == pool.definition {
+            return;
+        }
+        let is_kept = |name: &&String| pool.definition.classes.iter().any(|class| class.name == **name);
+        (pool.state, pool.inactive_classes) =
+            (old.state, old.inactive_classes.iter().filter(is_kept).cloned().collect());
+    }
+    pool.revision = state.pools.get(&pool.name).map_or(0, |old| old.revision) + 1;
+    (pool.defined_by, pool.defined_at) = (Some(caller.user().to_owned()), Some(now()));
+    state.pools.insert(pool.name.clone(), Arc::new(pool));
+}
+
+impl Intake {
+    fn configured_pools(&self) -> Vec<PoolDefinitionView> {
+        let plugins = &self.parts.plugins;
+        let describe = |spec: PoolSpec| {
+            let source = if plugins.is_registered(&spec.backend) { PoolSource::Plugin } else { PoolSource::Config };
+            new_pool(&spec.name.clone(), spec.into(), source)
+        };
+        plugins.configured_pools().into_iter().map(describe).collect()
+    }
+
+    /// The pools that `caller` may see, including retired ones, in no order.
+    pub(crate) fn pools(&self, caller: &Caller) -> Vec<PoolDefinitionView> {
+        let state = self.state();
+        let is_visible = visibility(&state, caller);
+        let all = state.pools.values().map(|pool| view(&state, pool)).chain(self.configured_pools());
+        all.filter(|pool| is_visible(&pool.definition)).collect()
+    }
+
+    pub(crate) fn pool(&self, caller: &Caller, name: &str) -> Result<PoolDefinitionView, ApiError> {
+        let state = self.state();
+        let pool = (state.current_pool(name).map(|pool| view(&state, pool)))
+            .or_else(|| self.configured_pools().into_iter().find(|pool| pool.name == name))
+            .or_else(|| state.pools.get(name).map(|pool| view(&state, pool)));
+        let pool = pool.filter(|pool| visibility(&state, caller)(&pool.definition));
+        pool.ok_or_else(|| ApiError::not_found(format!("pool {name:?} in this region")))
+    }
+
+    pub(crate) async fn define(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: DefinePool,
+    ) -> Result<PoolDefinitionView, ApiError> {
+        let DefinePool { mut definition, revision } = request;
+        definition.classes.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut draft = self.draft().await;
+        check::may_define(&draft.state, &self.configured_pools(), caller, name, &definition)?;
+        match (draft.state.current_pool(name), revision) {
+            (Some(old), _) if old.definition == definition => {}
+            (Some(old), Some(_)) => check_revision(&format!("pool {name}"), old.revision, revision)?,
+            (Some(_), None) => {
+                let hint = "Use `causeway pool change`, or send the pool's `revision`.";
+                return Err(conflict(format!("pool {name} already exists")).hint(hint));
+            }
+            (None, Some(_)) => return Err(conflict(format!("pool {name} is retired or does not exist"))),
+            (None, None) => {}
+        }
+        let specs = [definition.to_spec(name)];
+        let problems = self.problems(&specs).into_iter().map(|one| FieldError::new(one.field, one.message));
+        check::refuse(problems.collect())?;
+        put(&mut draft.state, caller, new_pool(name, definition, PoolSource::Api));
+        check::totals(&draft.state)?;
+        self.check_runs(&draft.state).await?;
+        let state = self.commit(draft).await?;
+        let notes = self.dictionary_note(&specs).into_iter().chain(self.digest_note().await).collect();
+        Ok(PoolDefinitionView { notes, ..view(&state, &state.pools[name]) })
+    }
+
+    /// Moves a pool, or one of its server classes, to `target`.
+    pub(crate) async fn transition(
+        &self,
+        caller: &Caller,
+        name: &str,
+        target: PoolLifeCycle,
+        request: PoolTransition,
+    ) -> Result<PoolDefinitionView, ApiError> {
+        let mut draft = self.draft().await;
+        let old = self.pool(caller, name)?;
+        check::is_stored(&old)?;
+        // Anyone who manages a pool may take it out of service.
+        check::may_manage(&draft.state, caller, &old.definition, target == PoolLifeCycle::Active)?;
+        check_revision(&format!("pool {name}"), old.revision, request.revision)?;
+        let mut pool = old.clone();
+        match request.server_class {
+            None if target == old.state => {}
+            _ if old.state == PoolLifeCycle::Retired => {
+                return Err(conflict(format!("pool {name} is retired")).hint("Add or import it again."));
+            }
+            None => pool.state = target,
+            Some(class) if !old.definition.classes.iter().any(|one| one.name == class) => {
+                return Err(ApiError::not_found(format!("server class {class:?} in the definition of pool {name}")));
+            }
+            Some(class) if target == PoolLifeCycle::Inactive => drop(pool.inactive_classes.insert(class)),
+            Some(class) => {
+                pool.inactive_classes.remove(&class);
+                pool.definition.classes.retain(|one| target == PoolLifeCycle::Active || one.name != class);
+                if pool.definition.classes.is_empty() {
+                    return Err(conflict(format!("{class} is the last server class of pool {name}: retire the pool")));
+                }
+            }
+        }
+        if pool == old {
+            return Ok(old);
+        }
+        if pool.definition == old.definition {
+            let pool = PoolDefinitionView { revision: old.revision + 1, blocked: None, ..pool };
+            draft.state.pools.insert(name.to_owned(), Arc::new(pool));
+        } else {
+            put(&mut draft.state, caller, new_pool(name, pool.definition, PoolSource::Api));
+        }
+        self.check_runs(&draft.state).await?;
+        let state = self.commit(draft).await?;
+        if state.current_pool(name).is_none() && old.blocked.is_none() {
+            // A later pool of this name must not inherit a cordon.
+            self.parts.negotiation.cordon(name, false).await?;
+        }
+        Ok(view(&state, &state.pools[name]))
+    }
+
+    /// A note if the capacity digest is too small for all of this region's server classes.
+    async fn digest_note(&self) -> Option<String> {
+        let mut own = self.parts.negotiation.pools().await.ok()?;
+        own.retain(|pool| pool.backend.is_some());
+        let (member, pools) = (own.first()?.member, own.into_iter().map(|pool| pool.digest).collect());
+        let (incarnation, sequence, ttl_ms) = (u64::MAX, u64::MAX, u64::MAX);
+        let mut digest = Digest {
+            member,
+            incarnation,
+            sequence,
+            ttl_ms,
+            draining: false,
+            pools,
+            shapes: Vec::new(),
+            truncated: false,
+        };
+        let open = |digest: &Digest| -> usize {
+            digest.pools.iter().filter(|pool| !pool.cordoned).map(|pool| pool.classes.len()).sum()
+        };
+        let all = open(&digest);
+        digest.fit();
+        let seen = open(&digest);
+        (seen < all).then(|| {
+            format!("other regions see only {seen} of this region's {all} server classes, because its capacity digest is full")
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! `/v1/pool-definitions`.
+
+use super::Late;
+use crate::Intake;
+use crate::pools::ImportQuery;
+use bytes::Bytes;
+use node_api::page::{Page, PageRequest};
+use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinitionView, PoolLifeCycle, PoolTransition};
+use node_api::problem::ApiError;
+use node_http::caller::Caller;
+use node_http::extract::{Json, Path, Query, Service};
+
+type Answer = Result<Json<PoolDefinitionView>, ApiError>;
+
+/// Filters and paging.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DefinitionQuery {
+    /// Only the pools of this partner.
+    partner: Option<String>,
+    /// Include retired pools.
+    #[serde(default)]
+    retired: bool,
+    /// Items in the page, 1 to 1000. Default 50.
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    limit: Option<usize>,
+    /// `next_page_token` from the previous page.
+    page_token: Option<String>,
+}
+
+/// Lists this region's pools as they are defined, each with its source. A partner's staff see only its pools.
+#[utoipa::path(get, path = "/v1/pool-definitions", tag = "pools", params(DefinitionQuery),
+    responses((status = 200, description = "A page", body = Page<PoolDefinitionView>)))]
+pub(super) async fn definitions(
+    Service(intake): Service<Intake>,
+    caller: Caller,
+    Query(query): Query<DefinitionQuery>,
+) -> Result<Json<Page<PoolDefinitionView>>, ApiError> {
+    let DefinitionQuery { partner, retired, limit, page_token } = query;
+    let page = PageRequest::new(limit, page_token.as_deref(), &format!("pool definitions {partner:?} {retired}"))?;
+    let mut all = intake.pools(&caller);
+    all.retain(|pool| retired || pool.state != PoolLifeCycle::Retired);
+    all.retain(|pool| partner.is_none() || pool.definition.partner == partner);
+    // The configuration file may have taken the name of a stored pool.
+    let order = |pool: &PoolDefinitionView| format!("{}\n{}", pool.name, pool.revision.min(1));
+    all.sort_by_cached_key(order);
+    Ok(Json(page.cut(all, order)))
+}
+
+/// Returns the definition of one of this region's pools.
+#[utoipa::path(get, path = "/v1/pool-definitions/{pool}", tag = "pools",
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn definition(Service(intake): Service<Intake>, caller: Caller, Path(pool): Path<String>) -> Answer {
+    intake.pool(&caller, &pool).map(Json)
+}
+
+/// Adds a pool or replaces its definition. Needs `pools` too, except for a partner's staff; `local` needs `adapters`.
+#[utoipa::path(put, path = "/v1/pool-definitions/{pool}", tag = "pools", request_body = DefinePool,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn define(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(request): Json<DefinePool>,
+) -> Answer {
+    intake?.0.define(&caller, &pool, request).await.map(Json)
+}
+
+/// Lets a pool or one of its server classes accept new work again.
+#[utoipa::path(post, path = "/v1/pool-definitions/{pool}/activate", tag = "pools", request_body = PoolTransition,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn activate(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(what): Json<PoolTransition>,
+) -> Answer {
+    intake?.0.transition(&caller, &pool, PoolLifeCycle::Active, what).await.map(Json)
+}
+
+/// Stops new work in a pool or one of its server classes. Runs continue, and identifiers stay registered.
+#[utoipa::path(post, path = "/v1/pool-definitions/{pool}/deactivate", tag = "pools", request_body = PoolTransition,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn deactivate(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(what): Json<PoolTransition>,
+) -> Answer {
+    intake?.0.transition(&caller, &pool, PoolLifeCycle::Inactive, what).await.map(Json)
+}
+
+/// Removes a pool or one of its server classes, and retires its identifiers. It must have no runs.
+#[utoipa::path(post, path = "/v1/pool-definitions/{pool}/retire", tag = "pools", request_body = PoolTransition,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn retire(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(what): Json<PoolTransition>,
+) -> Answer {
+    intake?.0.transition(&caller, &pool, PoolLifeCycle::Retired, what).await.map(Json)
+}
+
+/// Imports pools from a CSV or xlsx file: all rows or none. `field_errors` names the row and column of each problem.
+#[utoipa::path(post, path = "/v1/pool-definitions:import", tag = "pools", params(ImportQuery),
+    request_body(content = String, content_type = "application/octet-stream"),
+    responses((status = 200, description = "The changes", body = ImportResult)))]
+pub(super) async fn import(
+    intake: Late,
+    caller: Caller,
+    Query(query): Query<ImportQuery>,
+    file: Bytes,
+) -> Result<Json<ImportResult>, ApiError> {
+    node_http::audited::note("digest", cpi::ids::ContentDigest::of(&file).to_string());
+    intake?.0.import(&caller, query, file).await.map(Json)
+}

@@ -1,0 +1,44 @@
+//! Imports through the CLI. `node-import` tests the forms that a file can take.
+
+use super::{Cli, large_task, ring, task_is};
+use serde_json::json;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_takes_all_rows_or_none_and_can_be_repeated() {
+    let ring = ring(1, String::new()).await;
+    let cli = Cli(&ring, None);
+    let write = |text: &str| std::fs::write(ring.folder().join("pools.csv"), text).unwrap();
+    let template = String::from_utf8(cli.run("pool import --template").stdout).unwrap();
+    write(&template);
+    assert_eq!(cli.ok("pool import pools.csv --dry-run")["pools"][0]["action"], "add");
+    write(&template.replace("H800", "A100").replace("768G", "768"));
+    cli.fails("pool import pools.csv", 2, "row 3, column I (chip)");
+    cli.fails("pool import pools.csv", 2, "row 4, column G (memory)");
+    write(&template.replace("example-cpu", "main"));
+    cli.fails("pool import pools.csv", 2, "row 4, pool main");
+    assert_eq!(cli.names("pool definitions"), ["main"]);
+
+    // 10,000 rows, each a server class.
+    let file = |servers: u32| {
+        let row = |row: u32| format!("p{:02},c{row},{},64,512G,1T\n", row / 100, if row == 0 { servers } else { 1 });
+        format!("pool,server_class,servers,cores,memory,storage\n{}", (0..10_000).map(row).collect::<String>())
+    };
+    write(&file(1));
+    let imported = cli.ok("pool import pools.csv --backend fake");
+    assert!(imported["rows"] == 10_000 && imported["notes"].to_string().contains("other regions see only"));
+    let (first, client) = (cli.ok("pool describe p99"), ring.client(0).unwrap());
+    assert_eq!(
+        [&first["source"], &first["file"], &first["revision"]],
+        [&json!("import"), &json!("pools.csv"), &json!(1)]
+    );
+    task_is(&client, &large_task(&client, "one", "echo done > out").await, "succeeded").await;
+
+    write(&file(2));
+    let again = cli.ok("pool import pools.csv");
+    let changed: Vec<_> = again["pools"].as_array().unwrap().iter().filter(|pool| pool["action"] != "none").collect();
+    assert!(
+        changed.len() == 1 && changed[0]["changes"][0].as_str().unwrap().contains("-> 2 x (64 cores"),
+        "{changed:?}"
+    );
+    assert_eq!(cli.ok("pool describe p99"), first);
+}
