@@ -269,12 +269,21 @@ impl Node {
             tasks: Arc::clone(placement.negotiation.board()),
             negotiation: placement.negotiation.clone(),
             operations: placement.operations.clone(),
+            basis: parts::measurement_basis(Arc::clone(&placement.plugins), dictionary.clone()),
             members: placement.members.clone(),
             mesh: mesh.clone(),
             metrics: &metrics,
         };
         let (accounts, billing) = node_billing::start(billing_parts, stop.clone());
         tasks.spawn(billing);
+        let reports = node_reports::Reports::new(node_reports::ReportParts {
+            records: records.clone(),
+            time_zone: config.billing.zone(),
+            negotiation: placement.negotiation.clone(),
+            registry: door.clone(),
+            dictionary: dictionary.clone(),
+        });
+        tasks.spawn(reports.clone().run(stop.clone()));
         tasks.spawn(parts::watch_adapters(Arc::clone(&metrics), placement.adapters.clone(), stop.clone()));
         metrics::watch(&metrics, &placement.negotiation, &tasks, stop.clone());
         node_artifacts::metrics::watch(&metrics, &placement.artifacts);
@@ -362,6 +371,7 @@ impl Node {
         extensions.insert(Arc::clone(&plugins));
         extensions.insert(guard);
         extensions.insert(accounts);
+        extensions.insert(reports);
         extensions.insert(member_service);
         extensions.insert(invitations);
         extensions.insert(rotation);

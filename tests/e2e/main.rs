@@ -30,6 +30,7 @@ mod recovery;
 mod registry;
 mod relaying;
 mod releases;
+mod reports;
 mod ring;
 mod rotation;
 mod sdk;

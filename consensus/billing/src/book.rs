@@ -2,6 +2,7 @@
 //!
 //! Memory holds the open runs, the runs touched since the last commit, the balances, the months and the payments.
 
+use crate::change::Change;
 use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Source, Transfer};
 use crate::month::{Month, MonthKey};
 use crate::payment::{PaymentKey, SignedPayment};
@@ -80,6 +81,8 @@ pub(crate) struct Book<S> {
     pub payments: BTreeMap<PaymentKey, SignedPayment>,
     /// The payments that wait for the other party's signature.
     pub open_payments: BTreeSet<PaymentKey>,
+    /// The agreed receipts that were staged since the last commit.
+    pub changes: Vec<Change>,
     /// Staged for the next commit.
     writes: Vec<Write>,
     /// Staged likewise, each with the time that it belongs to if that is not the commit's.
@@ -105,6 +108,7 @@ impl<S: Store> Book<S> {
             runs,
             changed: BTreeMap::new(),
             loaded: Vec::new(),
+            changes: Vec::new(),
             balances: store::balances(&store)?,
             months,
             changed_months: BTreeMap::new(),
@@ -230,6 +234,7 @@ impl<S: Store> Book<S> {
                 let source = Source::Run(key.0, receipt.map(|receipt| receipt.sequence));
                 self.transfers.push((source, receipt.map(|receipt| receipt.until), transfer));
             }
+            self.changes.extend(Change::of(before.agreed.as_ref(), run));
             if before.agreed != after.agreed {
                 self.count(key, before.agreed.as_ref(), after.agreed.as_ref());
             }

@@ -17,10 +17,12 @@
 pub mod allocation;
 mod book;
 mod buyer;
+pub mod change;
 mod check;
 pub mod debt;
 pub mod ledger;
 mod machine;
+pub mod measure;
 pub mod memory;
 mod meter;
 pub mod money;

@@ -3,6 +3,7 @@
 use crate::allocation::{Allocations, Subject};
 use crate::book::Book;
 use crate::buyer::Buyer;
+use crate::change::Change;
 use crate::money::{Money, MoneyError};
 use crate::month::MonthKey;
 use crate::observation::Observation;
@@ -64,6 +65,8 @@ pub struct Commit {
     pub writes: Vec<Write>,
     /// Messages with their recipients, which may be this node. They may be lost.
     pub messages: Vec<(MemberId, Message)>,
+    /// The agreed receipts that `writes` add or replace.
+    pub changes: Vec<Change>,
 }
 
 /// Figures for metrics.
@@ -358,7 +361,7 @@ impl<S: Store> Billing<S> {
         let mut writes = self.book.commit(now);
         self.allocations.commit(&mut writes);
         self.seller.arm_retries(&self.book, now);
-        Commit { writes, messages }
+        Commit { writes, messages, changes: std::mem::take(&mut self.book.changes) }
     }
 
     /// The figures as of the last commit.

@@ -1,5 +1,6 @@
 //! Receipts, the buyer's verdicts on them, and the messages that carry them.
 
+use crate::measure::Basis;
 use crate::money::{MICRO_MAX, Money};
 use crate::observation::{Award, Ending};
 use crate::payment::SignedPayment;
@@ -14,6 +15,7 @@ use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Maximum number of receipts under one signature.
 pub const BATCH_MAX: usize = 256;
@@ -53,6 +55,8 @@ pub struct Receipt {
     pub terms: Terms,
     /// The capacity leased.
     pub quantity: Quantity,
+    /// What its measure is computed from, if the provider knew its servers.
+    pub basis: Option<Arc<Basis>>,
     /// The provider's meter.
     pub usage: Usage,
     /// The total for the run, including that of earlier receipts.
@@ -83,6 +87,7 @@ impl Receipt {
     fn is_bounded(&self) -> bool {
         self.terms.is_bounded()
             && self.amount.currency().as_str().len() <= CURRENCY_BYTES_MAX
+            && self.basis.as_ref().is_none_or(|basis| basis.is_bounded())
             && self.sequence < u64::from(u32::MAX)
             && self.earlier.len() <= MARKS_MAX
             && self.earlier.iter().all(|mark| mark.amount_micro <= MICRO_MAX)

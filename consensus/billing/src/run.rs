@@ -1,6 +1,7 @@
 //! The stored state of one run at its provider (a sale) or at its buyer (a purchase), and what it is worth in the ledger.
 
 use crate::ledger::{Account, Transfer};
+use crate::measure::Basis;
 use crate::meter::{Meter, Phase};
 use crate::money::{MICRO_MAX, Money};
 use crate::observation::{Award, Ending};
@@ -12,6 +13,7 @@ use cpi::ids::MemberId;
 use cpi::resource::Quantity;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+use std::sync::Arc;
 
 /// A node's part in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,6 +83,8 @@ pub struct Sale {
     pub terms: Terms,
     /// The capacity leased.
     pub quantity: Quantity,
+    /// What its measure is computed from, if the provider knew its servers.
+    pub basis: Option<Arc<Basis>>,
     /// Its receipts.
     pub receipts: Receipts,
     pub(crate) meter: Meter,

@@ -128,6 +128,7 @@ impl Seller {
                     let sale = Sale {
                         // The member that awarded the run. Adoption moves the lease, but not the debt.
                         buyer: run.fence.epoch.member,
+                        basis: book.store.basis(&terms.pool, &terms.class).map(Into::into),
                         terms,
                         quantity,
                         receipts: Receipts::default(),
@@ -200,10 +201,24 @@ impl Seller {
     fn queue(&mut self, run: RunId, sale: &Sale, kind: Kind, amount: Money, until: Timestamp) {
         let sequence = sale.receipts.latest().map_or(0, |latest| latest.receipt.sequence) + 1;
         let (provider, buyer, terms, usage) = (self.me, sale.buyer, sale.terms.clone(), sale.usage(until));
+        let basis = sale.basis.clone();
         // The months are allocated when the receipt is signed.
         let (quantity, period, earlier) = (sale.quantity, sale.period, Vec::new());
-        let receipt =
-            Receipt { run, sequence, kind, provider, buyer, terms, quantity, usage, amount, until, period, earlier };
+        let receipt = Receipt {
+            run,
+            sequence,
+            kind,
+            provider,
+            buyer,
+            terms,
+            quantity,
+            basis,
+            usage,
+            amount,
+            until,
+            period,
+            earlier,
+        };
         self.unsigned.insert(run, receipt);
     }
 

@@ -1,6 +1,7 @@
 //! Billing's tables, their keys and encodings, and queries over them. The driver supplies ordered key-value storage.
 
 use crate::ledger::{Balance, BalanceKey, Entry};
+use crate::measure::Basis;
 use crate::month::{Month, MonthKey};
 use crate::observation::TaskFacts;
 use crate::payment::{PaymentKey, SignedPayment};
@@ -62,6 +63,10 @@ pub trait Store {
     fn scan_back(&self, table: Table, from: &[u8], limit: usize) -> Result<Vec<Row>, ReadError>;
     /// What placement has stored about a task.
     fn task(&self, task: TaskId) -> Result<Option<TaskFacts>, ReadError>;
+    /// The current basis of measures in a server class of this region, if it is known.
+    fn basis(&self, _pool: &str, _class: &str) -> Option<Basis> {
+        None
+    }
 }
 
 /// A change to a table.

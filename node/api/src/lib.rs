@@ -22,6 +22,7 @@ pub mod pool_definitions;
 pub mod pools;
 pub mod problem;
 pub mod quotas;
+pub mod reports;
 pub mod system;
 pub mod tasks;
 pub mod time;

@@ -4,7 +4,7 @@
 use crate::allocations::AllocationWatch;
 use crate::inbox::{Decision, Inbox, Input, Reply, now};
 use crate::service::Accounts;
-use crate::store::NodeStore;
+use crate::store::{BasisLookup, NodeStore};
 use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
 use consensus_billing::statement::Party;
@@ -47,6 +47,8 @@ pub struct BillingParts<'a> {
     pub negotiation: NegotiationHandle,
     /// The operations on machines and reservations.
     pub operations: Arc<OperationService>,
+    /// Describes this region's servers.
+    pub basis: BasisLookup,
     /// The members and their keys.
     pub members: KnownMembers,
     /// Carries the exchange.
@@ -57,7 +59,7 @@ pub struct BillingParts<'a> {
 
 /// Returns the service for the routes, and the driver, which runs until `stop`.
 pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, impl Future<Output = ()> + use<>) {
-    let BillingParts { config, identity, inbox, records, tasks, members, mesh, metrics, .. } = parts;
+    let BillingParts { config, identity, inbox, records, tasks, basis, members, mesh, metrics, .. } = parts;
     let (section, negotiation) = (&config.billing, &config.negotiation);
     let settings = Config {
         interim_every_ms: section.interim_every_s * 1000,
@@ -74,7 +76,7 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
     };
     let unconfirmed = gauge("receipts_unconfirmed", "Receipts of this provider that are not countersigned");
     let disputes = gauge("disputes_open", "Runs whose receipt is in dispute");
-    let store = NodeStore { records, tasks };
+    let store = NodeStore { records, tasks, basis };
     let (me, federation, own_key) = (identity.me, identity.federation, identity.key.verifying_key().to_bytes());
     let accounts =
         Accounts { me, federation, store: store.clone(), members: members.clone(), inbox: Arc::clone(&inbox) };
@@ -239,7 +241,7 @@ impl Driver {
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
-        self.store.write(&self.unsent.commit.writes)?;
+        self.store.write(&self.unsent.commit)?;
         let Unsent { commit, replies } = std::mem::take(&mut self.unsent);
         for (to, message) in commit.messages {
             if let Err(error) = self.mesh.send(to, StreamClass::Billing, message.to_bytes().into()) {

@@ -17,3 +17,4 @@ mod store;
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;
 pub use service::Accounts;
+pub use store::BasisLookup;

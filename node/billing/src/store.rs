@@ -1,18 +1,26 @@
 //! Billing's tables in the node's record store, and its view of the stored tasks.
 
+use consensus_billing::Commit;
+use consensus_billing::change::Change;
+use consensus_billing::measure::Basis;
 use consensus_billing::observation::TaskFacts;
+use consensus_billing::receipt::BATCH_MAX;
 use consensus_billing::store::{ReadError, Row, Store, Table, Write};
 use consensus_store::{RecordBatch, Records, StoreError};
-use cpi::ids::TaskId;
+use cpi::ids::{ContentDigest, TaskId};
 use node_api::access::Owner;
 use node_storage::tables;
 use node_tasks::negotiation::TaskReadModel;
 use std::sync::Arc;
 
+/// Returns the basis of measures for a pool and a server class of this region.
+pub type BasisLookup = Arc<dyn Fn(&str, &str) -> Option<Basis> + Send + Sync>;
+
 #[derive(Clone)]
 pub(crate) struct NodeStore {
     pub records: Records,
     pub tasks: Arc<TaskReadModel>,
+    pub basis: BasisLookup,
 }
 
 fn id_of(table: Table) -> consensus_store::Table {
@@ -36,14 +44,19 @@ fn failed(error: impl ToString) -> ReadError {
 }
 
 impl NodeStore {
-    /// Applies `writes` atomically, and blocks until they are on disk.
-    pub fn write(&self, writes: &[Write]) -> Result<(), StoreError> {
+    /// Applies a commit's writes and queues its changes for the reports, atomically. Blocks until they are on disk.
+    pub fn write(&self, Commit { writes, changes, .. }: &Commit) -> Result<(), StoreError> {
         let mut batch = RecordBatch::default();
         for Write { table, key, value } in writes {
             match value {
                 Some(value) => batch.put(id_of(*table), key, value),
                 None => batch.delete(id_of(*table), key),
             }
+        }
+        for row in changes.chunks(BATCH_MAX).map(Change::encode) {
+            // No change occurs twice, so its digest is a unique key.
+            let key = [&[tables::QUEUED_RECEIPTS][..], &ContentDigest::of(&row).0].concat();
+            batch.put(tables::REPORT_QUEUE, &key, &row);
         }
         if batch.is_empty() { Ok(()) } else { self.records.write_blocking(batch) }
     }
@@ -60,6 +73,10 @@ impl Store for NodeStore {
 
     fn scan_back(&self, table: Table, from: &[u8], limit: usize) -> Result<Vec<Row>, ReadError> {
         self.records.scan_back(id_of(table), from, limit).map_err(failed)
+    }
+
+    fn basis(&self, pool: &str, class: &str) -> Option<Basis> {
+        (self.basis)(pool, class)
     }
 
     fn task(&self, task: TaskId) -> Result<Option<TaskFacts>, ReadError> {

@@ -31,9 +31,11 @@ mod rate_limit;
 pub mod region;
 pub mod registry;
 mod reply;
+pub mod report;
 pub mod resource;
 mod secret;
 pub mod signin;
+mod spreadsheet;
 pub mod task;
 pub mod terminal;
 #[cfg(test)]

@@ -76,6 +76,11 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("POST", "/v1/receipts/{receipt}/approve", Region(Settle)),
     ("GET", "/v1/ledger/balances", AnyProject(Cost)),
     ("GET", "/v1/ledger/entries", Region(Cost)),
+    // Reports.
+    ("GET", "/v1/reports/capacity", Region(Catalog)),
+    ("GET", "/v1/reports/tasks", AnyProject(View)),
+    ("GET", "/v1/reports/usage", AnyProject(Cost)),
+    ("GET", "/v1/reports/cost", AnyProject(Cost)),
     // Machines.
     ("GET", "/v1/operations", AnyProject(Machines)),
     ("POST", "/v1/operations", AnyProject(Machines)),

@@ -124,6 +124,9 @@ enum Command {
     /// This region's accounts: balances, export.
     #[command(subcommand)]
     Ledger(node_cli::billing::ledger::LedgerCommand),
+    /// Statistics over time: capacity, tasks, usage, cost.
+    #[command(subcommand)]
+    Report(node_cli::report::ReportCommand),
     /// The replicated registry: status, snapshot, inspect, verify, restore, recover.
     #[command(subcommand)]
     Registry(registry::RegistryCommand),
@@ -230,6 +233,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Group(command) => block_on(group::run(command, context)),
         Command::Role(command) => block_on(role::run(command, context)),
         Command::Token(command) => block_on(token::run(command, context)),
+        Command::Report(command) => block_on(node_cli::report::run(command, context)),
         Command::Receipt(command) => block_on(node_cli::billing::receipt::run(command, context)),
         Command::Ledger(command) => block_on(node_cli::billing::ledger::run(command, context)),
         Command::Registry(command) => block_on(registry::run(command, context)),

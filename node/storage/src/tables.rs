@@ -5,6 +5,11 @@
 
 use consensus_store::Table;
 
+/// In [`REPORT_QUEUE`], the prefix of a submitted task's id.
+pub const QUEUED_TASK: u8 = b't';
+/// In [`REPORT_QUEUE`], the prefix of a row of changed receipts.
+pub const QUEUED_RECEIPTS: u8 = b'r';
+
 macro_rules! tables {
     ($($(#[$doc:meta])+ $name:ident = $id:literal;)*) => {
         $($(#[$doc])+ pub const $name: Table = Table($id);)*
@@ -85,6 +90,12 @@ tables! {
     PENDING_STATEMENTS = b'g';
     /// Own registrations that were acknowledged as pending and then refused.
     REFUSED_REGISTRATIONS = b'f';
+
+    // node-reports
+    /// Statistics by hour, day and month, and the last known capacity of each region.
+    ROLLUPS = b'9';
+    /// What the statistics have yet to count. Keys begin with [`QUEUED_TASK`] or [`QUEUED_RECEIPTS`].
+    REPORT_QUEUE = b'h';
 
     // node-supply
     /// Operations on machines.

@@ -5,7 +5,7 @@ use super::months::{before_month_end, close_and_audit};
 use super::world::{Deal, PRICE, STEP_MS, World, member};
 use crate::ledger::Account;
 use crate::observation::Outcome;
-use crate::receipt::Ground;
+use crate::receipt::{Ground, Receipt};
 use rand::RngExt as _;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -97,6 +97,10 @@ fn both_ledgers_agree_or_name_a_dispute_and_no_second_is_charged_twice() {
         }
         for (node, debts) in owed.iter().enumerate() {
             assert_eq!(world.balance(node, Account::Project("vision".into())), debts.iter().sum::<i128>());
+            let micro = |receipt: &Option<Receipt>| receipt.as_ref().map_or(0, |one| i128::from(one.amount.micro()));
+            let bought = world.changes.iter().filter(|(at, change)| *at == node && change.project.is_some());
+            let reported: i128 = bought.map(|(_, change)| micro(&change.after) - micro(&change.before)).sum();
+            assert_eq!(reported, debts.iter().sum::<i128>());
             assert_eq!(world.balance(node, Account::Reserved("vision".into())), 0);
             let partners: i128 = (0..3).map(|other| world.balance(node, Account::Partner(member(other)))).sum();
             let net: i128 = debts.iter().enumerate().map(|(other, debt)| due[other][node] - debt).sum();

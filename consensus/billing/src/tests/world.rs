@@ -1,5 +1,6 @@
 //! A simulated federation: nodes with in-memory disks, and a seeded network that loses, repeats and reorders messages.
 
+use crate::change::Change;
 use crate::ledger::{Account, Balance, BalanceKey};
 use crate::memory::MemoryStore;
 use crate::money::Currency;
@@ -45,6 +46,8 @@ pub struct World {
     pub faults: f64,
     /// Every message so far, with its sender and recipient.
     pub sent: Vec<(usize, usize, Message)>,
+    /// Every change of an agreed receipt that a commit reported, with its node.
+    pub changes: Vec<(usize, Change)>,
     in_flight: Vec<(Timestamp, usize)>,
     keys: Vec<[u8; 32]>,
     tasks: u128,
@@ -102,6 +105,7 @@ impl World {
             rng: ChaCha8Rng::seed_from_u64(seed),
             faults: 0.0,
             sent: Vec::new(),
+            changes: Vec::new(),
             in_flight: Vec::new(),
             keys: (0..3).map(|node| identity(node).key.verifying_key().to_bytes()).collect(),
             tasks: 0,
@@ -192,6 +196,7 @@ impl World {
     pub fn commit(&mut self, from: usize) -> usize {
         let commit = self.nodes[from].billing.commit(self.now);
         let written = commit.writes.len();
+        self.changes.extend(commit.changes.into_iter().map(|change| (from, change)));
         self.nodes[from].disk.apply(commit.writes);
         for (to, message) in commit.messages {
             if !self.rng.random_bool(self.faults) {

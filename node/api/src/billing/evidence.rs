@@ -1,7 +1,7 @@
 //! Renders signed receipts, and verifies a rendered one without a node. Both use one function, so that every figure of
 //! a verified receipt is a signed one.
 
-use super::{DisputeView, FreeTimeView, MeteredView, ReceiptSide, ReceiptState, ReceiptView};
+use super::{DisputeView, FreeTimeView, MeasureView, MeteredView, ReceiptSide, ReceiptState, ReceiptView};
 use crate::time::rfc3339;
 use consensus_billing::allocation::Subject;
 use consensus_billing::money::MICRO_MAX;
@@ -94,6 +94,7 @@ impl ReceiptView {
             currency: terms.currency.to_string(),
             free: usage.free().map(free).collect(),
             metered: None,
+            measure: None,
             correction: None,
             dispute: None,
             evidence: None,
@@ -116,6 +117,7 @@ impl ReceiptView {
             agreed_micro: receipts.agreed().map_or(0, |agreed| agreed.amount.micro()),
             currency: receipt.amount.currency().to_string(),
             metered: Some(metered(receipt)),
+            measure: MeasureView::of(receipt),
             correction: if let Kind::Correction(note) = &receipt.kind { Some(note.clone()) } else { None },
             dispute: receipts.is_disputed().then(|| dispute(latest.objection.as_deref())),
             ..Self::of_record(receipt.run, parties, [receipt.buyer, receipt.provider], &receipt.terms, &receipt.usage)

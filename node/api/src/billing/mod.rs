@@ -1,8 +1,10 @@
 //! Receipts, costs and the ledger. Amounts are integer millionths of their currency.
 
 mod evidence;
+mod measure;
 
 pub use evidence::{EvidenceError, Parties, parse_receipt_id, receipt_id};
+pub use measure::{FiguresView, MeasureView};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -92,6 +94,9 @@ pub struct ReceiptView {
     /// What the provider metered. Absent without a receipt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metered: Option<MeteredView>,
+    /// The usage in the unit of its compute class. Absent without a receipt, or if the provider did not know its servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measure: Option<MeasureView>,
     /// The provider's reason, if the receipt is a correction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub correction: Option<String>,

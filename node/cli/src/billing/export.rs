@@ -51,21 +51,12 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
 }
 
 fn csv_row(entry: &LedgerEntryView) -> anyhow::Result<String> {
-    // Another region chooses the currency. Spreadsheets would run a cell that starts like a formula.
-    let quote = if entry.currency.starts_with(char::is_alphanumeric) { "" } else { "'" };
+    // Another region chooses the currency.
+    let currency = crate::spreadsheet::text(&entry.currency).into_owned();
     let (number, amount) = (entry.number.to_string(), decimal(entry.amount_micro.into()));
-    let LedgerEntryView { written_at, effective_at, source, debit, credit, currency, .. } = entry;
+    let LedgerEntryView { written_at, effective_at, source, debit, credit, .. } = entry;
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
-    writer.write_record([
-        &number,
-        written_at,
-        effective_at,
-        source,
-        debit,
-        credit,
-        &amount,
-        &format!("{quote}{currency}"),
-    ])?;
+    writer.write_record([&number, written_at, effective_at, source, debit, credit, &amount, &currency])?;
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 

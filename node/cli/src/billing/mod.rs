@@ -2,6 +2,7 @@
 
 mod export;
 pub mod ledger;
+mod measure;
 pub mod receipt;
 
 use crate::task::failover::TaskClient;

@@ -1,6 +1,6 @@
 //! `receipt`: lists, shows, verifies and settles the receipts of runs.
 
-use super::{print_page, with_decimals};
+use super::{measure, print_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Client, Context, Exit, Format, ListArgs, Output, Reply, encode, read_text};
 use clap::Subcommand;
@@ -23,6 +23,7 @@ const COLUMNS: &[Column] = &[
     wide("POOL", "pool", Kind::Text),
     wide("PRICE/H", "price_hour", Kind::Text),
     column("BILLED", "billed_ms", Kind::Millis),
+    wide("MEASURE", "measured", Kind::Text),
     column("AMOUNT", "amount", Kind::Text),
     wide("AGREED", "agreed", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
@@ -46,6 +47,7 @@ const DETAILS: &[Column] = &[
     column("MEMORY PEAK", "memory_peak", Kind::Bytes),
     column("RESULTS", "metered.result_bytes", Kind::Bytes),
     column("EGRESS", "metered.egress_bytes", Kind::Bytes),
+    column("MEASURED BY", "measured_by", Kind::Notes),
     column("AWARDED PRICE/H", "awarded_price", Kind::Text),
     column("AWARDED", "dispute.awarded_at", Kind::Text),
     column("END RECORDED", "dispute.ended_at", Kind::Text),
@@ -59,6 +61,7 @@ const VERIFIED: &[Column] = &[
     column("AMOUNT", "amount", Kind::Text),
     column("AGREED", "agreed", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
+    column("MEASURE", "measured", Kind::Text),
     column("PROVIDER", "provider_member", Kind::Text),
     column("PROVIDER KEY", "provider_keys", Kind::Text),
     column("BUYER", "buyer_member", Kind::Text),
@@ -129,7 +132,9 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
         ReceiptCommand::List { task, side, state, list } => {
             let mut query = list.query();
             query.extend([("task", task), ("side", side), ("state", state), ("project", context.project())]);
-            print_page(output, context.client()?.list("/v1/receipts", query, list.all).await?, COLUMNS, "id")?;
+            let mut page = context.client()?.list("/v1/receipts", query, list.all).await?;
+            page["items"].as_array_mut().into_iter().flatten().for_each(|item| measure::describe(output, item));
+            print_page(output, page, COLUMNS, "id")?;
         }
         ReceiptCommand::Show { id } => show(output, &find(&context.client()?, &id).await?)?,
         ReceiptCommand::Verify { file, provider_key, buyer_key } => verify(output, &file, [&provider_key, &buyer_key])?,
@@ -171,6 +176,7 @@ async fn decide(
 
 fn show(output: &Output, receipt: &Reply<ReceiptView>) -> Result<(), CliError> {
     let mut item = with_decimals(output, receipt.json.clone());
+    measure::describe(output, &mut item);
     if matches!(output.format, Format::Table | Format::Wide) {
         let free = receipt.free.iter().map(|free| format!("{} {:.3} s", free.reason, free.duration_ms as f64 / 1e3));
         item["free_time"] = json!(free.collect::<Vec<_>>().join(", "));
@@ -215,11 +221,14 @@ fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), Cl
         }
     }
     let ReceiptView { id, state, amount_micro, agreed_micro, currency, provider_member, buyer_member, .. } = receipt;
-    let item = json!({
+    let mut item = json!({
+        "measure": receipt.measure,
         "id": id, "state": state, "amount_micro": amount_micro, "agreed_micro": agreed_micro, "currency": currency,
         "provider_member": provider_member, "provider_keys": keys[0], "buyer_member": buyer_member, "buyer_keys": keys[1],
     });
+    measure::describe(output, &mut item);
     output.one(&with_decimals(output, item), VERIFIED, "id")?;
+    measure::check_figures(output, &signed);
     output.say(match trusted.iter().all(|keys| !keys.is_empty()) {
         true => "the signatures are valid, and by the keys given",
         false => "the signatures are valid; to check who made them, give both --provider-key and --buyer-key",

@@ -16,7 +16,7 @@ use adapter_runner::{GatewayError, RunnerGateway};
 use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
-use cpi::resource::PoolSpec;
+use cpi::resource::{ComputeClass, PoolSpec, ServerClass};
 use node_config::{NodeConfig, validate};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,6 +203,13 @@ impl Plugins {
     /// This region's pools as last sent to the negotiator, or as it should start with.
     pub fn own_pools(&self) -> Vec<OwnPool> {
         lock(&self.seen).pools.clone()
+    }
+
+    /// A server class of this region as it is now, with the compute class of its pool.
+    pub fn server_class(&self, pool: &str, class: &str) -> Option<(ComputeClass, ServerClass)> {
+        let seen = lock(&self.seen);
+        let spec = &seen.pools.iter().find(|own| own.spec.name == pool)?.spec;
+        Some((spec.class, spec.classes.iter().find(|servers| servers.name == class)?.clone()))
     }
 
     /// The declared pools with their current server classes, and the run-time definitions of the same moment.

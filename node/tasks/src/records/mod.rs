@@ -124,6 +124,7 @@ impl TaskRecords {
             Record::Task(task) => {
                 batch.put(tables::TASKS, &task.task.0, &encode(task));
                 batch.put(tables::OPEN_TASKS, &task.task.0, &[]);
+                batch.put(tables::REPORT_QUEUE, &[&[tables::QUEUED_TASK][..], &task.task.0].concat(), &[]);
                 if let Some(key) = &task.idempotency_key {
                     let document = ContentDigest::of(&task.document);
                     let row = Repeated { task: task.task, document, at: task.submitted };

@@ -1,0 +1,193 @@
+//! Moves ended tasks and changed receipts from the queue into the rollups, and stores samples of capacity.
+
+use crate::Error;
+use crate::rollup::{self, Additions, Figure, Labels, Rollups, SITES_KEY, Series};
+use crate::sites::Sites;
+use consensus_billing::change::Change;
+use consensus_billing::measure::Unit;
+use consensus_billing::period::{self, Mark, Period};
+use consensus_billing::receipt::Receipt;
+use consensus_core::negotiation::TaskState;
+use consensus_store::RecordBatch;
+use cpi::dictionary::Dictionary;
+use cpi::ids::TaskId;
+use node_api::access::Owner;
+use node_storage::tables::{QUEUED_RECEIPTS, QUEUED_TASK, REPORT_QUEUE, ROLLUPS};
+use node_tasks::negotiation::{TaskEntry, TaskReadModel};
+use std::collections::BTreeMap;
+
+/// Rows of tasks, and of up to 256 receipts each, that are counted in one write.
+const PAGE: (usize, usize) = (4_096, 64);
+
+const MEASURES: [(Unit, Figure); 3] = [
+    (Unit::NormalisedCoreHours, Figure::NormalisedCoreHours),
+    (Unit::PflopsHoursFp16, Figure::PflopsHours),
+    (Unit::TflopsHoursFp64, Figure::TflopsHours),
+];
+
+/// The only writer of the rollups. Its methods block.
+pub(crate) struct Collector {
+    rollups: Rollups,
+    pub sites: Sites,
+}
+
+impl Collector {
+    pub fn open(rollups: Rollups) -> Result<Self, Error> {
+        let sites = rollups.records.get(ROLLUPS, SITES_KEY)?.map(|row| rollup::decode(&row)).transpose()?;
+        Ok(Self { rollups, sites: sites.unwrap_or_default() })
+    }
+
+    /// Counts the sites' state for the `ms` before `now_ms`, stores the sites, and removes expired rollups.
+    pub fn sample(&self, now_ms: u64, ms: u64, dictionary: &Dictionary) -> Result<(), Error> {
+        let (mut additions, mut batch) = (Additions::default(), RecordBatch::default());
+        if ms > 0 {
+            self.sites.sample(now_ms, ms, dictionary, &mut additions);
+            batch.put(ROLLUPS, SITES_KEY, &rollup::encode(&self.sites));
+        }
+        self.rollups.prune(now_ms / 1000, &mut batch)?;
+        self.rollups.add(additions, batch)
+    }
+
+    /// Passes each queued row of one kind to `count`, and deletes it in the same write if that returns true.
+    fn drain(
+        &self,
+        (kind, page): (u8, usize),
+        mut count: impl FnMut(&[u8], &[u8], &mut Additions) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let mut from = vec![kind];
+        loop {
+            let rows = self.rollups.records.scan(REPORT_QUEUE, &from, Some(&[kind + 1][..]), page)?;
+            let (mut additions, mut batch) = (Additions::default(), RecordBatch::default());
+            for (key, value) in &rows {
+                if count(&key[1..], value, &mut additions)? {
+                    batch.delete(REPORT_QUEUE, key);
+                }
+            }
+            self.rollups.add(additions, batch)?;
+            let Some((last, _)) = rows.get(page - 1) else { return Ok(()) };
+            from = [last, &[0][..]].concat();
+        }
+    }
+
+    /// A task is queued when it is submitted, and stays until it has ended.
+    pub fn count_tasks(&self, tasks: &TaskReadModel) -> Result<(), Error> {
+        self.drain((QUEUED_TASK, PAGE.0), |key, _, additions| {
+            let Ok(id) = key.try_into().map(TaskId) else { return Ok(true) };
+            let Some(task) = tasks.task(id)? else { return Ok(tasks.records().task(id)?.is_none()) };
+            let ended = task.summary.ended.filter(|_| task.custody.closed);
+            Ok(ended.map(|at| self.count_task(&task, at.0, additions)).is_some())
+        })
+    }
+
+    fn count_task(&self, task: &TaskEntry, ended_ms: u64, additions: &mut Additions) {
+        let site = task
+            .custody
+            .binding
+            .as_ref()
+            .map(|run| self.sites.describe(run.provider, &run.target.pool, &run.target.class).0);
+        let labels =
+            Labels { project: Owner::parse(&task.record.principal).project.into(), ..site.unwrap_or_default() };
+        let sums = additions.at(Series::Tasks, ended_ms, labels);
+        let outcome = match task.custody.state {
+            TaskState::Succeeded => Figure::Succeeded,
+            TaskState::Cancelled => Figure::Cancelled,
+            _ => Figure::Failed,
+        };
+        sums.add(outcome, 1);
+        if let Some(started) = task.summary.started {
+            let wait_ms = started.0.saturating_sub(task.summary.submitted.0).into();
+            sums.add(Figure::Started, 1);
+            sums.add(Figure::WaitMs, wait_ms);
+            sums.add(Figure::WaitMaxMs, wait_ms);
+        }
+    }
+
+    pub fn count_receipts(&self) -> Result<(), Error> {
+        self.drain((QUEUED_RECEIPTS, PAGE.1), |_, row, additions| {
+            match Change::decode(row) {
+                Ok(changes) => changes.iter().for_each(|change| self.count_change(change, additions)),
+                Err(error) => tracing::error!(%error, "skipped damaged receipts; reports will differ from the ledger"),
+            }
+            Ok(true)
+        })
+    }
+
+    /// Adds the difference between two receipts of a run. It is dated by the later one, but within the month that the
+    /// receipt charges it in, so that a month's cost is that of its statements.
+    fn count_change(&self, Change { project, before, after }: &Change, additions: &mut Additions) {
+        let Some(latest) = after.as_ref().or(before.as_ref()) else { return };
+        // For each figure: its known part, and the time for which it is missing.
+        let mut differences: BTreeMap<(Period, Labels), BTreeMap<Figure, (i128, i128)>> = BTreeMap::new();
+        for (receipt, sign) in [(before, -1), (after, 1)] {
+            let Some(receipt) = receipt else { continue };
+            let (mut labels, g_per_kwh) = self.describe(receipt);
+            match project {
+                Some(project) => labels.project = project.clone(),
+                None => labels.buyer = self.sites.region(receipt.buyer).region,
+            }
+            let mut previous = None;
+            for mark in receipt.marks() {
+                let figures = differences.entry((mark.period, labels.clone())).or_default();
+                for (mark, sign) in previous.replace(mark).map(|mark| (mark, -sign)).into_iter().chain([(mark, sign)]) {
+                    for (figure, value, ms) in totals(receipt, &mark, g_per_kwh) {
+                        let (known, missing_ms) = figures.entry(figure).or_default();
+                        match value {
+                            Some(value) => *known = known.saturating_add(value.saturating_mul(sign)),
+                            None => *missing_ms += i128::from(ms) * sign,
+                        }
+                    }
+                }
+            }
+            if sign == 1 && receipt.is_closing() && !before.as_ref().is_some_and(Receipt::is_closing) {
+                differences.entry((receipt.period, labels)).or_default().insert(Figure::Runs, (1, 0));
+            }
+        }
+        let series = if project.is_some() { Series::Bought } else { Series::Sold };
+        let months = period::Calendar(self.rollups.calendar.0.clone());
+        for ((month, labels), mut figures) in differences {
+            figures.retain(|_, difference| *difference != (0, 0));
+            if figures.is_empty() {
+                continue;
+            }
+            let at_ms = latest.until.0.min(months.end(month).0.saturating_sub(1)).max(months.start(month).0);
+            let sums = additions.at(series, at_ms, labels);
+            for (figure, (known, missing_ms)) in figures {
+                sums.add(figure, known);
+                if missing_ms != 0 {
+                    sums.add_or_miss(figure, None);
+                }
+            }
+        }
+    }
+
+    /// What the receipt states takes precedence over the provider's current digest.
+    fn describe(&self, receipt: &Receipt) -> (Labels, Option<u32>) {
+        let (mut labels, g_per_kwh) = self.sites.describe(receipt.provider, &receipt.terms.pool, &receipt.terms.class);
+        labels.currency = receipt.amount.currency().as_str().into();
+        if let Some(basis) = &receipt.basis {
+            labels.class = basis.class.code().into();
+            labels.chip = basis.chip.as_ref().map(|chip| chip.model.clone()).unwrap_or_default();
+        }
+        (labels, g_per_kwh)
+    }
+}
+
+/// A run's figures from its start to `mark`, each with the time that it covers.
+fn totals(receipt: &Receipt, mark: &Mark, g_per_kwh: Option<u32>) -> impl Iterator<Item = (Figure, Option<i128>, u64)> {
+    let (billed_ms, running_ms) = (mark.usage.billed_ms(), mark.usage.running_ms);
+    let held = |milli: u64| Some(i128::from(milli).saturating_mul(billed_ms.into()));
+    let energy =
+        receipt.basis.as_ref().and_then(|basis| basis.energy_uwh(&receipt.quantity, running_ms)).map(i128::from);
+    let measure = receipt.measure_of(billed_ms);
+    // Without a basis, the run could belong to any class.
+    let measures = MEASURES.into_iter().filter(move |(unit, _)| measure.is_none_or(|measure| measure.unit == *unit));
+    [
+        (Figure::Amount, Some(mark.amount_micro.into()), billed_ms),
+        (Figure::Cores, held(receipt.quantity.cpu_milli), billed_ms),
+        (Figure::Chips, held(receipt.quantity.chip_milli), billed_ms),
+        (Figure::WattHours, energy, running_ms),
+        (Figure::Co2Grams, energy.zip(g_per_kwh).map(|(uwh, grams)| uwh * i128::from(grams) / 1000), running_ms),
+    ]
+    .into_iter()
+    .chain(measures.map(move |(_, figure)| (figure, measure.and_then(|of| of.micro).map(i128::from), billed_ms)))
+}

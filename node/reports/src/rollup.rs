@@ -1,0 +1,210 @@
+//! The stored rollups: one row of sums for each series, interval, period and combination of labels.
+
+use crate::Error;
+use crate::calendar::{Calendar, DAY_S};
+use consensus_core::codec::{self, CodecError};
+use consensus_store::{RecordBatch, Records};
+use node_api::reports::Interval;
+use node_storage::tables::ROLLUPS;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+const VERSION: u8 = 1;
+/// How many days the fine rollups are kept.
+const RETENTION_DAYS: [(Interval, u64); 2] = [(Interval::Hour, 62), (Interval::Day, 1_100)];
+/// Every time zone's hours begin at a multiple of this.
+const SLOT_S: u64 = 900;
+/// Rows read at once.
+const PAGE: usize = 1_024;
+/// The key of the row that holds the known sites. It is below those of all series.
+pub(crate) const SITES_KEY: &[u8] = &[0];
+
+/// A family of rows. Its number is the first byte of their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Series {
+    /// The time that was sampled, without labels.
+    Sampled = 1,
+    Capacity = 2,
+    Tasks = 3,
+    Bought = 4,
+    Sold = 5,
+}
+
+/// What a row is about. A label that does not apply is empty.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub(crate) struct Labels {
+    pub region: SmolStr,
+    pub city: SmolStr,
+    pub enterprise: SmolStr,
+    pub pool: SmolStr,
+    pub class: SmolStr,
+    pub chip: SmolStr,
+    pub project: SmolStr,
+    pub buyer: SmolStr,
+    pub currency: SmolStr,
+}
+
+/// A sum in a row. Stored by position: only append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Figure {
+    SampledMs,
+    // Thousandths, bytes or GFLOPS, times milliseconds.
+    Cores,
+    CoresPooled,
+    CoresAllocated,
+    Chips,
+    ChipsPooled,
+    ChipsAllocated,
+    Memory,
+    PeakFp16,
+    // Tasks and runs.
+    Succeeded,
+    Failed,
+    Cancelled,
+    Started,
+    WaitMs,
+    /// A maximum instead of a sum.
+    WaitMaxMs,
+    Runs,
+    // Millionths.
+    NormalisedCoreHours,
+    PflopsHours,
+    TflopsHours,
+    WattHours,
+    Co2Grams,
+    Amount,
+}
+
+/// The figures of a row.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Sums {
+    known: BTreeMap<Figure, i128>,
+    /// One bit for each figure of which a part is missing.
+    missing: u64,
+}
+
+impl Sums {
+    pub fn add(&mut self, figure: Figure, value: i128) {
+        let sum = self.known.entry(figure).or_default();
+        *sum = if figure == Figure::WaitMaxMs { value.max(*sum) } else { sum.saturating_add(value) };
+    }
+
+    /// Adds `value`, or marks the figure as incomplete.
+    pub fn add_or_miss(&mut self, figure: Figure, value: Option<i128>) {
+        match value {
+            Some(value) => self.add(figure, value),
+            None => self.missing |= 1 << figure as u8,
+        }
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        other.known.iter().for_each(|(figure, value)| self.add(*figure, *value));
+        self.missing |= other.missing;
+    }
+
+    /// The known part of a figure.
+    pub fn get(&self, figure: Figure) -> i128 {
+        self.known.get(&figure).copied().unwrap_or_default()
+    }
+
+    pub fn is_complete(&self, figure: Figure) -> bool {
+        self.missing & (1 << figure as u8) == 0
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    codec::encode(VERSION, value).expect("rows have only plain fields")
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    codec::decode(VERSION, bytes, codec::FRAME_BYTES_MAX)
+}
+
+fn prefix(series: Series, interval: Interval, period: u64) -> Vec<u8> {
+    [&[series as u8, interval as u8][..], &period.to_be_bytes()].concat()
+}
+
+/// Additions that are not stored yet.
+#[derive(Default)]
+pub(crate) struct Additions(BTreeMap<(Series, u64, Labels), Sums>);
+
+impl Additions {
+    /// The sums to add to for something that happened at the Unix time `at_ms`.
+    pub fn at(&mut self, series: Series, at_ms: u64, labels: Labels) -> &mut Sums {
+        self.0.entry((series, at_ms / 1000 / SLOT_S, labels)).or_default()
+    }
+}
+
+/// The table of rollups. Its methods block.
+#[derive(Clone)]
+pub(crate) struct Rollups {
+    pub records: Records,
+    pub calendar: Calendar,
+}
+
+impl Rollups {
+    /// Writes `additions` atomically with `batch`. Calls must not overlap.
+    pub fn add(&self, additions: Additions, mut batch: RecordBatch) -> Result<(), Error> {
+        let mut rows: BTreeMap<Vec<u8>, Sums> = BTreeMap::new();
+        for ((series, slot, labels), sums) in additions.0 {
+            for interval in [Interval::Hour, Interval::Day, Interval::Month] {
+                let period = self.calendar.period(interval, slot * SLOT_S);
+                rows.entry([prefix(series, interval, period), encode(&labels)].concat()).or_default().merge(&sums);
+            }
+        }
+        for (key, mut sums) in rows {
+            if let Some(stored) = self.records.get(ROLLUPS, &key)? {
+                sums.merge(&decode(&stored)?);
+            }
+            batch.put(ROLLUPS, &key, &encode(&sums));
+        }
+        if !batch.is_empty() {
+            self.records.write_blocking(batch)?;
+        }
+        Ok(())
+    }
+
+    /// The first period that is still kept at the Unix time `now_s`.
+    pub fn first_kept(&self, interval: Interval, now_s: u64) -> u64 {
+        let kept = RETENTION_DAYS.iter().find(|(fine, _)| *fine == interval);
+        kept.map_or(0, |(_, days)| self.calendar.period(interval, now_s.saturating_sub(days * DAY_S)))
+    }
+
+    /// Adds the removal of expired rows to `batch`.
+    pub fn prune(&self, now_s: u64, batch: &mut RecordBatch) -> Result<(), Error> {
+        for series in [Series::Sampled, Series::Capacity, Series::Tasks, Series::Bought, Series::Sold] {
+            for (interval, _) in RETENTION_DAYS {
+                let [from, until] = [0, self.first_kept(interval, now_s)].map(|at| prefix(series, interval, at));
+                if !self.records.scan(ROLLUPS, &from, Some(&until), 1)?.is_empty() {
+                    batch.delete_range(ROLLUPS, &from, &until);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the rows of some periods, oldest first, until `visit` returns false.
+    pub fn each(
+        &self,
+        series: Series,
+        interval: Interval,
+        periods: &RangeInclusive<u64>,
+        mut visit: impl FnMut(u64, Labels, Sums) -> bool,
+    ) -> Result<(), Error> {
+        let [mut from, until] = [*periods.start(), periods.end() + 1].map(|period| prefix(series, interval, period));
+        loop {
+            let page = self.records.scan(ROLLUPS, &from, Some(&until), PAGE)?;
+            for (key, value) in &page {
+                let Some((period, labels)) = key[2..].split_first_chunk() else { continue };
+                if !visit(u64::from_be_bytes(*period), decode(labels)?, decode(value)?) {
+                    return Ok(());
+                }
+            }
+            let Some((last, _)) = page.get(PAGE - 1) else { return Ok(()) };
+            from = [last, &[0][..]].concat();
+        }
+    }
+}

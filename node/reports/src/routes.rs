@@ -1,0 +1,62 @@
+//! HTTP routes of the reports.
+
+use crate::query::Report;
+use crate::rows;
+use crate::service::Reports;
+use node_api::page::Page;
+use node_api::problem::ApiError;
+use node_api::reports::{CapacityRow, CostRow, ReportQuery, TasksRow, UsageRow};
+use node_http::caller::Caller;
+use node_http::extract::{Json, Query, Service};
+use node_http::state::AppState;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The routes of this feature.
+pub fn router() -> OpenApiRouter<AppState> {
+    OpenApiRouter::new().routes(routes!(capacity)).routes(routes!(tasks)).routes(routes!(usage)).routes(routes!(cost))
+}
+
+/// Reports the capacity, allocation, pooling rate and utilisation of all regions over time.
+#[utoipa::path(get, path = "/v1/reports/capacity", tag = "reports", params(ReportQuery),
+    responses((status = 200, description = "A page", body = Page<CapacityRow>)))]
+async fn capacity(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Query(query): Query<ReportQuery>,
+) -> Result<Json<Page<CapacityRow>>, ApiError> {
+    reports.report(Report::Capacity, query, caller, rows::capacity).await.map(Json)
+}
+
+/// Reports the success rate and waiting time of the tasks in the caller's projects over time.
+#[utoipa::path(get, path = "/v1/reports/tasks", tag = "reports", params(ReportQuery),
+    responses((status = 200, description = "A page", body = Page<TasksRow>)))]
+async fn tasks(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Query(query): Query<ReportQuery>,
+) -> Result<Json<Page<TasksRow>>, ApiError> {
+    reports.report(Report::Tasks, query, caller, rows::tasks).await.map(Json)
+}
+
+/// Reports usage by class, energy and carbon over time. Sales need the permission for the whole region.
+#[utoipa::path(get, path = "/v1/reports/usage", tag = "reports", params(ReportQuery),
+    responses((status = 200, description = "A page", body = Page<UsageRow>)))]
+async fn usage(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Query(query): Query<ReportQuery>,
+) -> Result<Json<Page<UsageRow>>, ApiError> {
+    reports.report(Report::Usage, query, caller, rows::usage).await.map(Json)
+}
+
+/// Reports the amounts that both parties signed over time. Sales need the permission for the whole region.
+#[utoipa::path(get, path = "/v1/reports/cost", tag = "reports", params(ReportQuery),
+    responses((status = 200, description = "A page", body = Page<CostRow>)))]
+async fn cost(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Query(query): Query<ReportQuery>,
+) -> Result<Json<Page<CostRow>>, ApiError> {
+    reports.report(Report::Cost, query, caller, rows::cost).await.map(Json)
+}

@@ -1,0 +1,127 @@
+//! Runs the collector at intervals and before each report, and answers the routes.
+
+use crate::Error;
+use crate::calendar::Calendar;
+use crate::collector::Collector;
+use crate::query::{Report, Row, Selection, internal};
+use crate::rollup::Rollups;
+use consensus_store::Records;
+use cpi::identifier::Cpi;
+use cpi::ids::StableKey;
+use jiff::tz::TimeZone;
+use node_api::page::Page;
+use node_api::problem::ApiError;
+use node_api::reports::ReportQuery;
+use node_http::caller::Caller;
+use node_registry::dictionary::DictionaryService;
+use node_registry::interface::Registry;
+use node_tasks::negotiation::{NegotiationHandle, PoolState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// Interval between passes of the collector.
+const EVERY: Duration = Duration::from_secs(10);
+/// The most that a report lags behind. It limits the work that requests can cause.
+const LAG_MAX: Duration = Duration::from_secs(1);
+/// The most time that one sample stands for. A longer gap is not counted.
+const SAMPLE_MAX: Duration = Duration::from_secs(30);
+
+/// The dependencies of the reports.
+pub struct ReportParts {
+    /// The node's records.
+    pub records: Records,
+    /// The zone in which hours, days and months begin.
+    pub time_zone: TimeZone,
+    /// Has the capacity digests and the tasks.
+    pub negotiation: NegotiationHandle,
+    /// Has the members and the identifiers.
+    pub registry: Arc<dyn Registry>,
+    /// Has the chips' figures.
+    pub dictionary: DictionaryService,
+}
+
+#[derive(Default)]
+struct State {
+    /// Opened by the first pass.
+    collector: Option<Collector>,
+    /// When the last pass began.
+    passed_at: Option<Instant>,
+}
+
+/// The service behind the report routes. Cheap to clone.
+#[derive(Clone)]
+pub struct Reports {
+    parts: Arc<ReportParts>,
+    rollups: Rollups,
+    state: Arc<Mutex<State>>,
+}
+
+fn now_ms() -> u64 {
+    jiff::Timestamp::now().as_millisecond().max(0).cast_unsigned()
+}
+
+impl Reports {
+    /// Creates the service. Nothing is sampled until it [runs](Self::run).
+    pub fn new(parts: ReportParts) -> Self {
+        let rollups = Rollups { records: parts.records.clone(), calendar: Calendar(parts.time_zone.clone()) };
+        Self { parts: Arc::new(parts), rollups, state: Arc::default() }
+    }
+
+    /// Keeps the rollups up to date until `stop` is cancelled.
+    pub async fn run(self, stop: CancellationToken) {
+        loop {
+            if let Err(error) = self.refresh().await {
+                tracing::warn!(%error, "failed to update the statistics; will retry");
+            }
+            if stop.run_until_cancelled(tokio::time::sleep(EVERY)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn refresh(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        // The guard moves to the blocking thread, so that a cancelled request cannot let two passes overlap.
+        let mut state = Arc::clone(&self.state).lock_owned().await;
+        if state.passed_at.is_some_and(|at| at.elapsed() < LAG_MAX) {
+            return Ok(());
+        }
+        // If the negotiator is overloaded or has stopped, only the sample is left out.
+        let pools = self.parts.negotiation.pools().await.ok();
+        let this = self.clone();
+        Ok(tokio::task::spawn_blocking(move || this.pass(&mut state, pools)).await??)
+    }
+
+    fn pass(&self, state: &mut State, pools: Option<Vec<PoolState>>) -> Result<(), Error> {
+        let (began, now_ms) = (Instant::now(), now_ms());
+        let since = state.passed_at.replace(began).map_or(Duration::ZERO, |last| (began - last).min(SAMPLE_MAX));
+        let collector = match &mut state.collector {
+            Some(collector) => collector,
+            empty => empty.insert(Collector::open(self.rollups.clone())?),
+        };
+        if let Some(pools) = pools {
+            let registry = self.parts.registry.reader();
+            let enterprise_of =
+                |key: &StableKey| Some(Cpi::parse(&registry.identifier(key)?.text).ok()?.enterprise().into());
+            collector.sites.update(now_ms, &registry.members(), &pools, enterprise_of);
+            collector.sample(now_ms, since.as_millis() as u64, &self.parts.dictionary.current())?;
+        }
+        collector.count_receipts()?;
+        collector.count_tasks(self.parts.negotiation.board())
+    }
+
+    pub(crate) async fn report<T>(
+        self,
+        report: Report,
+        query: ReportQuery,
+        caller: Caller,
+        view: fn(Row) -> T,
+    ) -> Result<Page<T>, ApiError> {
+        let selection = Selection::new(report, query, caller, &self.rollups, now_ms() / 1000)?;
+        self.refresh().await.map_err(internal)?;
+        let page = tokio::task::spawn_blocking(move || selection.read(&self.rollups)).await.map_err(internal)?;
+        let Page { items, next_page_token, total } = page?;
+        Ok(Page { items: items.into_iter().map(view).collect(), next_page_token, total })
+    }
+}

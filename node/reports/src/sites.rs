@@ -1,0 +1,113 @@
+//! What this node knows of each region's server classes, from capacity digests and the registry, and samples of them.
+
+use crate::rollup::{Additions, Figure, Labels, Series};
+use consensus_core::registry::{MemberRecord, Standing};
+use cpi::dictionary::Dictionary;
+use cpi::ids::{MemberId, StableKey};
+use cpi::resource::Quantity;
+use node_tasks::negotiation::PoolState;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a region's capacity counts as connected after its last valid digest.
+const CONNECTED_MS: u64 = 7 * 86_400_000;
+
+/// A server class.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Site {
+    labels: Labels,
+    total: Quantity,
+    /// `None` while the pool accepts no tasks.
+    free: Option<Quantity>,
+    carbon_g_per_kwh: Option<u32>,
+    /// The Unix time of its last digest, in milliseconds.
+    seen_at: u64,
+}
+
+/// Stored, because digests are not: a region that is down stays connected when this node restarts.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sites {
+    regions: BTreeMap<MemberId, Labels>,
+    /// By member, pool and server class.
+    classes: BTreeMap<(MemberId, SmolStr, SmolStr), Site>,
+}
+
+impl Sites {
+    /// Applies the current digests. `enterprise_of` looks an identifier up.
+    pub fn update(
+        &mut self,
+        now_ms: u64,
+        members: &[MemberRecord],
+        pools: &[PoolState],
+        enterprise_of: impl Fn(&StableKey) -> Option<SmolStr>,
+    ) {
+        for member in members {
+            let (region, city) = (member.place.region.as_str().into(), member.place.city.as_str().into());
+            let enterprise = member.enterprises.first().map(SmolStr::new).unwrap_or_default();
+            self.regions.insert(member.member, Labels { region, city, enterprise, ..Labels::default() });
+        }
+        let standings: BTreeMap<_, _> = members.iter().map(|member| (member.member, member.standing)).collect();
+        let reporting: BTreeSet<MemberId> = pools.iter().map(|pool| pool.member).collect();
+        self.classes.retain(|(member, ..), _| !reporting.contains(member));
+        self.classes.values_mut().for_each(|site| site.free = None);
+        for PoolState { member, digest, draining, stale, age_ms, .. } in pools {
+            let is_active = standings.get(member) == Some(&Standing::Active);
+            let is_pooled = is_active && !(*stale || *draining || digest.cordoned || digest.down);
+            let mut labels =
+                Labels { pool: digest.name.clone(), class: digest.class.code().into(), ..self.region(*member) };
+            labels.enterprise = digest.identifiers.iter().find_map(&enterprise_of).unwrap_or(labels.enterprise);
+            for class in &digest.classes {
+                let chip = class.chip.as_ref().map(|chip| SmolStr::new(&chip.model)).unwrap_or_default();
+                let site = Site {
+                    labels: Labels { chip, ..labels.clone() },
+                    total: class.total(),
+                    free: is_pooled.then_some(class.free),
+                    carbon_g_per_kwh: digest.carbon_g_per_kwh,
+                    seen_at: now_ms.saturating_sub(*age_ms),
+                };
+                self.classes.insert((*member, digest.name.clone(), class.name.clone()), site);
+            }
+        }
+        self.classes.retain(|(member, ..), site| {
+            standings.get(member) != Some(&Standing::Expelled) && now_ms.saturating_sub(site.seen_at) < CONNECTED_MS
+        });
+    }
+
+    /// The labels that all of a member's capacity has.
+    pub fn region(&self, member: MemberId) -> Labels {
+        let unknown = || Labels { region: member.to_string().into(), ..Labels::default() };
+        self.regions.get(&member).cloned().unwrap_or_else(unknown)
+    }
+
+    /// The labels and the carbon intensity of a server class, as far as they are known.
+    pub fn describe(&self, member: MemberId, pool: &SmolStr, class: &SmolStr) -> (Labels, Option<u32>) {
+        match self.classes.get(&(member, pool.clone(), class.clone())) {
+            Some(site) => (site.labels.clone(), site.carbon_g_per_kwh),
+            None => (Labels { pool: pool.clone(), ..self.region(member) }, None),
+        }
+    }
+
+    /// Counts the current state for the `ms` before `now_ms`.
+    pub fn sample(&self, now_ms: u64, ms: u64, dictionary: &Dictionary, additions: &mut Additions) {
+        additions.at(Series::Sampled, now_ms, Labels::default()).add(Figure::SampledMs, ms.into());
+        let over_time = |amount: u64| i128::from(amount) * i128::from(ms);
+        for Site { labels, total, free, .. } in self.classes.values() {
+            let sums = additions.at(Series::Capacity, now_ms, labels.clone());
+            sums.add(Figure::Cores, over_time(total.cpu_milli));
+            sums.add(Figure::Chips, over_time(total.chip_milli));
+            sums.add(Figure::Memory, over_time(total.memory_bytes));
+            if total.chip_milli > 0 {
+                let gflops = dictionary.chips.get(&labels.chip).and_then(|chip| chip.peaks.fp16);
+                let peak = gflops.map(|gflops| over_time(total.chip_milli).saturating_mul(gflops.into()) / 1000);
+                sums.add_or_miss(Figure::PeakFp16, peak);
+            }
+            if let Some(free) = free {
+                sums.add(Figure::CoresPooled, over_time(total.cpu_milli));
+                sums.add(Figure::ChipsPooled, over_time(total.chip_milli));
+                sums.add(Figure::CoresAllocated, over_time(total.cpu_milli.saturating_sub(free.cpu_milli)));
+                sums.add(Figure::ChipsAllocated, over_time(total.chip_milli.saturating_sub(free.chip_milli)));
+            }
+        }
+    }
+}
