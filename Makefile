@@ -28,10 +28,12 @@ SEEDS   ?= 2000
 BACKENDS ?= local rest slurm kubernetes openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
 OLD_COMMIT ?= 151be17
+# make focus
+PYTHON ?= python3.12
 
 .DEFAULT_GOAL := help
 .PHONY: help setup build release runner package ring test unit check fix bench evaluate sim sim-long fuzz chaos sdk backends \
-	backends-down upgrade-test schemathesis clean
+	backends-down upgrade-test schemathesis focus clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -109,6 +111,11 @@ schemathesis: build ## call every route with generated requests and a viewer's t
 	python3 -m venv $(CARGO_TARGET_DIR)/schemathesis
 	$(CARGO_TARGET_DIR)/schemathesis/bin/pip install --quiet schemathesis==4.32.5
 	SCHEMATHESIS=$(CARGO_TARGET_DIR)/schemathesis/bin/st $(CARGO) test --workspace --test e2e -- --ignored --nocapture schemathesis::
+
+focus: build ## check the FOCUS export with the FinOps Foundation's validator (needs Python 3.12; PYTHON=path selects it)
+	$(PYTHON) -m venv $(CARGO_TARGET_DIR)/focus
+	$(CARGO_TARGET_DIR)/focus/bin/pip install --quiet focus-validator==2.2.1 'pyarrow<22'
+	FOCUS_VENV=$(CARGO_TARGET_DIR)/focus $(CARGO) test --workspace --test e2e -- --ignored --nocapture settlement::
 
 sdk: build ## run the commands of docs/write-an-adapter.md, in Rust and in Python
 	$(CARGO) test --workspace --test e2e -- --include-ignored sdk::

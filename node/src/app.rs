@@ -259,7 +259,6 @@ impl Node {
         let placement = Placement::start_observed(placement_parts, observer)
             .await
             .context("starting task placement and execution")?;
-        late.billing.set(billing_inbox.clone());
         let (me, federation, key) = (membership.member, membership.federation.id, identity.signing_key().clone());
         let billing_parts = node_billing::BillingParts {
             config: &config,
@@ -284,6 +283,8 @@ impl Node {
             dictionary: dictionary.clone(),
         });
         tasks.spawn(reports.clone().run(stop.clone()));
+        let settlements = node_billing::Settlements::new(accounts.clone(), &config, mesh.clone());
+        late.billing.set(Arc::new(settlements.clone()));
         tasks.spawn(parts::watch_adapters(Arc::clone(&metrics), placement.adapters.clone(), stop.clone()));
         metrics::watch(&metrics, &placement.negotiation, &tasks, stop.clone());
         node_artifacts::metrics::watch(&metrics, &placement.artifacts);
@@ -332,6 +333,8 @@ impl Node {
         let intake = intake.context("reading pools and partners")?;
         tasks.spawn(intake.clone().run(stop.clone()));
         let raised = alerts.clone();
+        tasks.spawn(settlements.clone().watch(move |event| raised.raise(event), stop.clone()));
+        let raised = alerts.clone();
         let guard = node_http::guard::Guard::new(&config, records.clone(), move |event| raised.raise(event));
         tasks.spawn(guard.clone().maintain(stop.clone()));
         let (negotiation, store) = (placement.negotiation.clone(), placement.artifacts.store.clone());
@@ -372,6 +375,7 @@ impl Node {
         extensions.insert(guard);
         extensions.insert(accounts);
         extensions.insert(reports);
+        extensions.insert(settlements);
         extensions.insert(member_service);
         extensions.insert(invitations);
         extensions.insert(rotation);

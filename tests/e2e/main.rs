@@ -35,6 +35,7 @@ mod ring;
 mod rotation;
 mod sdk;
 mod services;
+mod settlement;
 mod setup;
 mod signin;
 mod supply;

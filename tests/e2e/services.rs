@@ -256,6 +256,8 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
     let digest = cpi::ids::ContentDigest::of(b"hello\n").to_string();
     [
         ("receipt", format!("{task}-1.m1.1")),
+        ("statement", "m1-m1-202601".to_owned()),
+        ("invoice", "m1-m1-202601-CNY".to_owned()),
         ("id", task),
         ("key", key),
         ("member", "m1".to_owned()),

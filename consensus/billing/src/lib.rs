@@ -27,6 +27,7 @@ pub mod memory;
 mod meter;
 pub mod money;
 pub mod month;
+pub mod netting;
 pub mod observation;
 pub mod payment;
 pub mod period;

@@ -1,6 +1,5 @@
 //! The driver's bounded queue. Placement, the mesh and the routes append to it without waiting.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_billing::money::Money;
 use consensus_billing::payment::{Payment, PaymentKey};
@@ -9,7 +8,6 @@ use consensus_billing::{Observation, SettleError};
 use consensus_core::negotiation::{Attempt, Record, Restored, RunNotice};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
-use node_mesh::{FrameHandler, StreamClass};
 use node_tasks::observer::RunObserver;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -85,6 +83,19 @@ impl Inbox {
         }
     }
 
+    /// Appends another member's message, unless too many are queued.
+    pub(crate) fn receive(&self, from: MemberId, frame: Bytes) {
+        {
+            let mut queue = self.lock();
+            if queue.is_closed || queue.frames >= FRAMES_MAX.0 || queue.frame_bytes + frame.len() > FRAMES_MAX.1 {
+                return;
+            }
+            queue.frames += 1;
+            queue.frame_bytes += frame.len();
+        }
+        self.append(|push| push(Input::Frame(from, frame)));
+    }
+
     /// Removes all inputs, oldest first.
     pub(crate) fn take(&self) -> Vec<Input> {
         let Queue { inputs, dropped, .. } = {
@@ -123,24 +134,5 @@ impl RunObserver for Inbox {
         if let Some(seen) = Observation::of_notice(run, notice) {
             self.append(|push| push(Input::Observed(now(), seen)));
         }
-    }
-}
-
-#[async_trait]
-impl FrameHandler for Inbox {
-    async fn on_request(&self, _: MemberId, _: StreamClass, _: Bytes) -> Result<Bytes, String> {
-        Err("billing takes one-way messages only".to_owned())
-    }
-
-    fn on_frame(&self, from: MemberId, _: StreamClass, frame: Bytes) {
-        {
-            let mut queue = self.lock();
-            if queue.is_closed || queue.frames >= FRAMES_MAX.0 || queue.frame_bytes + frame.len() > FRAMES_MAX.1 {
-                return;
-            }
-            queue.frames += 1;
-            queue.frame_bytes += frame.len();
-        }
-        self.append(|push| push(Input::Frame(from, frame)));
     }
 }

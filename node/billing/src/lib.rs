@@ -12,9 +12,11 @@ mod driver;
 mod inbox;
 pub mod routes;
 mod service;
+mod settlement;
 mod store;
 
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;
 pub use service::Accounts;
+pub use settlement::Settlements;
 pub use store::BasisLookup;

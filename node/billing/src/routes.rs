@@ -29,6 +29,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(cost))
         .routes(routes!(balances))
         .routes(routes!(entries))
+        .merge(crate::settlement::routes::router())
 }
 
 /// Filters and paging for the list of receipts.

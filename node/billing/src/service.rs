@@ -26,7 +26,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Rows read at once, and at most for one page. A filtered page can therefore be short although more rows match.
-const SCAN_ROWS: (usize, usize) = (256, 16_384);
+pub(crate) const SCAN_ROWS: (usize, usize) = (256, 16_384);
 
 /// Which receipts to list.
 #[derive(Debug, Default)]
@@ -47,11 +47,11 @@ pub struct Accounts {
     pub(crate) inbox: Arc<Inbox>,
 }
 
-fn internal(error: impl ToString) -> ApiError {
+pub(crate) fn internal(error: impl ToString) -> ApiError {
     ApiError::new(Code::Internal, error.to_string())
 }
 
-fn bad_token() -> ApiError {
+pub(crate) fn bad_token() -> ApiError {
     ApiError::new(Code::InvalidPageToken, "`page_token` was not given by this list")
 }
 

@@ -117,6 +117,14 @@ pub fn request(operation: &str) -> Option<Value> {
         }),
         "billing_correct" => json!({ "amount_micro": 12_500_000, "currency": "CNY", "note": "the disks were slow" }),
         "billing_approve" => json!({ "amount_micro": 12_500_000, "currency": "CNY" }),
+        "settlement_close" => json!({ "period": "2026-01" }),
+        "settlement_approve" => json!({ "issued_at": "2026-02-03T16:00:00.120Z" }),
+        "settlement_record_payment" => {
+            json!({ "partner": "dalian", "direction": "sent", "amount_micro": 12_500_000, "reference": "TX-1042" })
+        }
+        "settlement_confirm_payment" | "settlement_reject_payment" => {
+            json!({ "payer": "beijing", "reference": "TX-1042" })
+        }
         "tasks_submit" | "tasks_plan" => task,
         "projects_create" => json!({ "name": "vision" }),
         "users_create" => json!({ "name": "trainer", "service": true }),

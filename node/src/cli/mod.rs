@@ -124,6 +124,18 @@ enum Command {
     /// This region's accounts: balances, export.
     #[command(subcommand)]
     Ledger(node_cli::billing::ledger::LedgerCommand),
+    /// Monthly statements that provider and buyer both sign: list, show, close, approve, verify.
+    #[command(subcommand)]
+    Statement(node_cli::billing::statement::StatementCommand),
+    /// Invoices and what is owed: list, show, balances, export.
+    #[command(subcommand)]
+    Invoice(node_cli::billing::invoice::InvoiceCommand),
+    /// Payments between regions: record, confirm, reject, list.
+    #[command(subcommand)]
+    Payment(node_cli::billing::payment::PaymentCommand),
+    /// Settling the debts of several regions with fewer transfers: propose.
+    #[command(subcommand)]
+    Netting(node_cli::billing::payment::NettingCommand),
     /// Statistics over time: capacity, tasks, usage, cost.
     #[command(subcommand)]
     Report(node_cli::report::ReportCommand),
@@ -236,6 +248,10 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Report(command) => block_on(node_cli::report::run(command, context)),
         Command::Receipt(command) => block_on(node_cli::billing::receipt::run(command, context)),
         Command::Ledger(command) => block_on(node_cli::billing::ledger::run(command, context)),
+        Command::Statement(command) => block_on(node_cli::billing::statement::run(command, context)),
+        Command::Invoice(command) => block_on(node_cli::billing::invoice::run(command, context)),
+        Command::Payment(command) => block_on(node_cli::billing::payment::run(command, context)),
+        Command::Netting(command) => block_on(node_cli::billing::payment::run_netting(command, context)),
         Command::Registry(command) => block_on(registry::run(command, context)),
         Command::Audit(command) => block_on(audit::run(command, context)),
         Command::Doctor(arguments) => block_on(doctor::run(arguments, context)),

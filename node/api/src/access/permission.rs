@@ -64,7 +64,7 @@ permissions! {
     Quotas, "quotas", false, "Set quotas and shares.";
     Audit, "audit", false, "Read and verify the audit log.";
     Alerts, "alerts", false, "Read and acknowledge security alerts.";
-    Settle, "settle", false, "Correct and approve the amounts of receipts.";
+    Settle, "settle", false, "Correct and approve receipts, close months, record payments and propose netting.";
 }
 
 impl fmt::Display for Permission {

@@ -148,13 +148,17 @@ impl ReceiptView {
         let Self { side, project, buyer, provider, evidence, .. } = self.clone();
         let expected = Self::of_receipts(&receipts, Parties { side, project, buyer, provider });
         let expected = json!(Self { evidence, ..expected.ok_or(EvidenceError::Malformed)? });
-        let found = json!(self);
-        let mut names = [&expected, &found].into_iter().filter_map(Value::as_object).flat_map(|fields| fields.keys());
-        match names.find(|name| expected[name.as_str()] != found[name.as_str()]) {
-            Some(name) => Err(EvidenceError::Altered(name.clone())),
+        match first_difference(&expected, &json!(self)) {
+            Some(name) => Err(EvidenceError::Altered(name)),
             None => Ok(signed),
         }
     }
+}
+
+/// The first field in which two objects differ.
+pub(super) fn first_difference(expected: &Value, found: &Value) -> Option<String> {
+    let mut names = [expected, found].into_iter().filter_map(Value::as_object).flat_map(|fields| fields.keys());
+    names.find(|name| expected[name.as_str()] != found[name.as_str()]).cloned()
 }
 
 fn metered(receipt: &Receipt) -> MeteredView {

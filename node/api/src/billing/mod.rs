@@ -1,7 +1,10 @@
 //! Receipts, costs and the ledger. Amounts are integer millionths of their currency.
 
 mod evidence;
+pub mod invoice;
 mod measure;
+pub mod payment;
+pub mod statement;
 
 pub use evidence::{EvidenceError, Parties, parse_receipt_id, receipt_id};
 pub use measure::{FiguresView, MeasureView};

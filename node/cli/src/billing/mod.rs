@@ -1,13 +1,19 @@
-//! `receipt` and `ledger`, and the cost in `task status`.
+//! The verbs of billing and settlement, and the cost in `task status`.
 
+mod charges;
 mod export;
+mod focus;
+pub mod invoice;
 pub mod ledger;
 mod measure;
+pub mod payment;
 pub mod receipt;
+pub mod statement;
 
 use crate::task::failover::TaskClient;
 use crate::{CliError, Column, Exit, Format, Output, Reply};
 use consensus_billing::money::decimal;
+use consensus_billing::period::Period;
 use node_api::billing::TaskCostView;
 use node_api::tasks::TaskView;
 use serde_json::{Value, json};
@@ -47,4 +53,38 @@ fn print_page(output: &Output, mut page: Value, columns: &[Column], name: &str) 
         *item = with_decimals(output, item.take());
     }
     output.list(&page, columns, name)
+}
+
+fn is_table(output: &Output) -> bool {
+    matches!(output.format, Format::Table | Format::Wide)
+}
+
+/// Prints a further table below an item's fields. In the other formats, the item includes the rows.
+fn print_table(output: &Output, title: &str, rows: &[Value], columns: &[Column]) -> Result<(), CliError> {
+    if !is_table(output) || !output.columns.is_empty() {
+        return Ok(());
+    }
+    let page: Value = rows.iter().map(|row| with_decimals(output, row.clone())).collect();
+    let table = if rows.is_empty() { "none\n".to_owned() } else { output.list_text(&page, columns, "")? };
+    crate::output::print(&format!("\n{title}:\n{table}"))
+}
+
+/// Selects statements or invoices.
+#[derive(Debug, clap::Args)]
+pub struct MonthFilter {
+    /// Only this month, such as 2026-01.
+    #[arg(long, value_name = "MONTH")]
+    period: Option<Period>,
+    /// Only what this region bought, or provided.
+    #[arg(long, value_parser = ["buyer", "provider"])]
+    side: Option<String>,
+    /// Only business with this region.
+    #[arg(long, value_name = "REGION")]
+    partner: Option<String>,
+}
+
+impl MonthFilter {
+    fn query(self) -> Vec<(&'static str, Option<String>)> {
+        vec![("period", self.period.map(|period| period.to_string())), ("side", self.side), ("partner", self.partner)]
+    }
 }

@@ -209,17 +209,7 @@ fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), Cl
     let providers = signed.iter().map(|signed| HEXLOWER.encode(&signed.provider.signature.key));
     let buyers = signed.iter().filter_map(|signed| Some(HEXLOWER.encode(&signed.buyer.as_ref()?.signature.key)));
     let keys: [BTreeSet<String>; 2] = [providers.collect(), buyers.collect()];
-    for ((party, used), trusted) in ["provider", "buyer"].into_iter().zip(&keys).zip(trusted) {
-        if trusted.is_empty() {
-            continue;
-        }
-        if used.is_empty() {
-            return Err(invalid(format!("the {party} has not signed")));
-        }
-        if let Some(key) = used.iter().find(|key| !trusted.iter().any(|trusted| trusted.eq_ignore_ascii_case(key))) {
-            return Err(invalid(format!("the {party}'s signature is by another key, {key}")));
-        }
-    }
+    let verdict = check_keys(&keys, trusted).map_err(invalid)?;
     let ReceiptView { id, state, amount_micro, agreed_micro, currency, provider_member, buyer_member, .. } = receipt;
     let mut item = json!({
         "measure": receipt.measure,
@@ -229,15 +219,31 @@ fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), Cl
     measure::describe(output, &mut item);
     output.one(&with_decimals(output, item), VERIFIED, "id")?;
     measure::check_figures(output, &signed);
-    output.say(match trusted.iter().all(|keys| !keys.is_empty()) {
-        true => "the signatures are valid, and by the keys given",
-        false => "the signatures are valid; to check who made them, give both --provider-key and --buyer-key",
-    });
+    output.say(verdict);
     output.say("the names of regions and projects in the file are not signed");
     Ok(())
 }
 
-fn key(text: &str) -> Result<String, &'static str> {
+/// Compares the keys that the provider and the buyer signed with to the `trusted` ones. Returns what that proves.
+pub(super) fn check_keys(used: &[BTreeSet<String>; 2], trusted: [&[String]; 2]) -> Result<&'static str, String> {
+    for ((party, used), trusted) in ["provider", "buyer"].into_iter().zip(used).zip(trusted) {
+        if trusted.is_empty() {
+            continue;
+        }
+        if used.is_empty() {
+            return Err(format!("the {party} has not signed"));
+        }
+        if let Some(key) = used.iter().find(|key| !trusted.iter().any(|trusted| trusted.eq_ignore_ascii_case(key))) {
+            return Err(format!("the {party}'s signature is by another key, {key}"));
+        }
+    }
+    Ok(match trusted.iter().all(|keys| !keys.is_empty()) {
+        true => "the signatures are valid, and by the keys given",
+        false => "the signatures are valid; to check who made them, give both --provider-key and --buyer-key",
+    })
+}
+
+pub(super) fn key(text: &str) -> Result<String, &'static str> {
     let is_key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_key.then(|| text.to_owned()).ok_or("expected 64 hexadecimal digits, from `causeway member get REGION -o json`")
 }

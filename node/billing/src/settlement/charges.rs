@@ -1,0 +1,193 @@
+//! Lists a month's charges in pages: first a row for each run, and then the rows that its statements add.
+
+use super::{Selection, Settlements};
+use crate::service::{SCAN_ROWS, bad_token, internal};
+use consensus_billing::allocation::Subject;
+use consensus_billing::money::Currency;
+use consensus_billing::month::{Month, MonthKey};
+use consensus_billing::period::Period;
+use consensus_billing::receipt::Kind;
+use consensus_billing::run::{Run, Side};
+use consensus_billing::statement::Item;
+use consensus_billing::store::{self, Key};
+use cpi::ids::TaskId;
+use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
+use node_api::billing::receipt_id;
+use node_api::billing::statement::{free_time, saturate};
+use node_api::page::{Page, PageRequest};
+use node_api::problem::ApiError;
+use node_api::time::rfc3339;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// Where a page starts. The two encodings differ in length.
+enum Cursor {
+    AfterRun(Option<Key>),
+    /// The number of statement rows on earlier pages.
+    Statements(usize),
+}
+
+impl Cursor {
+    fn parse(bytes: Option<&[u8]>) -> Result<Self, ApiError> {
+        let Some(bytes) = bytes else { return Ok(Self::AfterRun(None)) };
+        match <[u8; 4]>::try_from(bytes) {
+            Ok(count) => Ok(Self::Statements(u32::from_be_bytes(count) as usize)),
+            Err(_) => store::parse_key(bytes).map(|key| Self::AfterRun(Some(key))).map_err(|_| bad_token()),
+        }
+    }
+}
+
+impl Settlements {
+    /// With `projects`, lists only the runs that they pay for. A page can be short although more rows follow.
+    pub(super) fn charges(
+        &self,
+        (period, selection): (Period, &Selection),
+        projects: Option<&[String]>,
+        page: &PageRequest,
+    ) -> Result<Page<ChargeView>, ApiError> {
+        let mut items = Vec::new();
+        let skipped = match Cursor::parse(page.after.as_deref())? {
+            Cursor::Statements(skipped) => skipped,
+            Cursor::AfterRun(after) => match self.run_rows((period, selection), projects, after, page, &mut items)? {
+                Some(last) => {
+                    let next_page_token = Some(page.token(&store::key_bytes(&[], last)));
+                    return Ok(Page { items, next_page_token, total: None });
+                }
+                None => 0,
+            },
+        };
+        let months = if projects.is_none() { self.months()? } else { BTreeMap::new() };
+        let selected = months.iter().filter(|(key, _)| self.selects(selection, **key));
+        let mut rows = selected.flat_map(|(key, month)| self.statement_rows(*key, month)).skip(skipped);
+        let room = page.limit - items.len();
+        items.extend(rows.by_ref().take(room));
+        let next_page_token = rows.next().map(|_| page.token(&((skipped + room) as u32).to_be_bytes()));
+        Ok(Page { items, next_page_token, total: None })
+    }
+
+    /// Fills `items`, and returns the last key read if more runs may follow.
+    fn run_rows(
+        &self,
+        (period, selection): (Period, &Selection),
+        projects: Option<&[String]>,
+        mut after: Option<Key>,
+        page: &PageRequest,
+        items: &mut Vec<ChargeView>,
+    ) -> Result<Option<Key>, ApiError> {
+        let (records, mut months) = (&self.accounts.store, BTreeMap::new());
+        for _ in 0..SCAN_ROWS.1 / SCAN_ROWS.0 {
+            // A project's own index keeps the ids of other projects' tasks out of its page tokens.
+            let start = after;
+            let newest = || store::keys_of(TaskId([u8::MAX; 16])).1;
+            let rows = match projects {
+                Some(projects) => store::purchases(records, projects, start.unwrap_or_else(newest), SCAN_ROWS.0),
+                None => store::charged_runs(records, period, start, SCAN_ROWS.0),
+            };
+            let rows = rows.map_err(internal)?;
+            for (key, run) in rows.iter().filter(|(key, _)| Some(*key) != start) {
+                if items.len() == page.limit {
+                    return Ok(after);
+                }
+                after = Some(*key);
+                let Some(receipt) = run.receipts().agreed() else { continue };
+                let partner = if key.1 == Side::Buyer { receipt.provider } else { receipt.buyer };
+                let key = MonthKey { side: key.1, partner, period };
+                if self.selects(selection, key) {
+                    let month = match months.entry(key) {
+                        Entry::Occupied(known) => known.into_mut(),
+                        Entry::Vacant(new) => {
+                            new.insert(store::month(records, key).map_err(internal)?.unwrap_or_default())
+                        }
+                    };
+                    items.extend(self.run_row(key, month, run));
+                }
+            }
+            if rows.len() < SCAN_ROWS.0 {
+                return Ok(None);
+            }
+        }
+        Ok(after)
+    }
+
+    /// A row that covers the whole month.
+    fn row(&self, key: MonthKey, month: &Month, kind: ChargeKind, micro: i128, currency: &Currency) -> ChargeView {
+        let id = self.id_of(key);
+        let (from, until) = match &month.statement {
+            Some(signed) => (signed.statement.from, signed.statement.until),
+            None => (self.calendar.start(key.period), self.calendar.end(key.period)),
+        };
+        ChargeView {
+            kind,
+            period: key.period.to_string(),
+            period_from: rfc3339(from),
+            period_until: rfc3339(until),
+            from: rfc3339(from),
+            until: rfc3339(until),
+            invoice: month.agreed().map(|_| format!("{id}-{currency}")),
+            provider: self.region(id.provider),
+            provider_member: id.provider.to_string(),
+            buyer: self.region(id.buyer),
+            buyer_member: id.buyer.to_string(),
+            pool: None,
+            class: None,
+            amount_micro: saturate(micro),
+            currency: currency.to_string(),
+            run: None,
+        }
+    }
+
+    fn run_row(&self, key: MonthKey, month: &Month, run: &Run) -> Option<ChargeView> {
+        let receipt = run.receipts().agreed()?;
+        let charge = receipt.charges().find(|charge| charge.period == key.period)?;
+        let kind = if charge.is_revision { ChargeKind::Correction } else { ChargeKind::Usage };
+        let billed_ms = saturate(charge.sums.billed_ms);
+        let measure = receipt.basis.as_ref().map(|basis| basis.measure(&receipt.quantity, billed_ms.unsigned_abs()));
+        let run = ChargedRun {
+            kind: Subject::of(receipt.run).name().to_owned(),
+            measure_unit: measure.map(|measure| measure.unit.name().to_owned()),
+            measure_micro: measure.and_then(|it| it.micro).map(|micro| saturate(micro.into()) * billed_ms.signum()),
+            receipt: receipt_id(receipt.run),
+            task: receipt.run.task.to_string(),
+            project: if let Run::Purchase(purchase) = run { Some(purchase.project.to_string()) } else { None },
+            billed_ms,
+            free_ms: free_time(&charge.sums),
+            cpu_milli: receipt.quantity.cpu_milli,
+            memory_bytes: receipt.quantity.memory_bytes,
+            chip_milli: receipt.quantity.chip_milli,
+            note: match &receipt.kind {
+                Kind::Correction(note) if receipt.period == key.period => Some(note.clone()),
+                _ => None,
+            },
+        };
+        Some(ChargeView {
+            from: rfc3339(charge.from),
+            until: rfc3339(charge.until),
+            pool: Some(receipt.terms.pool.to_string()),
+            class: Some(receipt.terms.class.to_string()),
+            run: Some(run),
+            ..self.row(key, month, kind, charge.sums.amount_micro, receipt.amount.currency())
+        })
+    }
+
+    /// The rows that take the sum of the month's runs to the totals of its invoices.
+    fn statement_rows(&self, key: MonthKey, month: &Month) -> Vec<ChargeView> {
+        let Some(statement) = month.agreed() else { return Vec::new() };
+        let mut differences: BTreeMap<Currency, i128> = BTreeMap::new();
+        for (summary, sign) in [(&statement.summary, 1), (&month.summary(), -1)] {
+            for line in &summary.lines {
+                *differences.entry(line.item.currency.clone()).or_default() += sign * line.sums.amount_micro;
+            }
+        }
+        let row = |kind, micro, currency: &Currency| self.row(key, month, kind, micro, currency);
+        let mut rows: Vec<_> =
+            differences.iter().map(|(currency, micro)| row(ChargeKind::Adjustment, *micro, currency)).collect();
+        for line in statement.summary.lines.iter().filter(|line| line.rebate_micro > 0) {
+            let Item { currency, pool, class, .. } = &line.item;
+            let rebate = row(ChargeKind::Rebate, -i128::from(line.rebate_micro), currency);
+            rows.push(ChargeView { pool: Some(pool.to_string()), class: Some(class.to_string()), ..rebate });
+        }
+        rows.extend(statement.invoices().iter().map(|it| row(ChargeKind::Tax, it.tax_micro, &it.currency)));
+        rows.retain(|row| row.amount_micro != 0);
+        rows
+    }
+}

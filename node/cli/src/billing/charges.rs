@@ -1,0 +1,155 @@
+//! Writes a month's charges as CSV, JSON or FOCUS, one page at a time.
+
+use super::focus;
+use crate::output::print_stream;
+use crate::{CliError, Client, terminal};
+use clap::ValueEnum;
+use consensus_billing::money::decimal;
+use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
+use node_api::page::{LIMIT_MAX, Page};
+
+/// A file format of charges.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ChargeFormat {
+    /// One row for each charge, with decimal amounts.
+    Csv,
+    /// An array of the API's charges.
+    Json,
+    /// CSV with the columns of FOCUS 1.2, the FinOps Foundation's format.
+    Focus,
+}
+
+/// A column's name, and its cell for a charge.
+pub(super) type Field = (&'static str, fn(&ChargeView) -> String);
+
+const CSV: &[Field] = &[
+    ("period", |it| it.period.clone()),
+    ("invoice", |it| optional(&it.invoice)),
+    ("kind", |it| kind(it).to_owned()),
+    ("provider", |it| text(&it.provider)),
+    ("buyer", |it| text(&it.buyer)),
+    ("project", |it| of_run(it, |run| optional(&run.project))),
+    ("receipt", |it| of_run(it, |run| run.receipt.clone())),
+    ("pool", |it| optional(&it.pool)),
+    ("class", |it| optional(&it.class)),
+    ("from", |it| it.from.clone()),
+    ("until", |it| it.until.clone()),
+    ("billed_ms", |it| of_run(it, |run| run.billed_ms.to_string())),
+    ("free_ms", |it| of_run(it, free_time)),
+    ("measure", |it| of_run(it, measure)),
+    ("measure_unit", |it| of_run(it, |run| optional(&run.measure_unit))),
+    ("amount", amount),
+    ("currency", |it| text(&it.currency)),
+    ("note", |it| of_run(it, |run| optional(&run.note))),
+];
+
+/// Puts an apostrophe before text that a spreadsheet might run as a formula. Other regions choose much of it.
+pub(super) fn text(text: &str) -> String {
+    if text.starts_with(|c: char| !c.is_alphanumeric()) { format!("'{text}") } else { text.to_owned() }
+}
+
+pub(super) fn optional(value: &Option<String>) -> String {
+    value.as_deref().map(text).unwrap_or_default()
+}
+
+/// Empty unless the charge is for a run.
+pub(super) fn of_run(charge: &ChargeView, cell: fn(&ChargedRun) -> String) -> String {
+    charge.run.as_ref().map(cell).unwrap_or_default()
+}
+
+pub(super) fn amount(charge: &ChargeView) -> String {
+    decimal(charge.amount_micro.into())
+}
+
+pub(super) fn measure(run: &ChargedRun) -> String {
+    run.measure_micro.map(|micro| decimal(micro.into())).unwrap_or_default()
+}
+
+/// As in `frozen=300 staging=12`.
+pub(super) fn free_time(run: &ChargedRun) -> String {
+    run.free_ms.iter().map(|(reason, ms)| format!("{reason}={ms}")).collect::<Vec<_>>().join(" ")
+}
+
+fn kind(charge: &ChargeView) -> &'static str {
+    match charge.kind {
+        ChargeKind::Usage => "usage",
+        ChargeKind::Correction => "correction",
+        ChargeKind::Adjustment => "adjustment",
+        ChargeKind::Rebate => "rebate",
+        ChargeKind::Tax => "tax",
+    }
+}
+
+fn csv(fields: &[Field], has_header: bool, charges: &[ChargeView]) -> anyhow::Result<Vec<u8>> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    if has_header {
+        writer.write_record(fields.iter().map(|(name, _)| name))?;
+    }
+    for charge in charges {
+        writer.write_record(fields.iter().map(|(_, cell)| cell(charge)))?;
+    }
+    Ok(writer.into_inner()?)
+}
+
+/// Writes the charges that `query` selects. Returns whether any of them has no invoice yet.
+pub(super) async fn export(
+    client: &Client,
+    query: Vec<(&str, Option<String>)>,
+    format: ChargeFormat,
+) -> Result<bool, CliError> {
+    let (mut token, mut separator, mut is_open) = (None, "", false);
+    loop {
+        let is_first = token.is_none();
+        let query = [query.clone(), vec![("limit", Some(LIMIT_MAX.to_string())), ("page_token", token)]].concat();
+        let page = client.get_as::<Page<ChargeView>>("/v1/charges", query).await?;
+        is_open |= page.items.iter().any(|charge| charge.invoice.is_none());
+        token = page.next_page_token.clone();
+        print_stream(&match format {
+            ChargeFormat::Csv => csv(CSV, is_first, &page.items)?,
+            ChargeFormat::Focus => csv(focus::FIELDS, is_first, &page.items)?,
+            ChargeFormat::Json => {
+                let mut out = String::from(if is_first { "[" } else { "" });
+                for (_, row) in page.rows() {
+                    out += &format!("{}\n{}", std::mem::replace(&mut separator, ","), terminal::json(&row.to_string()));
+                }
+                (out + if token.is_none() { "\n]\n" } else { "" }).into_bytes()
+            }
+        })?;
+        if token.is_none() {
+            return Ok(is_open);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn names_stay_text_and_amounts_stay_numbers() {
+        let (name, at) = ("=cmd|\"x\",y", "2026-01-31T16:00:00.250Z");
+        let charge = json!({
+            "kind": "correction", "period": "2026-02", "period_from": at, "period_until": at, "from": at, "until": at,
+            "invoice": name, "provider": name, "provider_member": "m2", "buyer": name, "buyer_member": "m1",
+            "pool": name, "class": name, "amount_micro": -1_500_000, "currency": name,
+            "run": {
+                "receipt": "T-1.m1.1", "task": "T", "project": name, "billed_ms": -1800, "free_ms": { "superseded": 1800 },
+                "kind": "task", "cpu_milli": 1000, "memory_bytes": 1, "chip_milli": 0, "note": name,
+            },
+        });
+        let charges: [ChargeView; 1] = [serde_json::from_value(charge).unwrap()];
+        let cells = |fields| {
+            let bytes = csv(fields, true, &charges).unwrap();
+            let row = csv::Reader::from_reader(&bytes[..]).into_records().next().unwrap().unwrap();
+            row.iter().map(str::to_owned).collect::<Vec<_>>()
+        };
+        for row in [cells(CSV), cells(focus::FIELDS)] {
+            assert!(row.iter().filter(|cell| cell.contains("cmd")).all(|cell| *cell == format!("'{name}")), "{row:?}");
+            assert!(row.contains(&format!("'{name}")) && row.contains(&"-1.500000".to_owned()), "{row:?}");
+        }
+        for cell in ["Correction", "-0.000500000", "2026-01-31T16:00:00Z", "2026-01-31T16:00:01Z"] {
+            assert!(cells(focus::FIELDS).contains(&cell.to_owned()), "{cell}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! `payment` and `netting`: records transfers of money, and proposes fewer of them.
+
+use super::{is_table, print_page, print_table, with_decimals};
+use crate::output::{Column, Kind, column, items, wide};
+use crate::{CliError, Context, Exit, ListArgs};
+use clap::{ArgGroup, Args, Subcommand};
+use consensus_billing::money::parse_micro;
+use node_api::billing::payment::{
+    NettingProposal, NewPayment, PaymentClaim, PaymentDirection, PaymentStatus, PaymentView,
+};
+
+const COLUMNS: &[Column] = &[
+    column("REFERENCE", "reference", Kind::Text),
+    column("PAYER", "payer", Kind::Text),
+    column("PAYEE", "payee", Kind::Text),
+    column("AMOUNT", "amount", Kind::Text),
+    column("CURRENCY", "currency", Kind::Text),
+    column("PAID", "paid_at", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    wide("COUNTERSIGNED", "countersigned", Kind::Text),
+];
+
+const PROPOSAL: &[Column] = &[
+    column("ID", "id", Kind::Text),
+    column("MEMBERS", "members", Kind::Text),
+    column("UNREACHABLE", "unreachable", Kind::Text),
+];
+
+const TRANSFERS: &[Column] = &[
+    column("PAYER", "payer", Kind::Text),
+    column("PAYEE", "payee", Kind::Text),
+    column("AMOUNT", "amount", Kind::Text),
+    column("CURRENCY", "currency", Kind::Text),
+];
+
+const MISMATCHES: &[Column] = &[column("REGIONS", "regions", Kind::Text), column("CURRENCY", "currency", Kind::Text)];
+
+/// Names a payment to this region.
+#[derive(Debug, Args)]
+pub struct ClaimArgs {
+    /// The payment's reference.
+    reference: String,
+    /// The region that paid.
+    #[arg(long, value_name = "REGION")]
+    from: String,
+}
+
+/// The `payment` subcommands.
+#[derive(Debug, Subcommand)]
+pub enum PaymentCommand {
+    /// Records a transfer that has taken place. One received counts at once, one sent when the payee confirms it.
+    #[command(group(ArgGroup::new("partner").required(true).args(["to", "from"])))]
+    #[command(after_help = "Example:\n  causeway payment record --to dalian --amount 12.50 --reference TX-1042")]
+    Record {
+        /// The region that this one paid.
+        #[arg(long, value_name = "REGION")]
+        to: Option<String>,
+        /// The region that paid this one.
+        #[arg(long, value_name = "REGION")]
+        from: Option<String>,
+        /// The amount.
+        #[arg(long, value_parser = parse_micro, allow_negative_numbers = true)]
+        amount: u64,
+        /// Its currency. Needed if the two regions have charges in several.
+        #[arg(long, value_name = "CODE")]
+        currency: Option<String>,
+        /// The bank's reference. A transfer that both parties record under one reference counts once.
+        #[arg(long, value_name = "TEXT")]
+        reference: String,
+        /// The day of the transfer, such as 2026-02-10. Default: today.
+        #[arg(long, value_name = "DAY")]
+        date: Option<String>,
+    },
+    /// As the payee, confirms a payment that the payer has recorded. This cannot be undone.
+    #[command(after_help = "Example:\n  causeway payment confirm TX-1042 --from beijing")]
+    Confirm(ClaimArgs),
+    /// As the payee, states that a payment has not arrived. It can still be confirmed later.
+    Reject(ClaimArgs),
+    /// Lists the recorded payments, the latest first.
+    #[command(after_help = "Example:\n  causeway payment list --state claimed")]
+    List {
+        /// Only payments to and from this region.
+        #[arg(long, value_name = "REGION")]
+        partner: Option<String>,
+        /// Only payments in this state.
+        #[arg(long, value_parser = ["claimed", "received", "rejected"])]
+        state: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+}
+
+/// The `netting` subcommands.
+#[derive(Debug, Subcommand)]
+pub enum NettingCommand {
+    /// Shows transfers that would settle the debts among the members with `billing.netting = true`. Changes nothing.
+    Propose,
+}
+
+/// Runs a subcommand of `payment`.
+pub async fn run(command: PaymentCommand, context: &Context) -> Result<Exit, CliError> {
+    let (client, output) = (context.client()?, &context.output);
+    let claim = |ClaimArgs { reference, from }| PaymentClaim { payer: from, reference };
+    let payment = match command {
+        PaymentCommand::List { partner, state, list } => {
+            let query = [list.query(), vec![("partner", partner), ("state", state)]].concat();
+            print_page(output, client.list("/v1/payments", query, list.all).await?, COLUMNS, "reference")?;
+            return Ok(Exit::Ok);
+        }
+        PaymentCommand::Record { to, from, amount, currency, reference, date } => {
+            let direction = if to.is_some() { PaymentDirection::Sent } else { PaymentDirection::Received };
+            let partner = to.or(from).unwrap_or_default();
+            let request = NewPayment { partner, direction, amount_micro: amount, currency, reference, paid_on: date };
+            client.post_as::<PaymentView>("/v1/payments", &request).await?
+        }
+        PaymentCommand::Confirm(args) => client.post_as("/v1/payments:confirm", &claim(args)).await?,
+        PaymentCommand::Reject(args) => client.post_as("/v1/payments:reject", &claim(args)).await?,
+    };
+    output.one(&with_decimals(output, payment.json.clone()), COLUMNS, "reference")?;
+    if payment.state == PaymentStatus::Claimed {
+        output.say(format!("it counts once {} has confirmed it", payment.payee));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Runs a subcommand of `netting`.
+pub async fn run_netting(command: NettingCommand, context: &Context) -> Result<Exit, CliError> {
+    let (NettingCommand::Propose, output) = (command, &context.output);
+    let proposal = context.client()?.get_as::<NettingProposal>("/v1/netting", Vec::new()).await?;
+    output.one(&proposal.json, PROPOSAL, "id")?;
+    print_table(output, "Debts", items(&proposal.json["debts"]), TRANSFERS)?;
+    print_table(output, "Transfers that settle them", items(&proposal.json["transfers"]), TRANSFERS)?;
+    if !proposal.mismatches.is_empty() {
+        print_table(output, "Left out, because their figures differ", items(&proposal.json["mismatches"]), MISMATCHES)?;
+    }
+    if is_table(output) && !proposal.debts.is_empty() {
+        output.say("once all transfers are made, the payee of each debt records that debt as paid:");
+        output.say(format!("  causeway payment record --from PAYER --amount AMOUNT --reference {}", proposal.id));
+    }
+    Ok(Exit::Ok)
+}
