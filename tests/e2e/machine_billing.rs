@@ -88,6 +88,8 @@ async fn machines_and_reservations_are_charged_to_their_project() {
     let shown = ["kind", "billed_ms", "amount_micro"].map(|field| &expired[field]);
     assert_eq!(json!(shown), json!(["reservation", 1000, 401_000_u64.div_ceil(3600)]));
 
+    // The sale is posted after the purchase.
+    get_when(&admin, "/v1/receipts?side=provider&state=confirmed", |page| items(page).len() == 5).await;
     let all = items(&admin.get("/v1/receipts", vec![]).await.unwrap());
     let total: i64 = all.iter().map(|receipt| receipt["amount_micro"].as_i64().unwrap()).sum();
     assert_eq!(all.len(), 5, "the failed machine has no receipt");
