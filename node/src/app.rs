@@ -30,6 +30,8 @@ use node_api::node_file::{NodeFile, Published};
 use node_artifacts::projects::ProjectArtifacts;
 use node_audit::{Audit, AuditParts};
 use node_backup::Checkpoints;
+use node_billing::budgets::{Budgets, StoredBudgets};
+use node_billing::tariffs::{StoredTariffs, TariffService};
 use node_config::NodeConfig;
 use node_http::server::HttpServer;
 use node_http::state::{AppState, DiskReady, Services};
@@ -256,9 +258,13 @@ impl Node {
             tasks: tasks.clone(),
         };
         let observer = config.billing.enabled.then(|| billing_inbox.clone() as _);
-        let placement = Placement::start_observed(placement_parts, observer)
+        let tariffs = StoredTariffs::load(&records, &billing_inbox).context("reading the tariffs")?;
+        let budgets = StoredBudgets::load(&records).context("reading the budgets")?;
+        let settings = [tariffs.settings(), budgets.settings()].concat();
+        let placement = Placement::start_observed(placement_parts, observer, settings)
             .await
             .context("starting task placement and execution")?;
+        let tariffs = TariffService::new(tariffs, &config, &placement.negotiation, &placement.members, &billing_inbox);
         let (me, federation, key) = (membership.member, membership.federation.id, identity.signing_key().clone());
         let billing_parts = node_billing::BillingParts {
             config: &config,
@@ -332,6 +338,8 @@ impl Node {
         });
         let intake = intake.context("reading pools and partners")?;
         tasks.spawn(intake.clone().run(stop.clone()));
+        let budgets = Budgets::open(budgets, &accounts, &placement.negotiation, access.authority(), &alerts).await;
+        tasks.spawn(budgets.clone().run(stop.clone()));
         let raised = alerts.clone();
         tasks.spawn(settlements.clone().watch(move |event| raised.raise(event), stop.clone()));
         let raised = alerts.clone();
@@ -384,6 +392,8 @@ impl Node {
         extensions.insert(tickets.clone());
         extensions.insert::<Arc<dyn TicketAuthority>>(tickets.clone());
         extensions.insert(quotas);
+        extensions.insert(tariffs);
+        extensions.insert(budgets);
         extensions.insert(placement.pools.clone());
         if let Some(sso) = node_access::Sso::new(&config.oidc, &access)? {
             extensions.insert(sso);

@@ -6,9 +6,10 @@ use crate::change::Change;
 use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Source, Transfer};
 use crate::month::{Month, MonthKey};
 use crate::payment::{PaymentKey, SignedPayment};
-use crate::period::Period;
+use crate::period::{Calendar, Period};
 use crate::receipt::Receipt;
 use crate::run::{Purchase, Run, Sale, Side};
+use crate::spending::{Shares, Spending, Totals};
 use crate::statement::Item;
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use consensus_core::time::Timestamp;
@@ -46,10 +47,11 @@ struct Derived {
     awaits: Option<MemberId>,
     position: Vec<Transfer>,
     agreed: Option<Receipt>,
+    spent: Shares,
 }
 
 impl Derived {
-    fn of(run: &Run) -> Self {
+    fn of(run: &Run, spent: &Totals) -> Self {
         let is_disputed = run.receipts().is_disputed();
         Self {
             exists: true,
@@ -58,6 +60,7 @@ impl Derived {
             awaits: run.awaits(),
             position: run.position(),
             agreed: run.receipts().agreed().cloned(),
+            spent: spent.shares(run),
         }
     }
 }
@@ -73,6 +76,7 @@ pub(crate) struct Book<S> {
     /// Rows that were read since the last commit.
     loaded: Vec<Key>,
     balances: BTreeMap<BalanceKey, Balance>,
+    spent: Totals,
     pub months: BTreeMap<MonthKey, Month>,
     /// Months that changed since the last commit, with their position then.
     changed_months: BTreeMap<MonthKey, Vec<Transfer>>,
@@ -90,7 +94,7 @@ pub(crate) struct Book<S> {
 }
 
 impl<S: Store> Book<S> {
-    pub fn open(me: MemberId, store: S) -> Result<Self, ReadError> {
+    pub fn open(me: MemberId, store: S, calendar: Calendar) -> Result<Self, ReadError> {
         let state: State =
             store.get(Table::State, &[])?.map(|row| store::decode(&row)).transpose()?.unwrap_or_default();
         let mut runs = BTreeMap::new();
@@ -110,6 +114,7 @@ impl<S: Store> Book<S> {
             loaded: Vec::new(),
             changes: Vec::new(),
             balances: store::balances(&store)?,
+            spent: Totals::open(&store, calendar)?,
             months,
             changed_months: BTreeMap::new(),
             open_sales: BTreeSet::new(),
@@ -158,7 +163,7 @@ impl<S: Store> Book<S> {
 
     fn edit(&mut self, key: Key) -> Option<&mut Run> {
         let run = self.runs.get_mut(&key)?;
-        self.changed.entry(key).or_insert_with(|| Derived::of(run));
+        self.changed.entry(key).or_insert_with(|| Derived::of(run, &self.spent));
         Some(run)
     }
 
@@ -188,6 +193,12 @@ impl<S: Store> Book<S> {
         let (first, last) = store::keys_of(task);
         let live = self.runs.range(first..=last).filter(|(key, run)| key.1 == Side::Buyer && run.is_live());
         live.map(|(key, _)| key.0).collect()
+    }
+
+    /// What the projects have spent, including the changes since the last commit.
+    pub fn spending(&mut self, now: Timestamp) -> Spending {
+        self.stage();
+        self.spent.with_open(self.live(Side::Buyer).filter_map(|run| Some((run, self.purchase(run)?))), now)
     }
 
     /// The last month that is closed with a partner. All earlier ones are closed too.
@@ -224,7 +235,8 @@ impl<S: Store> Book<S> {
     pub fn stage(&mut self) {
         for (key, before) in std::mem::take(&mut self.changed) {
             let Some(run) = self.runs.get(&key) else { continue };
-            let after = Derived::of(run);
+            let after = Derived::of(run, &self.spent);
+            self.spent.replace(&before.spent, &after.spent);
             let value = Some(store::encode(run));
             self.writes.push(Write { table: Table::Runs, key: store::key_bytes(&[], key), value });
             index(&mut self.state, key, run, (&before, &after), &mut self.writes);
@@ -289,6 +301,7 @@ impl<S: Store> Book<S> {
             }
         }
         let mut writes = std::mem::take(&mut self.writes);
+        writes.extend(self.spent.take_writes());
         let mut entries = Vec::new();
         for (source, at, transfer) in self.transfers.drain(..) {
             self.state.entries += 1;

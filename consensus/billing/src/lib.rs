@@ -11,11 +11,12 @@
 //! Agreed receipts add up to a [`month::Month`] for each partner. A [`statement::Statement`] that both sign closes it,
 //! and is settled by [`payment`]s.
 //!
-//! Billing only observes placement ([`Observation`]) and has no way to affect it. A run in the buyer's own region is a
+//! Billing only observes placement ([`Observation`]); [`tariff`]s and [`budget`]s reach it as settings. A run in the buyer's own region is a
 //! sale and a purchase at one node, and takes the same path.
 
 pub mod allocation;
 mod book;
+pub mod budget;
 mod buyer;
 pub mod change;
 mod check;
@@ -37,8 +38,10 @@ pub mod receipt;
 pub mod run;
 mod seller;
 mod settlement;
+pub mod spending;
 pub mod statement;
 pub mod store;
+pub mod tariff;
 #[cfg(test)]
 mod tests;
 

@@ -14,7 +14,9 @@ use crate::receipt::{Batch, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Ver
 use crate::run::Side;
 use crate::seller::Seller;
 use crate::settlement::{self, Settlement, SettlementConfig};
+use crate::spending::Spending;
 use crate::store::{ReadError, Store, Write};
+use crate::tariff::Tariffs;
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
@@ -168,7 +170,10 @@ pub struct Billing<S> {
 impl<S: Store> Billing<S> {
     /// Loads the open runs and the balances.
     pub fn open(identity: Identity, config: Config, store: S) -> Result<Self, ReadError> {
-        let (book, settlement) = (Book::open(identity.me, store)?, Settlement::new(config.settlement.clone()));
+        let (book, settlement) = (
+            Book::open(identity.me, store, config.settlement.calendar.clone())?,
+            Settlement::new(config.settlement.clone()),
+        );
         let (seller, buyer) = (Seller::new(identity.me, config.clone()), Buyer { me: identity.me, config });
         Ok(Self { identity, book, seller, buyer, settlement, allocations: Allocations::default(), replies: Vec::new() })
     }
@@ -340,6 +345,16 @@ impl<S: Store> Billing<S> {
     /// As the payee, confirms or rejects a payment that the payer has recorded.
     pub fn decide_payment(&mut self, now: Timestamp, key: &PaymentKey, is_received: bool) -> Result<(), SettleError> {
         payment::decide(&mut self.book, &self.identity, key, is_received).map(|()| self.settlement.send_at(now))
+    }
+
+    /// Replaces the tariffs whose rebates new statements grant.
+    pub fn set_tariffs(&mut self, tariffs: Tariffs) {
+        self.settlement.tariffs = tariffs;
+    }
+
+    /// What the projects have spent up to `now`.
+    pub fn spending(&mut self, now: Timestamp) -> Spending {
+        self.book.spending(now)
     }
 
     /// Checkpoints the meters, issues interim receipts and repeats unanswered ones.

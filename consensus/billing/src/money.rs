@@ -18,6 +18,14 @@ impl Currency {
         Self(if code.is_empty() { "XXX" } else { code }.into())
     }
 
+    /// Reads a code that a user has typed.
+    pub fn parse(code: &str) -> Result<Self, &'static str> {
+        let is_code = code.len() == 3 && code.bytes().all(|byte| byte.is_ascii_alphabetic());
+        is_code
+            .then(|| Self::new(&code.to_ascii_uppercase()))
+            .ok_or("expected the three letters of an ISO 4217 code, such as CNY")
+    }
+
     /// The code.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -12,6 +12,7 @@ use crate::receipt::Message;
 use crate::run::Side;
 use crate::statement::{Party, Refusal, Response, SignedStatement, Statement};
 use crate::store::Store;
+use crate::tariff::Tariffs;
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 
@@ -41,6 +42,7 @@ pub struct SettlementConfig {
 
 pub(crate) struct Settlement {
     config: SettlementConfig,
+    pub tariffs: Tariffs,
     /// Verified proposals. They are answered at the commit, when the totals include all earlier inputs.
     proposals: Vec<SignedStatement>,
     retry_at: Timestamp,
@@ -49,7 +51,13 @@ pub(crate) struct Settlement {
 
 impl Settlement {
     pub fn new(config: SettlementConfig) -> Self {
-        Self { config, proposals: Vec::new(), retry_at: Timestamp(0), pause_ms: RETRY_MS.0 }
+        Self {
+            config,
+            tariffs: Tariffs::default(),
+            proposals: Vec::new(),
+            retry_at: Timestamp(0),
+            pause_ms: RETRY_MS.0,
+        }
     }
 
     /// Sends what is outstanding at `at`, and restarts the backoff.
@@ -118,14 +126,18 @@ impl Settlement {
 
     fn draft(&self, me: MemberId, key: MonthKey, month: &Month, issued_at: Timestamp) -> Statement {
         let config = &self.config;
+        let (span, mut summary) = (config.calendar.start(key.period)..config.calendar.end(key.period), month.summary());
+        if key.partner != me {
+            self.tariffs.grant_rebates(&mut summary.lines, &span);
+        }
         Statement {
             provider: me,
             buyer: key.partner,
             period: key.period,
             time_zone: config.calendar.0.iana_name().unwrap_or("UTC").into(),
-            from: config.calendar.start(key.period),
-            until: config.calendar.end(key.period),
-            summary: month.summary(),
+            from: span.start,
+            until: span.end,
+            summary,
             tax_ppm: if key.partner == me { 0 } else { config.tax_ppm },
             issuer: config.party.clone(),
             issued_at,

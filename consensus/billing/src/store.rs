@@ -43,6 +43,8 @@ pub enum Table {
     Payments,
     /// Machines and reservations; see [`crate::allocation`].
     Allocations,
+    /// The cost of ended purchases, by project, currency and month.
+    Spending,
 }
 
 /// A failure to read or decode a row.
@@ -208,7 +210,7 @@ pub fn charged_runs(
     Ok(runs)
 }
 
-fn all<K: DeserializeOwned + Ord, V: DeserializeOwned>(
+pub(crate) fn all<K: DeserializeOwned + Ord, V: DeserializeOwned>(
     store: &impl Store,
     table: Table,
 ) -> Result<BTreeMap<K, V>, ReadError> {

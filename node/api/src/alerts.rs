@@ -53,8 +53,8 @@ pub struct AlertView {
     pub id: u64,
     /// The region whose node raised it.
     pub region: String,
-    /// `password_guessing`, `password_spraying`, `token_guessing`, `id_enumeration`, `denial_burst` or `new_network`.
-    /// Later releases may add kinds.
+    /// `password_guessing`, `password_spraying`, `token_guessing`, `id_enumeration`, `denial_burst`, `new_network`,
+    /// `budget_warning`, `budget_used_up` or `budget_currency`. Later releases may add kinds.
     #[schema(example = "password_guessing")]
     pub kind: String,
     /// Whether it has been acknowledged.

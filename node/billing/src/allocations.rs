@@ -7,7 +7,7 @@ use consensus_billing::Observation;
 use consensus_billing::allocation::{self, Allocation, Event, Order, Stage};
 use consensus_core::operation::{ObservedState, OperationRecord, Verb};
 use consensus_core::time::Timestamp;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::TaskId;
 use cpi::resource::{PriceList, Quantity};
 use futures::StreamExt as _;
 use node_api::access::Owner;
@@ -28,7 +28,6 @@ const RETRY: Duration = Duration::from_secs(1);
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) struct AllocationWatch {
-    pub me: MemberId,
     pub inbox: Arc<Inbox>,
     pub store: NodeStore,
     pub operations: Arc<OperationService>,
@@ -75,11 +74,15 @@ impl AllocationWatch {
         }
     }
 
-    /// The current prices of this region's pools. A pool whose plugin has not started has its configured prices.
+    /// The prices for new allocations. A pool whose plugin has not started has its configured prices.
     async fn prices(&self) -> Result<BTreeMap<String, PriceList>, Error> {
         let configured = self.operations.plugins.backends().pools().into_iter().map(|pool| (pool.name, pool.price));
-        let offered = self.negotiation.pools().await?.into_iter().filter(|pool| pool.member == self.me);
-        Ok(configured.chain(offered.map(|pool| (pool.digest.name.to_string(), pool.digest.price))).collect())
+        let offered = self.negotiation.inspect(|machine| {
+            let provider = machine.provider();
+            let pools = provider.book().specs();
+            pools.map(|pool| (pool.name.clone(), provider.open_ended_price(pool, now()))).collect::<Vec<_>>()
+        });
+        Ok(configured.chain(offered.await?).collect())
     }
 
     async fn poll(&self) {

@@ -81,7 +81,7 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
     let accounts =
         Accounts { me, federation, store: store.clone(), members: members.clone(), inbox: Arc::clone(&inbox) };
     let (negotiation, operations) = (parts.negotiation, parts.operations);
-    let allocations = AllocationWatch { me, inbox: Arc::clone(&inbox), store: store.clone(), operations, negotiation };
+    let allocations = AllocationWatch { inbox: Arc::clone(&inbox), store: store.clone(), operations, negotiation };
     let is_enabled = section.enabled;
     let run = async move {
         if is_enabled {
@@ -224,6 +224,8 @@ impl Driver {
                     Err(error) => tracing::warn!(member = %from, %error, "failed to decode a billing message"),
                 }
             }
+            Input::Tariffs(tariffs) => self.billing.set_tariffs(tariffs),
+            Input::Spending(reply) => drop(reply.send(self.billing.spending(now()))),
             Input::Decided(decision, reply) => {
                 let result = match decision {
                     Decision::Correct(run, amount, note) => self.billing.correct(now(), run, amount, &note),

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use consensus_billing::money::Money;
 use consensus_billing::payment::{Payment, PaymentKey};
 use consensus_billing::period::Period;
+use consensus_billing::spending::Spending;
+use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Observation, SettleError};
 use consensus_core::negotiation::{Attempt, Record, Restored, RunNotice};
 use consensus_core::time::Timestamp;
@@ -36,6 +38,8 @@ pub(crate) enum Input {
     Observed(Timestamp, Observation),
     Frame(MemberId, Bytes),
     Decided(Decision, Reply),
+    Tariffs(Tariffs),
+    Spending(oneshot::Sender<Spending>),
 }
 
 #[derive(Default)]

@@ -8,12 +8,15 @@
 //! Placement only appends to the inbox, so a slow or failed driver cannot delay or fail a task.
 
 mod allocations;
+pub mod budgets;
 mod driver;
 mod inbox;
 pub mod routes;
+mod rows;
 mod service;
 mod settlement;
 mod store;
+pub mod tariffs;
 
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;

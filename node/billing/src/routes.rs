@@ -30,6 +30,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(balances))
         .routes(routes!(entries))
         .merge(crate::settlement::routes::router())
+        .merge(crate::tariffs::routes::router())
+        .merge(crate::budgets::routes::router())
 }
 
 /// Filters and paging for the list of receipts.

@@ -169,9 +169,7 @@ impl Accounts {
         let mut totals: BTreeMap<Currency, CostView> = BTreeMap::new();
         for (key, row) in self.runs_of(task).map_err(internal)? {
             let (Run::Purchase(bought), Some(view)) = (&row, self.view(key.0, &row)) else { continue };
-            let agreed = bought.receipts.agreed().map(|receipt| receipt.amount.clone());
-            let estimate = bought.estimate(now()).filter(|_| !bought.receipts.is_closed());
-            let Some(amount) = agreed.iter().chain(&estimate).max_by_key(|amount| amount.micro()) else { continue };
+            let Some(amount) = bought.cost(now()) else { continue };
             let total = totals.entry(amount.currency().clone()).or_insert_with(|| CostView {
                 amount_micro: 0,
                 agreed_micro: 0,

@@ -36,6 +36,7 @@ fn id_of(table: Table) -> consensus_store::Table {
         Table::Months => tables::BILLED_MONTHS,
         Table::Charges => tables::MONTH_RUNS,
         Table::Payments => tables::PAYMENTS,
+        Table::Spending => tables::PROJECT_SPENDING,
     }
 }
 

@@ -155,7 +155,7 @@ pub async fn run(command: QuotaCommand, context: &Context) -> Result<Exit, CliEr
 }
 
 /// The project of the environment, or else the caller's only project, or else the default one.
-async fn own_project(context: &Context, client: &Client) -> Result<String, CliError> {
+pub(crate) async fn own_project(context: &Context, client: &Client) -> Result<String, CliError> {
     if let Some(project) = context.project() {
         return Ok(project);
     }

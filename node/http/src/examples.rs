@@ -91,6 +91,11 @@ pub fn request(operation: &str) -> Option<Value> {
         "members_rotate_keys" => json!({ "signing_key": DIGEST.trim_start_matches("sha256:") }),
         "members_set_policy" => json!({ "admission_approvals": 1 }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
+        "tariffs_set" => json!({
+            "text": "name = 'standard'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2027-01-01\n\
+                [price]\ncpu_core_hour = 0.12\nmemory_gib_hour = 0.02\nchip_hour = 28\n",
+        }),
+        "budgets_set" => json!({ "limit_micro": 5_000_000_000_u64, "hard": true }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
         "pools_signal" => json!({ "carbon_g_per_kwh": 320, "chip_hour_micro": 25_000_000 }),
         "pools_define" => json!({ "definition": {

@@ -146,13 +146,14 @@ fn owner_of(federation: Federation, me: MemberId) -> String {
 impl Placement {
     /// Starts all parts and spawns their background tasks.
     pub async fn start(parts: PlacementParts) -> Result<Self, StartPlacementError> {
-        Self::start_observed(parts, None).await
+        Self::start_observed(parts, None, Vec::new()).await
     }
 
-    /// Like [`Self::start`], and reports leases and tasks to `observer`.
+    /// Like [`Self::start`], and reports leases and tasks to `observer`. The negotiator starts with `settings`.
     pub(crate) async fn start_observed(
         parts: PlacementParts,
         observer: Option<Arc<dyn RunObserver>>,
+        mut settings: Vec<Input>,
     ) -> Result<Self, StartPlacementError> {
         let PlacementParts { config, me, mesh, stop, tasks, .. } = &parts;
         let backends = Backends::new(config.pools.clone());
@@ -200,7 +201,8 @@ impl Placement {
             seed: rand::random(),
             stop: stop.clone(),
         };
-        let (negotiation, own_digests, driver) = negotiation::start_restricted(negotiation_parts, restrictions)?;
+        settings.push(Input::Restrict(restrictions));
+        let (negotiation, own_digests, driver) = negotiation::start_with(negotiation_parts, settings)?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));
         let (operations, operations_driver) = operations::start(OperationParts {
             rows: OperationRows::new(parts.records.clone()),

@@ -139,6 +139,12 @@ enum Command {
     /// Statistics over time: capacity, tasks, usage, cost.
     #[command(subcommand)]
     Report(node_cli::report::ReportCommand),
+    /// Prices of this region's pools by date, time of day and partner: set, list, get, delete, test.
+    #[command(subcommand)]
+    Tariff(node_cli::billing::tariff::TariffCommand),
+    /// Limits on what projects spend: set, list, get, delete.
+    #[command(subcommand)]
+    Budget(node_cli::billing::budget::BudgetCommand),
     /// The replicated registry: status, snapshot, inspect, verify, restore, recover.
     #[command(subcommand)]
     Registry(registry::RegistryCommand),
@@ -247,6 +253,8 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Token(command) => block_on(token::run(command, context)),
         Command::Report(command) => block_on(node_cli::report::run(command, context)),
         Command::Receipt(command) => block_on(node_cli::billing::receipt::run(command, context)),
+        Command::Tariff(command) => block_on(node_cli::billing::tariff::run(command, context)),
+        Command::Budget(command) => block_on(node_cli::billing::budget::run(command, context)),
         Command::Ledger(command) => block_on(node_cli::billing::ledger::run(command, context)),
         Command::Statement(command) => block_on(node_cli::billing::statement::run(command, context)),
         Command::Invoice(command) => block_on(node_cli::billing::invoice::run(command, context)),

@@ -52,6 +52,10 @@ tables! {
     BILLING_STATE = b'6';
     /// The metered machines and reservations.
     ALLOCATIONS = b'm';
+    /// Pools' tariffs and projects' budgets.
+    TARIFFS_AND_BUDGETS = b'7';
+    /// The cost of each project's ended runs, by currency and month.
+    PROJECT_SPENDING = b'8';
     /// The totals and the statement of each month with each partner.
     BILLED_MONTHS = b's';
     /// The index of billed runs, by month.

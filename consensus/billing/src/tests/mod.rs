@@ -1,6 +1,7 @@
 //! Tests of metering, the exchange and the ledger in a simulated federation.
 
 mod allocations;
+mod budgets;
 mod disputes;
 mod months;
 mod random;

@@ -12,6 +12,7 @@ use crate::proof::{Role, Tree};
 use crate::receipt::{Batch, Ground, Message, Receipt};
 use crate::run::Side;
 use crate::statement::{Refusal, Response, SignedStatement, Statement};
+use crate::tariff::{Tariff, Tariffs};
 use crate::{DAY_MS, ReceiveError, SettleError, store};
 use consensus_core::time::Timestamp;
 
@@ -326,5 +327,22 @@ fn debts_offset_each_other_and_payments_count_once_the_payee_signs() {
     forged.sign(&identity(0));
     forged.payee = forged.payer;
     assert!(matches!(world.deliver(0, 1, &Message::Payment(Box::new(forged))), Err(ReceiveError::Signature(_))));
+    world.audit();
+}
+
+#[test]
+fn a_statement_grants_the_tariffs_volume_rebate() {
+    let mut world = before_month_end(0, 60_000);
+    let file = "name = 'a'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2026-01-01\n\
+        price = { cpu_core_hour = 3.6, memory_gib_hour = 0, chip_hour = 0 }\n\
+        rebate = [{ above_per_month = 0.004, percent = 50 }]";
+    let mut tariffs = Tariffs::default();
+    tariffs.set(Tariff::parse(file, &Calendar::default().0).unwrap()).unwrap();
+    world.nodes[1].billing.set_tariffs(tariffs);
+    let deal = run_for(&mut world, 1, 10_000);
+    close(&mut world, 1, 1);
+    // Half of 6,000 is returned, and the rest is taxed at 6 %.
+    assert_eq!(closed(&world, deal, 1), (10_000, 7_420));
+    assert_eq!(world.balance(0, Account::Partner(member(1))), -7_420);
     world.audit();
 }

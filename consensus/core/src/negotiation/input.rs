@@ -5,8 +5,9 @@ use super::digest::Digest;
 use super::external::Scores;
 use super::message::{Attempt, Message};
 use super::need::{Need, Preferences};
+use super::origin::spending::Allowance;
 use super::outcome::RunOutcome;
-use super::provider::{OwnPool, Restrictions, Signal};
+use super::provider::{OwnPool, PriceSchedule, Restrictions, Signal};
 use super::quota::Quota;
 use bytes::Bytes;
 use cpi::dictionary::Dictionary;
@@ -230,4 +231,10 @@ pub enum Input {
     ProjectQuota(String, Quota),
     /// Replaces the quota of an origin at this provider.
     PartnerQuota(MemberId, Quota),
+    /// Replaces or removes the tariffs of a local pool.
+    PriceSchedule(String, Option<Arc<dyn PriceSchedule>>),
+    /// Replaces or removes the restriction that a project's hard budgets put on placement.
+    Allowance(String, Option<Allowance>),
+    /// Like `Plan`, within the allowance of a project.
+    ProjectPlan(String, Box<PlanRequest>),
 }

@@ -77,12 +77,13 @@ pub use need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, Preferences, VARIANTS_MAX, Va
 pub use negotiator::Negotiator;
 pub use origin::OriginStats;
 pub use origin::queueing::QueuePlace;
+pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
 pub use origin::task::Expected;
 pub use outcome::{EndedRun, FileRef, RunOutcome};
 pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
-pub use provider::{OwnPool, ProviderStats, Restrictions, Signal};
+pub use provider::{OwnPool, PriceSchedule, ProviderStats, QuoteRequest, Restrictions, Signal};
 pub use quota::{Quota, Usage};
 pub use ranking::question::Question;
 pub use ranking::rank::{Ranking, rank};

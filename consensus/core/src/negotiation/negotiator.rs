@@ -112,7 +112,8 @@ impl Negotiator {
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
             }
-            Input::Plan(request) => origin.plan(now, *request, out),
+            Input::Plan(request) => origin.plan(now, None, *request, out),
+            Input::ProjectPlan(project, request) => origin.plan(now, Some(&project), *request, out),
             Input::Cancel { task, principal } => {
                 let principal = requester(&principal, self.me);
                 if origin.has(task) {
@@ -172,6 +173,8 @@ impl Negotiator {
             Input::Evict { task, why } => provider.evict(now, task, &why, out),
             Input::ProjectQuota(project, quota) => origin.set_quota(&project, quota),
             Input::PartnerQuota(member, quota) => provider.set_quota(member, quota),
+            Input::PriceSchedule(pool, schedule) => provider.set_schedule(now, pool, schedule),
+            Input::Allowance(project, allowance) => origin.set_allowance(&project, allowance),
             Input::Woke => provider.woke(now),
             Input::Run(attempt, notice) => provider.run(now, attempt, notice, out),
             Input::Fetched { attempt, result } => origin.fetched(now, attempt, result, out),
@@ -278,6 +281,11 @@ impl Negotiator {
     /// The limit of a project that would keep a new task from starting now.
     pub fn quota_obstacle(&self, project: &str, need: &Need) -> Option<Reason> {
         self.origin.quota_obstacle(project, need)
+    }
+
+    /// Why a project's budgets do not allow something new at this price.
+    pub fn budget_refusal(&self, project: &str, currency: &str, price_hour_micro: u64) -> Option<Reason> {
+        self.origin.budget_refusal(project, currency, price_hour_micro)
     }
 
     /// The quota or reservation at this origin that a waiting task is held back by, with current figures.

@@ -1,10 +1,12 @@
 //! Receipts, costs and the ledger. Amounts are integer millionths of their currency.
 
+pub mod budgets;
 mod evidence;
 pub mod invoice;
 mod measure;
 pub mod payment;
 pub mod statement;
+pub mod tariffs;
 
 pub use evidence::{EvidenceError, Parties, parse_receipt_id, receipt_id};
 pub use measure::{FiguresView, MeasureView};

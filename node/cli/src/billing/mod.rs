@@ -1,5 +1,6 @@
 //! The verbs of billing and settlement, and the cost in `task status`.
 
+pub mod budget;
 mod charges;
 mod export;
 mod focus;
@@ -9,6 +10,7 @@ mod measure;
 pub mod payment;
 pub mod receipt;
 pub mod statement;
+pub mod tariff;
 
 use crate::task::failover::TaskClient;
 use crate::{CliError, Column, Exit, Format, Output, Reply};

@@ -389,6 +389,9 @@ async fn plan(context: &Context, file: &str) -> Result<Exit, CliError> {
     let client = context.client()?;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
     show_plan(&context.output, &plan)?;
+    if let Some(offer) = plan.offers.iter().find(|offer| offer.chosen && plan.feasible) {
+        context.output.say(show::cost_text(&spec, offer));
+    }
     if plan.feasible {
         context.output.next(format!("causeway task run {file} --plan {}", plan.id));
     }

@@ -3,7 +3,8 @@
 use crate::exit::CliError;
 use crate::output::{Column, Kind, Output, column, wide};
 use node_api::tasks::{
-    CandidateView, ClauseCount, ExplainView, LearnedView, OfferView, PlanView, QueueView, RunView, TaskView, TermsView,
+    CandidateView, ClauseCount, ExplainView, LearnedView, OfferView, PlanView, QueueView, ReasonView, RunView,
+    TaskView, TermsView,
 };
 use serde_json::{Value, json};
 
@@ -13,6 +14,7 @@ pub(crate) const OFFERS: &[Column] = &[
     column("POOL", "pool", Kind::Text),
     column("CLASS", "class", Kind::Text),
     column("PRICE/H", "price", Kind::Text),
+    column("MAX COST", "cost_max", Kind::Text),
     column("START IN", "start_in_ms", Kind::Millis),
     column("FIRMNESS", "firmness", Kind::Text),
     column("RTT", "rtt_ms", Kind::Millis),
@@ -56,10 +58,13 @@ pub(crate) fn plan_text(output: &Output, plan: &PlanView) -> Result<String, CliE
         out.push_str(&format!("Regions not asked because enough better ones were: {}\n", plan.unasked));
     }
     let (id, took, held) = (&plan.id, plan.took_ms, plan.held_for_s);
+    let is_project_limit = |reason: &&ReasonView| {
+        reason.code == "quota_exceeded" || (reason.code == "budget_exceeded" && reason.detail.contains("project "))
+    };
     let line = if plan.feasible {
         let take = format!("To run it as planned: causeway task run FILE --plan {id}");
         format!("\nPlan {id}: would place, decided in {took} ms, held for {held} s\n{take}\n")
-    } else if let Some(quota) = plan.reason.as_ref().filter(|reason| reason.code == "quota_exceeded") {
+    } else if let Some(quota) = plan.reason.as_ref().filter(is_project_limit) {
         format!("\nPlan {id}: the task would not start now: {}. {}\n", quota.detail, quota.next_step)
     } else {
         let (why, next) = plan.reason.as_ref().map_or(("", ""), |reason| (&reason.sentence, &reason.next_step));
@@ -69,10 +74,24 @@ pub(crate) fn plan_text(output: &Output, plan: &PlanView) -> Result<String, CliE
     Ok(out)
 }
 
+/// States the most that a task can cost at an offer's price. A run that is repeated for its exit code is charged too.
+pub(crate) fn cost_text(task: &cpi::task::TaskSpec, offer: &OfferView) -> String {
+    let runs = if task.retry.on_exit.is_empty() { 1 } else { task.retry.max_attempts.max(1) };
+    let all = offer.cost_max_micro.saturating_mul(runs.into());
+    let most = task.budget.as_ref().map_or(all, |budget| all.min(budget.amount_minor.saturating_mul(10_000)));
+    let why = match runs {
+        1 => "if it runs for its `max_runtime`".to_owned(),
+        _ if most < all => "which is its `budget`".to_owned(),
+        _ => format!("if it makes all {runs} attempts at this price"),
+    };
+    format!("the task costs at most {}, {why}", price(most, &offer.currency))
+}
+
 fn offer_row(offer: &OfferView) -> Value {
     let mut row = json!(offer);
     row["mark"] = json!(if offer.chosen { "*" } else { " " });
     row["price"] = json!(price(offer.price_hour_micro, &offer.currency));
+    row["cost_max"] = json!(price(offer.cost_max_micro, &offer.currency));
     row
 }
 

@@ -291,6 +291,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/alerts/{id}/acknowledge",
     "/v1/quotas/projects/{project}",
     "/v1/quotas/partners/{member}",
+    "/v1/tariffs/{tariff}",
+    "/v1/budgets/{project}/{currency}/{span}",
     "/v1/region/cordon",
     "/v1/region/uncordon",
     "/v1/region/drain",

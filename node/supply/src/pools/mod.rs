@@ -79,6 +79,20 @@ impl PoolService {
         Ok(InventoryView { pool: view, runs: runs.collect() })
     }
 
+    /// Why the hard budgets of `project` allow no further machine or reservation, in `pool` if that is known.
+    pub(crate) async fn budget_refusal(
+        &self,
+        project: String,
+        pool: Option<String>,
+    ) -> Result<Option<cpi::reason::Reason>, HandleError> {
+        let refusal = self.negotiation.inspect(move |machine| {
+            let spec = machine.provider().book().specs().find(|spec| Some(&spec.name) == pool.as_ref());
+            let currency = spec.map_or("", |spec| &spec.price.currency);
+            machine.budget_refusal(&project, currency, u64::from(!currency.is_empty()))
+        });
+        refusal.await
+    }
+
     async fn own(&self, pool: &str) -> Result<PoolView, PoolError> {
         let pools = self.list(true).await?;
         let known = || pools.iter().map(|p| p.name.clone()).collect();

@@ -3,6 +3,7 @@
 
 use crate::operations::TOKEN_BYTES_MIN;
 use crate::operations::service::OperationService;
+use crate::pools::PoolService;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -51,6 +52,14 @@ pub async fn begin(
         Some(project) => node_api::access::Owner { user: creator.caller.user(), project: &project }.to_string(),
         None => creator.owner(&state, Machines)?.to_string(),
     };
+    if ["provision", "reserve", "start"].contains(&request.verb.as_str())
+        && let Some(pools) = state.extension::<Arc<PoolService>>()
+        && let Some(refusal) = pools
+            .budget_refusal(node_api::access::Owner::parse(&owner).project.to_owned(), request.pool.clone())
+            .await?
+    {
+        return Err(refusal.into());
+    }
     Ok((StatusCode::ACCEPTED, Json(state.services().operations()?.begin(&owner, key, request).await?)))
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 /// A request to the driver.
 pub(super) enum Control {
     Submit(Box<Submission>, TraceId, oneshot::Sender<Result<Durability, Reason>>),
-    Plan(Box<PlanRequest>, oneshot::Sender<PlanResult>),
+    Plan(String, Box<PlanRequest>, oneshot::Sender<PlanResult>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),
     Switch(Switch, oneshot::Sender<()>),

@@ -254,10 +254,10 @@ impl Driver {
                 self.submits.insert(task, answer);
                 self.input(Input::Submit(submission));
             }
-            Control::Plan(request, answer) => {
+            Control::Plan(project, request, answer) => {
                 self.plans.retain(|_, waiting| !waiting.is_closed());
                 self.plans.insert(request.plan, answer);
-                self.input(Input::Plan(request));
+                self.input(Input::ProjectPlan(project, request));
             }
             Control::Cancel(task, principal, answer) => {
                 self.input(Input::Cancel { task, principal });

@@ -11,6 +11,7 @@ use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
 use cpi::ids::{MemberId, TaskId};
+use node_api::access::DEFAULT_PROJECT;
 use node_artifacts::Transfer;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
@@ -64,12 +65,17 @@ impl NegotiationHandle {
     }
 
     /// Collects offers and refusals for a task without submitting it.
-    pub async fn plan(&self, mut request: PlanRequest) -> Result<PlanResult, HandleError> {
+    pub async fn plan(&self, request: PlanRequest) -> Result<PlanResult, HandleError> {
+        self.plan_in(DEFAULT_PROJECT, request).await
+    }
+
+    /// Like [`Self::plan`], among the pools that the budgets of `project` allow.
+    pub(crate) async fn plan_in(&self, project: &str, mut request: PlanRequest) -> Result<PlanResult, HandleError> {
         if let Some(scorer) = &self.scorer {
             request.scores = scorer.ask(&request.need, &request.wishes, self.pools()).await;
         }
         let (answer, waiting) = oneshot::channel();
-        self.send(&self.work, Control::Plan(Box::new(request), answer)).await?;
+        self.send(&self.work, Control::Plan(project.to_owned(), Box::new(request), answer)).await?;
         waiting.await.map_err(|_| HandleError::Stopped)
     }
 
@@ -116,7 +122,7 @@ impl NegotiationHandle {
     }
 
     /// Reads the negotiator's state. `read` runs in the driver, so it must be quick.
-    pub(crate) async fn inspect<T: Send + 'static>(
+    pub async fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Negotiator) -> T + Send + 'static,
     ) -> Result<T, HandleError> {

@@ -15,7 +15,7 @@ use super::views::NegotiationGauges;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
 use consensus_core::envelope::Federation;
-use consensus_core::negotiation::{Digest, Input, NegotiationConfig, Negotiator, OwnPool, PersistId, Restrictions};
+use consensus_core::negotiation::{Digest, Input, NegotiationConfig, Negotiator, OwnPool, PersistId};
 use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
@@ -76,11 +76,11 @@ pub type Started = (NegotiationHandle, watch::Receiver<Option<Digest>>, tokio::t
 /// # Errors
 /// [`TaskRecordsError`] if the records cannot be read.
 pub fn start(parts: NegotiationParts) -> Result<Started, TaskRecordsError> {
-    start_restricted(parts, Restrictions::default())
+    start_with(parts, Vec::new())
 }
 
-/// Like [`start`], with restrictions on the pools that apply before any restored task is placed.
-pub fn start_restricted(parts: NegotiationParts, restrictions: Restrictions) -> Result<Started, TaskRecordsError> {
+/// Like [`start`], and applies `settings` before any task is restored or offered for.
+pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Started, TaskRecordsError> {
     let parts = NegotiationParts { config: super::flaw::planted(parts.config), ..parts };
     let incarnation = parts.records.next_incarnation()?;
     let restored = parts.records.restore()?;
@@ -162,7 +162,7 @@ pub fn start_restricted(parts: NegotiationParts, restrictions: Restrictions) -> 
     for (subject, quota) in driver.records.quotas()? {
         driver.input(subject.input(quota));
     }
-    driver.input(Input::Restrict(restrictions));
+    settings.into_iter().for_each(|input| driver.input(input));
     driver.machine.restore(now, restored);
     driver.input(Input::Pools(parts.pools));
     driver.input(Switch::Draining { on: draining }.input());

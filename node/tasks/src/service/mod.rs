@@ -386,7 +386,7 @@ impl TaskService {
             hold: quota.is_none(),
             scores: Scores::NotAsked,
         };
-        let result = self.parts.negotiation.plan(request).await?;
+        let result = self.parts.negotiation.plan_in(project, request).await?;
         self.plan_owners.insert(result.plan, project);
         let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), max_runtime_ms);
         if let Some(quota) = quota {

@@ -71,7 +71,7 @@ pub fn plan_view(plan: &PlanResult, members: &KnownMembers, filter: Option<&Filt
     let chosen = plan.choice.as_ref().map(|c| c.member);
     let offers = plan.offers.iter().map(|planned| {
         let offer = &planned.offer;
-        let cost = u128::from(offer.price_hour_micro) * u128::from(max_runtime_ms) / 3_600_000;
+        let cost = (u128::from(offer.price_hour_micro) * u128::from(max_runtime_ms)).div_ceil(3_600_000);
         OfferView {
             region: members.region(planned.member),
             member: planned.member.to_string(),

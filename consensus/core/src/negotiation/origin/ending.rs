@@ -1,6 +1,7 @@
 //! Ending tasks: on cancellation, at their deadline, or because no region can take them.
 
-use super::task::{Bound, Phase};
+use super::spending::BUDGET_PRINCIPAL;
+use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::custody::{CancelMark, EndMark};
 use crate::negotiation::event::{Actor, EventKind, TaskState, split_requester};
@@ -10,6 +11,19 @@ use crate::negotiation::record::Record;
 use crate::time::Now;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+
+impl Task {
+    /// The reason of a task that was cancelled or has expired. It names the budget, if one stopped the task.
+    pub(super) fn stop_reason(&self) -> Reason {
+        match self.custody.cancel.as_ref().map(|cancel| split_requester(&cancel.principal).0) {
+            _ if self.expired => ReasonCode::DeadlinePassed.into(),
+            Some(budget) if budget.starts_with(BUDGET_PRINCIPAL) => {
+                Reason::new(ReasonCode::Cancelled, format!("the {budget} is used up"))
+            }
+            _ => ReasonCode::Cancelled.into(),
+        }
+    }
+}
 
 impl Origin {
     /// Records a cancellation request and stops the task.
@@ -38,7 +52,7 @@ impl Origin {
     /// Stops a cancelled or expired task: immediately if no run is bound, otherwise through its provider.
     pub(crate) fn stop(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
-        let reason: Reason = if task.expired { ReasonCode::DeadlinePassed } else { ReasonCode::Cancelled }.into();
+        let reason = task.stop_reason();
         match &mut task.phase {
             Phase::Ready | Phase::Waiting | Phase::Placing(_) => self.end_without_run(now, id, reason, out),
             Phase::Binding(bound, _) | Phase::Bound(bound) => {

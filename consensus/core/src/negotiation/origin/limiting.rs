@@ -79,7 +79,7 @@ impl Project {
         let open = self.account.quota.exceeded(&self.account.usage, &needed);
         let open = open.map(|limit| Obstacle { limit, needed, is_oversized: false });
         let obstacle = self.obstacle(None, sizes).filter(|obstacle| at_once || obstacle.is_oversized);
-        open.or(obstacle).map(|obstacle| self.reason(obstacle))
+        self.exhausted().or_else(|| open.or(obstacle).map(|obstacle| self.reason(obstacle)))
     }
 
     /// Takes a task out of `held`.
@@ -95,12 +95,16 @@ impl Origin {
     /// Replaces a project's quota and checks its held tasks again. Runs are never stopped.
     pub fn set_quota(&mut self, name: &str, quota: Quota) {
         let id = self.projects.intern(name);
-        let project = &mut self.projects.all[id];
-        project.account.quota = Quota { stored_bytes: None, ..quota };
-        for rank in std::mem::take(&mut project.held).into_values().flatten() {
+        self.projects.all[id].account.quota = Quota { stored_bytes: None, ..quota };
+        self.recheck_held(id);
+        self.reorder(id);
+    }
+
+    /// Makes all held tasks of a project ready.
+    pub(super) fn recheck_held(&mut self, id: ProjectId) {
+        for rank in std::mem::take(&mut self.projects.all[id].held).into_values().flatten() {
             self.make_ready(rank);
         }
-        self.reorder(id);
     }
 
     /// The limit of a project that would keep a new task from starting now.
@@ -112,7 +116,9 @@ impl Origin {
     pub(super) fn quota_refusal(&self, submission: &Submission) -> Option<Reason> {
         let project = &self.projects.all[self.projects.find(project_of(&submission.principal))?];
         match submission.plan.and_then(|plan| self.plans.get(&plan)?.ready.as_ref()) {
-            Some((_, offer)) => project.refusal([offer.quantity].into_iter(), true),
+            Some((_, offer)) => project
+                .refusal([offer.quantity].into_iter(), true)
+                .or_else(|| project.budget_refusal(&offer.currency, offer.price_hour_micro)),
             None => project.refusal(sizes(&submission.need), false),
         }
     }
@@ -122,7 +128,7 @@ impl Origin {
         let task = self.tasks.get(&id).filter(|task| task.charge.size.is_none() && task.custody.end.is_none())?;
         let project = &self.projects.all[task.charge.project];
         let quota = project.obstacle(Some(task.rank()), sizes(&task.need)).map(|obstacle| project.reason(obstacle));
-        quota.or_else(|| task.stopped_by.clone())
+        project.exhausted().or(quota).or_else(|| task.stopped_by.clone())
     }
 
     /// Holds a ready task if its project has no room for it. Returns whether it did.
@@ -130,9 +136,12 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let rank = task.rank();
         let project = &mut self.projects.all[rank.2];
-        let Some(obstacle) = project.obstacle(Some(rank), sizes(&task.need)) else { return false };
-        project.held.entry(obstacle.queue()).or_default().insert(rank);
-        let reason = project.reason(obstacle);
+        let (queue, reason) = match (project.exhausted(), project.obstacle(Some(rank), sizes(&task.need))) {
+            (Some(reason), _) => (None, reason),
+            (None, Some(obstacle)) => (obstacle.queue(), project.reason(obstacle)),
+            (None, None) => return false,
+        };
+        project.held.entry(queue).or_default().insert(rank);
         task.backoff_ms = self.config.backoff_ms_min;
         self.claims.release(id);
         self.wait(now, id, reason, None, out);

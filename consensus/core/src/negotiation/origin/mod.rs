@@ -4,6 +4,7 @@
 //! This file has the queues and timers. `intake` and `ending` start and finish tasks, `placing` sends asks, `offers`
 //! compares replies, `binding` binds a provider, `running` tracks bound runs and `planning` makes plans. `projects`
 //! counts each project's use, `limiting` enforces its quota, and `fair_queue` and `claims` share capacity between projects.
+//! `spending` applies their hard budgets.
 
 mod binding;
 mod claims;
@@ -21,6 +22,7 @@ pub(crate) mod queueing;
 mod round;
 mod running;
 mod seeking;
+pub(crate) mod spending;
 mod spread;
 pub(crate) mod task;
 

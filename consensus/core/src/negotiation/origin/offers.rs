@@ -1,6 +1,7 @@
 //! Handles offers and declines, and awards the best offer.
 
 use super::Origin;
+use super::projects::class_at;
 use super::round::Standing;
 use super::task::{Phase, Task};
 use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
@@ -38,11 +39,12 @@ impl Origin {
                 if let Some(region) = self.directory.get_mut(from) {
                     region.answered(now.mono.since_ms(asked.at));
                 }
-                if over_budget(&task.wishes, &task.need, offer.price_hour_micro, &offer.currency) {
-                    // The price rose above the task's budget since the region's last digest.
+                let refusal =
+                    self.projects.all[task.charge.project].budget_refusal(&offer.currency, offer.price_hour_micro);
+                if let Some(reason) = refusal.or_else(|| over_budget(&task.wishes, &task.need, &offer)) {
+                    // The price differs from the one in the region's last digest.
                     asked.standing = Standing::Declined;
-                    let detail = format!("{} millionths of {} per hour", offer.price_hour_micro, offer.currency);
-                    round.note(from, Answer::Declined(Reason::new(ReasonCode::BudgetExceeded, detail)));
+                    round.note(from, Answer::Declined(reason));
                     out.send(from, Message::Release(Attempt { task: id, fence: offer.fence }));
                     self.advance(now, id, out);
                     return;
@@ -225,7 +227,10 @@ impl Origin {
             // The provider knows the task's variants but not its placement constraints, so check them here.
             let (region, dictionary) = (self.directory.get(member), self.directory.dictionary());
             let admitted = region.is_some_and(|region| region.admits(&target.pool, &task.wishes, dictionary));
-            if !admitted || !self.charge_also(id, member, target) {
+            let project = &self.projects.all[task.charge.project];
+            let prices = region.and_then(|region| class_at(region, target));
+            let unbudgeted = prices.is_some_and(|(_, prices)| project.budget_refusal(&prices.currency, 1).is_some());
+            if !admitted || unbudgeted || !self.charge_also(id, member, target) {
                 return false;
             }
         }
@@ -281,9 +286,13 @@ impl Origin {
     }
 }
 
-/// Whether a run of the maximum duration at this price would exceed the budget.
-fn over_budget(wishes: &Preferences, need: &Need, price_hour_micro: u64, currency: &str) -> bool {
-    affordable(wishes, need, currency).is_none_or(|most| price_hour_micro > most)
+/// The refusal of an offer at which a run of the maximum duration would exceed the task's budget.
+pub(super) fn over_budget(wishes: &Preferences, need: &Need, offer: &Offer) -> Option<Reason> {
+    let Offer { price_hour_micro, currency, .. } = offer;
+    let is_over = affordable(wishes, need, currency).is_none_or(|most| *price_hour_micro > most);
+    is_over.then(|| {
+        Reason::new(ReasonCode::BudgetExceeded, format!("{price_hour_micro} millionths of {currency} per hour"))
+    })
 }
 
 /// The highest hourly price, in millionths, that the budget allows for a run of the maximum duration. `None` if the

@@ -1,5 +1,6 @@
 //! Placement rounds: waves of asks under one fence, until a region is bound or no candidate is left.
 
+use super::projects::Projects;
 use super::queueing::is_full;
 use super::round::{Asked, Round, Standing};
 use super::spread::Spreader;
@@ -34,11 +35,11 @@ impl Origin {
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let fence = task.custody.next_fence();
-        let mut ranking = ranked(&self.directory, &self.config, self.me, task, now, false);
+        let mut ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         let unreserved = self.reserve(now.mono, id, &ranking.candidates);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         if !unreserved.is_empty() {
-            ranking = ranked(&self.directory, &self.config, self.me, task, now, false);
+            ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         }
         let yields = !unreserved.is_empty() && ranking.candidates.is_empty();
         task.stopped_by = yields.then(|| Reason::new(ReasonCode::NoCapacityNow, RESERVED));
@@ -80,7 +81,7 @@ impl Origin {
             self.inquire(now, id, &full, out);
             return;
         }
-        let ranking = ranked(&self.directory, &self.config, self.me, task, now, true);
+        let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, true);
         let mut round = Round::new(task.custody.fence, now.mono, Vec::new(), ranking.refusals);
         let obstacle = round.obstacle();
         let hopeless = obstacle.is_none() && !self.directory.is_empty();
@@ -314,7 +315,7 @@ impl Origin {
     pub(crate) fn plan_broken(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         let Some(task) = self.tasks.get(&id) else { return };
         let promised = task.promised.clone().unwrap_or_default();
-        let ranking = ranked(&self.directory, &self.config, self.me, task, now, true);
+        let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, true);
         let instead = match ranking.candidates.first() {
             Some(best) => in_place(&self.directory, best),
             None => counted(&ranking.refusals),
@@ -340,13 +341,16 @@ pub(crate) fn in_place(directory: &crate::negotiation::directory::Directory, ran
 }
 
 /// Ranks the regions for a task.
-pub(crate) fn ranked(
+pub(super) fn ranked(
     directory: &crate::negotiation::directory::Directory,
+    projects: &Projects,
     config: &crate::negotiation::config::NegotiationConfig,
     me: MemberId,
     task: &Task,
     now: Now,
     verbose: bool,
 ) -> Ranking {
-    rank(&question(directory, config, me, task, now, verbose), directory.iter())
+    let mut ranking = rank(&question(directory, config, me, task, now, verbose), directory.iter());
+    projects.all[task.charge.project].keep_budgeted(directory, &task.need, &mut ranking);
+    ranking
 }

@@ -1,5 +1,6 @@
 //! Planning: asks every suitable region for a quote, then holds the best offer under a separate fence.
 
+use super::offers::over_budget;
 use super::placing::in_place;
 use super::plan::Plan;
 use super::round::{Asked, Round, Standing};
@@ -35,7 +36,7 @@ impl Origin {
     }
 
     /// Begins a plan.
-    pub(crate) fn plan(&mut self, now: Now, request: PlanRequest, out: &mut Outbox) {
+    pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, request: PlanRequest, out: &mut Outbox) {
         if self.plans.len() >= PLANS_MAX {
             self.plans.pop_first();
         }
@@ -52,6 +53,9 @@ impl Origin {
             verbose: true,
         };
         let mut ranking = rank(&question, self.directory.iter());
+        if let Some(project) = project.and_then(|name| self.projects.find(name)) {
+            self.projects.all[project].keep_budgeted(&self.directory, &request.need, &mut ranking);
+        }
         let unasked = ranking.candidates.len().saturating_sub(ASKED_MAX);
         ranking.candidates.truncate(ASKED_MAX);
         let id = request.plan;
@@ -97,12 +101,25 @@ impl Origin {
         }
         if plan.holding == Some(from) && offer.fence == plan.fence {
             let Some(candidate) = plan.candidates.iter().find(|c| c.member == from) else { return true };
+            if let Some(reason) = over_budget(&plan.request.wishes, &plan.request.need, &offer) {
+                // The price rose since the quote.
+                plan.holding = None;
+                plan.offers.retain(|o| o.member != from);
+                plan.refusals.push(Refused { member: from, reason, clause: Clause::Budget });
+                self.plan_advance(now, id, out);
+                return false;
+            }
             plan.ready = Some((candidate.clone(), offer));
             self.plan_tell(now, id, out);
             return true;
         }
         let Some(asked_at) = plan.waiting.remove(&from) else { return true };
         let Some(candidate) = plan.candidates.iter().find(|c| c.member == from) else { return true };
+        if let Some(reason) = over_budget(&plan.request.wishes, &plan.request.need, &offer) {
+            plan.refusals.push(Refused { member: from, reason, clause: Clause::Budget });
+            self.plan_advance(now, id, out);
+            return true;
+        }
         let terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
         let region = self.directory.get(from).filter(|_| from != self.me);
         let missing = |region: &Region| region.missing_bytes(&plan.request.need, &plan.request.wishes, now.mono);

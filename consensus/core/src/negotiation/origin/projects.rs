@@ -5,6 +5,7 @@
 
 use super::Origin;
 use super::fair_queue::{ProjectId, Rank};
+use super::spending::Allowance;
 use crate::custody::{Binding, Custodian, CustodyRecord};
 use crate::negotiation::amount::most;
 use crate::negotiation::digest::ClassDigest;
@@ -33,8 +34,10 @@ pub(super) fn project_of(principal: &str) -> &str {
 pub(in crate::negotiation) struct Project {
     pub name: String,
     pub account: Account,
-    /// Tasks that wait for room under a limit. Those under `None` are larger than a limit itself.
+    /// Tasks that wait for room under a limit. Those under `None` are larger than a limit itself, or wait for a budget.
     pub held: BTreeMap<Option<Limit>, BTreeSet<Rank>>,
+    /// Present if it has a hard budget.
+    pub allowance: Option<Allowance>,
 }
 
 /// A task's entry in its project's account.

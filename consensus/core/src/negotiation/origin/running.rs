@@ -365,7 +365,7 @@ impl Origin {
             return;
         }
         let reason = if stopping && !outcome.is_success() {
-            Some(if task.expired { ReasonCode::DeadlinePassed } else { ReasonCode::Cancelled }.into())
+            Some(task.stop_reason())
         } else {
             outcome.reason.clone().map(|reason| {
                 if task.custody.runs > 1 && may_cure(task, &outcome) {
@@ -404,8 +404,9 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         task.note_run(now, why.clone(), false);
         if task.custody.cancel.is_some() || task.expired {
-            let code = if task.expired { ReasonCode::DeadlinePassed } else { ReasonCode::Cancelled };
-            self.end_without_run(now, id, Reason::new(code, why.to_string()), out);
+            let Reason { code, detail, .. } = task.stop_reason();
+            let detail = if detail.is_empty() { why.to_string() } else { format!("{detail}; {why}") };
+            self.end_without_run(now, id, Reason::new(code, detail), out);
         } else if task.has_attempts_left() {
             task.displaced = true;
             self.place_again(now, id, why, None, out);

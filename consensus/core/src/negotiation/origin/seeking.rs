@@ -24,7 +24,7 @@ impl Origin {
         if task.sought || bytes < SEEK_BYTES_MIN {
             return false;
         }
-        let ranking = ranked(&self.directory, &self.config, self.me, task, now, false);
+        let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         let has_all = |member: MemberId| {
             let region = self.directory.get(member);
             member == self.me || region.is_some_and(|r| r.contents.bytes_of(&task.wishes.inputs, now.mono) == bytes)

@@ -106,7 +106,7 @@ impl Provider {
             return;
         }
         let commit = ask.mode == AskMode::CommitIf;
-        let wanted = FitRequest { from, need: &ask.need, limits: &ask.limits, commit, round: ask.round };
+        let wanted = FitRequest { from, need: &ask.need, limits: &ask.limits, commit, round: ask.round, at: now.wall };
         let picked =
             self.check(from, ask.task, &ask.need, ask.mode).and_then(|()| self.pick(wanted, &ask.targets, rng));
         let fit = match picked {
@@ -218,7 +218,14 @@ impl Provider {
         }
         self.drop_hold(&attempt, false);
         let targets = [award.target];
-        let wanted = FitRequest { from, need: &award.need, limits: &award.limits, commit: false, round: ROUNDS_MAX };
+        let wanted = FitRequest {
+            from,
+            need: &award.need,
+            limits: &award.limits,
+            commit: false,
+            round: ROUNDS_MAX,
+            at: now.wall,
+        };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {
             Ok(fit) => {

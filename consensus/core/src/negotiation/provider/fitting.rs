@@ -8,7 +8,7 @@ use crate::negotiation::counter::{Counter, price_in_round};
 use crate::negotiation::message::{AskMode, ClassUpdate, Limits, TARGETS_MAX};
 use crate::negotiation::need::Need;
 use crate::negotiation::target::Target;
-use crate::time::Now;
+use crate::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;
@@ -42,6 +42,8 @@ pub(super) struct FitRequest<'a> {
     /// Whether the provider would commit without making an offer first.
     pub commit: bool,
     pub round: u8,
+    /// The time of the request, for tariffs.
+    pub at: Timestamp,
 }
 
 impl Provider {
@@ -147,7 +149,7 @@ impl Provider {
     }
 
     fn fit(&self, wanted: FitRequest<'_>, target: &Target, rng: &mut ChaCha8Rng) -> Result<Fit, Refusal> {
-        let FitRequest { from, need, limits, commit, round } = wanted;
+        let FitRequest { from, need, limits, commit, round, at } = wanted;
         let way = need
             .variants
             .get(usize::from(target.variant))
@@ -200,12 +202,18 @@ impl Provider {
             return Err(refuse(ReasonCode::ShapeTooLarge, detail));
         }
         let quantity = way.in_all(&each);
-        let list = spec.price.hour_micro(&quantity);
+        let start_in_ms = self.starts.get(&pool).map_or(0, |starts| starts.mean_ms());
+        let span = (at, start_in_ms.saturating_add(need.max_runtime_ms));
+        let scheduled = self.scheduled_price(spec, from, &quantity, span);
+        let list = scheduled.unwrap_or_else(|| spec.price.hour_micro(&quantity));
         let floor = price_in_round(list, round, self.config.provider.discount_permille_max);
         let price = limits.price_hour_micro_max.map_or(list, |max| list.min(max).max(floor));
         if limits.price_hour_micro_max.is_some_and(|max| price > max) {
             let detail = format!("the price is {price} millionths of {} per hour", spec.price.currency);
-            return Err(refuse(ReasonCode::BudgetExceeded, detail));
+            // A direct commit is limited to the listed rate, and bargaining adds only a little to that. After
+            // `Contended`, origins of every release request an offer, which only the task's budget limits.
+            let code = if commit && scheduled.is_some() { ReasonCode::Contended } else { ReasonCode::BudgetExceeded };
+            return Err(refuse(code, detail));
         }
         let is_closed = self.restrictions.closed_pools.contains(&spec.name)
             || self.restrictions.closes_class(&spec.name, &target.class);
@@ -213,7 +221,6 @@ impl Provider {
             return Err((Reason::new(ReasonCode::PoolCordoned, spec.name.clone()), 60_000));
         }
         self.check_quota(from, &quantity, need.input_bytes)?;
-        let start_in_ms = self.starts.get(&pool).map_or(0, |starts| starts.mean_ms());
         if limits.start_in_ms_max.is_some_and(|max| start_in_ms > max) {
             let detail = format!("runs in pool {} take about {start_in_ms} ms to start", spec.name);
             return Err(refuse(ReasonCode::DeadlineTooSoon, detail));

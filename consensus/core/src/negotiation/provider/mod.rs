@@ -4,7 +4,7 @@
 //! This file has the state and its maintenance. `fitting` checks admission, `asked` answers asks and awards, `leased`
 //! commits and ends leases, `renewing` renews them, `shared` tracks other users of a platform, `account` tracks each
 //! origin, `eviction` ends runs for the operator, and `signal` applies price and carbon updates.
-//! `partners` enforces each origin's quota, and `backlog` shares capacity between origins.
+//! `pricing` applies tariffs, `partners` enforces each origin's quota, and `backlog` shares capacity between origins.
 
 mod account;
 mod adopt;
@@ -18,6 +18,7 @@ mod hold;
 mod lease;
 mod leased;
 mod partners;
+mod pricing;
 mod renewing;
 mod restrictions;
 mod shared;
@@ -40,10 +41,11 @@ use answers::AnswerCache;
 use backlog::Backlog;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::resource::{Firmness, PoolSpec, Quantity, RegionPlace, VolumePlace};
+use cpi::resource::{Firmness, PoolSpec, PriceList, Quantity, RegionPlace, VolumePlace};
 use hold::Hold;
 use lease::Lease;
 use partners::Partners;
+use pricing::Scheduled;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use shared::ExternalUsage;
@@ -52,6 +54,7 @@ use std::sync::Arc;
 use waitlist::Waitlist;
 
 pub(super) use eviction::is_eviction;
+pub use pricing::{PriceSchedule, QuoteRequest};
 pub use restrictions::Restrictions;
 pub use signal::Signal;
 
@@ -82,6 +85,7 @@ pub(super) enum Due {
     Batch(u16, u16),
     Readmit(TaskId),
     Review(u16, u16),
+    Relist,
 }
 
 /// The provider's counters, for status output and metrics.
@@ -115,6 +119,10 @@ pub struct Provider {
     pub(super) stops: Vec<bool>,
     /// Price and carbon overrides received since startup, by pool.
     pub(super) signals: BTreeMap<String, Signal>,
+    /// Each pool's price without its tariffs and signal.
+    declared: BTreeMap<String, PriceList>,
+    /// The tariffs of each pool that has any.
+    schedules: BTreeMap<String, Scheduled>,
     /// Pools whose backend is not responding, with the error.
     pub(super) down: BTreeMap<String, String>,
     restrictions: Restrictions,
@@ -167,6 +175,8 @@ impl Provider {
             gangs: Vec::new(),
             stops: Vec::new(),
             signals: BTreeMap::new(),
+            declared: BTreeMap::new(),
+            schedules: BTreeMap::new(),
             down: BTreeMap::new(),
             restrictions: Restrictions::default(),
             draining: false,
@@ -287,6 +297,7 @@ impl Provider {
     /// Replaces the pools. Leases and holds keep their allocations if the server still exists, and known pools keep
     /// their cordon state.
     pub fn set_pools(&mut self, mut pools: Vec<OwnPool>) {
+        self.declared = pools.iter().map(|pool| (pool.spec.name.clone(), pool.spec.price.clone())).collect();
         for pool in &mut pools {
             if let Some(known) = self.book.specs().find(|spec| spec.name == pool.spec.name) {
                 pool.spec.cordoned = known.cordoned;
@@ -307,6 +318,7 @@ impl Provider {
         let mut book = CapacityTable::new(pools.into_iter().map(|p| p.spec).collect());
         book.remember_shapes_of(&self.book);
         self.book = book;
+        self.update_prices();
         self.leases_of_pool.clear();
         self.begun_in.clear();
         self.waitlists.clear();
@@ -486,6 +498,7 @@ impl Provider {
                 Due::Renew(origin) => self.ask_renewal(now, origin, out),
                 Due::Batch(pool, class) => self.answer_batch(now, (pool, class), rng, out),
                 Due::Review(pool, class) => self.review(now.mono, (pool, class)),
+                Due::Relist => self.relist(now),
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
                 Due::Waiting(pool, class) => {
                     // No task was declined recently, so the listed ones were placed elsewhere or gave up.

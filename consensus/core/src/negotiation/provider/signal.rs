@@ -1,7 +1,7 @@
 //! Run-time updates of a pool's carbon intensity and prices. They are published with the next capacity digest.
 
 use super::Provider;
-use cpi::resource::PoolSpec;
+use cpi::resource::{PoolSpec, PriceList};
 
 /// Overrides of a pool's declared values; `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -28,8 +28,12 @@ impl Signal {
     }
 
     pub(super) fn apply(&self, spec: &mut PoolSpec) {
-        let price = &mut spec.price;
         spec.carbon_g_per_kwh = self.carbon_g_per_kwh.or(spec.carbon_g_per_kwh);
+        self.apply_to_price(&mut spec.price);
+    }
+
+    /// Overrides the prices that the signal names.
+    pub fn apply_to_price(&self, price: &mut PriceList) {
         price.cpu_core_hour_micro = self.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro);
         price.memory_gib_hour_micro = self.memory_gib_hour_micro.unwrap_or(price.memory_gib_hour_micro);
         price.chip_hour_micro = self.chip_hour_micro.unwrap_or(price.chip_hour_micro);

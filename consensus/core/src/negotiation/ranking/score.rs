@@ -96,10 +96,11 @@ pub(crate) fn total_micro(question: &Question<'_>, member: MemberId, region: &Re
 /// Updates a candidate's terms with the price, start and fragmentation of its offer.
 pub(crate) fn offered(terms: &Terms, offer: &Offer, listed_hour_micro: u64) -> Terms {
     let dearer = offer.price_hour_micro.saturating_sub(listed_hour_micro);
+    let discount = permille(listed_hour_micro.saturating_sub(offer.price_hour_micro), listed_hour_micro);
     // Each second until the start adds 10 to the term.
     let start = u64::from(terms.start) + offer.start_in_ms / 100;
     Terms {
-        price: (terms.price + permille(dearer, offer.price_hour_micro)).min(1000),
+        price: (terms.price + permille(dearer, offer.price_hour_micro)).saturating_sub(discount).min(1000),
         start: start.min(1000) as u32,
         fragmentation: term_of(steps(offer.fragmentation_milli)),
         ..*terms

@@ -10,6 +10,7 @@ mod lapse;
 mod net;
 mod persisting;
 mod places;
+mod pricing;
 mod random;
 mod shared;
 mod silence;

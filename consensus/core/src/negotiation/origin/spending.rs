@@ -1,0 +1,83 @@
+//! Applies projects' hard budgets to placement. Billing counts the money, and reports where a project may still spend.
+
+use super::Origin;
+use super::projects::{Project, class_at, size_at};
+use crate::negotiation::decision::{Clause, Refused};
+use crate::negotiation::directory::Directory;
+use crate::negotiation::need::Need;
+use crate::negotiation::ranking::rank::Ranking;
+use cpi::reason::{Reason, ReasonCode};
+
+/// Starts the principal of a cancellation by a budget. No user's name contains a space.
+pub const BUDGET_PRINCIPAL: &str = "budget of ";
+
+/// Where a project that has a hard budget may place tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Allowance {
+    /// The currencies in which it has money left. If there is none, its tasks are refused or held.
+    pub currencies: Vec<String>,
+    /// Why other currencies are not allowed.
+    pub detail: String,
+}
+
+impl Project {
+    /// Why the project may not start a run at this price.
+    pub(super) fn budget_refusal(&self, currency: &str, price_hour_micro: u64) -> Option<Reason> {
+        let Allowance { currencies, detail } = self.allowance.as_ref()?;
+        let is_allowed = price_hour_micro == 0 || currencies.iter().any(|allowed| allowed == currency);
+        (!is_allowed).then(|| Reason::new(ReasonCode::BudgetExceeded, format!("the price is in {currency}; {detail}")))
+    }
+
+    /// Why the project may not start any run.
+    pub(super) fn exhausted(&self) -> Option<Reason> {
+        let allowance = self.allowance.as_ref().filter(|allowance| allowance.currencies.is_empty())?;
+        Some(Reason::new(ReasonCode::BudgetExceeded, allowance.detail.clone()))
+    }
+
+    /// Drops the targets that the project may not pay for. A region that has no other becomes a refusal.
+    pub(super) fn keep_budgeted(&self, directory: &Directory, need: &Need, ranking: &mut Ranking) {
+        if self.allowance.is_none() {
+            return;
+        }
+        let Ranking { candidates, refusals } = ranking;
+        candidates.retain_mut(|candidate| {
+            let Some(region) = directory.get(candidate.member) else { return false };
+            let (mut first, mut refusal) = (None, None);
+            candidate.targets.retain(|target| {
+                let Some((size, (_, prices))) = size_at(region, need, target).zip(class_at(region, target)) else {
+                    return false;
+                };
+                refusal = self.budget_refusal(&prices.currency, prices.hour_micro(&size));
+                first = first.or(refusal.is_none().then_some((size, prices)));
+                refusal.is_none()
+            });
+            let Some((size, prices)) = first else {
+                refusals.extend(refusal.map(|reason| Refused {
+                    member: candidate.member,
+                    reason,
+                    clause: Clause::Budget,
+                }));
+                return false;
+            };
+            (candidate.quantity, candidate.price_hour_micro) = (size, prices.hour_micro(&size));
+            candidate.currency = prices.currency.as_str().into();
+            true
+        });
+        refusals.sort_by_key(|refused| refused.member);
+    }
+}
+
+impl Origin {
+    /// Why a project's budgets do not allow something new at this price.
+    pub fn budget_refusal(&self, project: &str, currency: &str, price_hour_micro: u64) -> Option<Reason> {
+        let project = &self.projects.all[self.projects.find(project)?];
+        project.exhausted().or_else(|| project.budget_refusal(currency, price_hour_micro))
+    }
+
+    /// Replaces a project's allowance, and checks its held tasks again. `None` removes all restrictions.
+    pub fn set_allowance(&mut self, name: &str, allowance: Option<Allowance>) {
+        let id = self.projects.intern(name);
+        self.projects.all[id].allowance = allowance;
+        self.recheck_held(id);
+    }
+}

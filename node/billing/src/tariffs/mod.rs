@@ -1,0 +1,203 @@
+//! The tariff service: stores this region's tariffs, and passes them to the negotiator for offers and to the billing
+//! driver for rebates.
+
+pub(crate) mod routes;
+
+use crate::inbox::{Inbox, Input, now};
+use crate::rows;
+use consensus_billing::store::ReadError;
+use consensus_billing::tariff::{Tariff, TariffError, Tariffs};
+use consensus_core::negotiation::{self, PriceSchedule};
+use consensus_store::Records;
+use jiff::tz::TimeZone;
+use node_api::billing::tariffs::TariffView;
+use node_api::problem::{ApiError, Code};
+use node_config::NodeConfig;
+use node_membership::known::KnownMembers;
+use node_tasks::negotiation::NegotiationHandle;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// The key prefix of a tariff's row. A row holds the file and its time zone, which a new `billing.time_zone` leaves as
+/// it is.
+const PREFIX: &str = "tariff/";
+
+/// The tariffs on disk. They are read before placement starts, so that no offer is made without them.
+pub struct StoredTariffs {
+    tariffs: Tariffs,
+    texts: BTreeMap<String, String>,
+    records: Records,
+}
+
+fn schedule_input(tariffs: &Tariffs, pool: &str) -> negotiation::Input {
+    let schedule = tariffs.schedule(pool).map(|schedule| Arc::new(schedule) as Arc<dyn PriceSchedule>);
+    negotiation::Input::PriceSchedule(pool.to_owned(), schedule)
+}
+
+fn zone_name(tariff: &Tariff) -> &str {
+    tariff.zone.iana_name().unwrap_or("UTC")
+}
+
+impl StoredTariffs {
+    /// Reads the tariffs, and queues them for the billing driver.
+    pub fn load(records: &Records, inbox: &Inbox) -> Result<Self, ReadError> {
+        let (mut tariffs, mut texts) = (Tariffs::default(), BTreeMap::new());
+        for (text, zone) in rows::load::<(String, String)>(records, PREFIX)? {
+            let zone = TimeZone::get(&zone).map_err(|error| ReadError(error.to_string()))?;
+            let tariff = Tariff::parse(&text, &zone).map_err(|error| ReadError(error.to_string()))?;
+            texts.insert(tariff.name.clone(), text);
+            tariffs.set(tariff).map_err(|error| ReadError(error.to_string()))?;
+        }
+        inbox.append(|push| push(Input::Tariffs(tariffs.clone())));
+        Ok(Self { tariffs, texts, records: records.clone() })
+    }
+
+    /// The negotiator's initial settings.
+    pub fn settings(&self) -> Vec<negotiation::Input> {
+        self.tariffs.pools().into_iter().map(|pool| schedule_input(&self.tariffs, pool)).collect()
+    }
+}
+
+/// The service behind the tariff routes. Cheap to clone.
+#[derive(Clone)]
+pub struct TariffService {
+    /// Locked during a change, so that the disk and the negotiator see changes in the same order.
+    stored: Arc<Mutex<StoredTariffs>>,
+    zone: TimeZone,
+    negotiation: NegotiationHandle,
+    members: KnownMembers,
+    inbox: Arc<Inbox>,
+}
+
+fn refused(error: TariffError) -> ApiError {
+    let code = if matches!(error, TariffError::Overlap { .. }) { Code::Conflict } else { Code::Invalid };
+    ApiError::new(code, error.to_string())
+}
+
+fn absent(name: &str) -> ApiError {
+    ApiError::not_found(format!("tariff {}", rows::quoted(name))).hint("`causeway tariff list` shows the names.")
+}
+
+impl TariffService {
+    /// Creates the service. The negotiator must have started with the settings of `stored`.
+    pub fn new(
+        stored: StoredTariffs,
+        config: &NodeConfig,
+        negotiation: &NegotiationHandle,
+        members: &KnownMembers,
+        inbox: &Arc<Inbox>,
+    ) -> Self {
+        let (negotiation, members, inbox) = (negotiation.clone(), members.clone(), Arc::clone(inbox));
+        Self { stored: Arc::new(Mutex::new(stored)), zone: config.billing.zone(), negotiation, members, inbox }
+    }
+
+    /// Each pool's declared currency; empty if it has no price.
+    async fn currencies(&self) -> Result<BTreeMap<String, String>, ApiError> {
+        let read = self.negotiation.inspect(|machine| {
+            let declared = machine.provider().declared_prices().iter();
+            declared.map(|(pool, price)| (pool.clone(), price.currency.clone())).collect()
+        });
+        Ok(read.await?)
+    }
+
+    /// All tariffs, by name.
+    async fn list(&self) -> Result<Vec<TariffView>, ApiError> {
+        let (pools, stored, now) = (self.currencies().await?, self.stored.lock().await, now());
+        let view = |tariff: &Tariff| {
+            let state = match pools.get(&tariff.pool).map(String::as_str) {
+                _ if tariff.span.end <= now => "ended",
+                declared if declared != Some("") && declared != Some(tariff.currency.as_str()) => "inactive",
+                _ if now < tariff.span.start => "future",
+                _ => "current",
+            };
+            let price = &tariff.rates[0].price;
+            TariffView {
+                name: tariff.name.clone(),
+                pool: tariff.pool.clone(),
+                state: state.to_owned(),
+                first_day: tariff.first_day.to_string(),
+                last_day: tariff.last_day.map(|day| day.to_string()),
+                time_zone: zone_name(tariff).to_owned(),
+                currency: tariff.currency.to_string(),
+                cpu_core_hour_micro: price.cpu_core_hour_micro,
+                memory_gib_hour_micro: price.memory_gib_hour_micro,
+                chip_hour_micro: price.chip_hour_micro,
+                rates: tariff.rates[1..].iter().map(|rate| rate.name.clone()).collect(),
+                text: stored.texts.get(&tariff.name).cloned().unwrap_or_default(),
+            }
+        };
+        Ok(stored.tariffs.iter().map(view).collect())
+    }
+
+    async fn get(&self, name: &str) -> Result<TariffView, ApiError> {
+        self.list().await?.into_iter().find(|view| view.name == name).ok_or_else(|| absent(name))
+    }
+
+    /// Checks what the file alone cannot show: its pool, its currency and its partners.
+    async fn check(&self, tariff: &Tariff) -> Result<(), ApiError> {
+        let unknown = |what: String, list: &str| {
+            Err(ApiError::new(Code::Invalid, what).hint(format!("`causeway {list} list` shows the names.")))
+        };
+        let (pool, found) = (tariff.pool.clone(), tariff.currency.to_string());
+        match self.currencies().await?.remove(&pool) {
+            None => return unknown(format!("this region has no pool {}", rows::quoted(&pool)), "pool"),
+            Some(expected) if !expected.is_empty() && expected != found => {
+                return Err(refused(TariffError::Currency { pool, expected, found }));
+            }
+            Some(_) => {}
+        }
+        let members = self.members.load();
+        let is_member = |region: &str| members.values().any(|known| known.place.region.as_str() == region);
+        match tariff.discounts.keys().find(|region| !is_member(region)) {
+            Some(region) => {
+                unknown(format!("`discount_percent`: no member is named {}", rows::quoted(region)), "member")
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Stores a tariff. New offers use it when this returns.
+    async fn set(&self, name: &str, text: String) -> Result<(), ApiError> {
+        let tariff = Tariff::parse(&text, &self.zone).map_err(refused)?;
+        if tariff.name != name {
+            return Err(ApiError::parameter("tariff", format!("the file names the tariff {}", tariff.name)));
+        }
+        self.check(&tariff).await?;
+        rows::detached(self.clone().replace(tariff.name.clone(), Some((tariff, text)))).await
+    }
+
+    async fn delete(&self, name: String) -> Result<(), ApiError> {
+        rows::detached(self.clone().replace(name, None)).await
+    }
+
+    async fn replace(self, name: String, new: Option<(Tariff, String)>) -> Result<(), ApiError> {
+        let mut stored = self.stored.lock().await;
+        let mut tariffs = stored.tariffs.clone();
+        let mut pools: Vec<String> = tariffs.get(&name).map(|old| old.pool.clone()).into_iter().collect();
+        let row = match new {
+            Some((tariff, text)) => {
+                let row = (text, zone_name(&tariff).to_owned());
+                pools.push(tariff.pool.clone());
+                tariffs.set(tariff).map_err(refused)?;
+                Some(row)
+            }
+            None if pools.is_empty() => return Err(absent(&name)),
+            None => {
+                tariffs.remove(&name);
+                None
+            }
+        };
+        rows::write(&stored.records, &format!("{PREFIX}{name}"), row.as_ref()).await?;
+        match row {
+            Some((text, _)) => stored.texts.insert(name, text),
+            None => stored.texts.remove(&name),
+        };
+        self.inbox.append(|push| push(Input::Tariffs(tariffs.clone())));
+        stored.tariffs = tariffs;
+        for pool in pools {
+            rows::feed(&self.negotiation, schedule_input(&stored.tariffs, &pool)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Budgets of projects and tasks, enforced by real nodes.
+
+use crate::tariffs::{cli, file, prints};
+use e2e::ring::{PATIENCE, Ring, RingOptions, command, ended, items, shell_task, submit, until};
+use node::cli::Client;
+use serde_json::{Value, json};
+
+/// Makes a chip of the node cost 1 CNY a second.
+async fn raise_price(ring: &Ring, at: usize) {
+    let signal = json!({ "chip_hour_micro": 3_600_000_000_u64, "cpu_core_hour_micro": 0, "memory_gib_hour_micro": 0 });
+    ring.client(at).unwrap().post("/v1/pools/main/signal", signal).await.unwrap();
+    let is_listed = |page: Value| items(&page).iter().any(|pool| pool["chip_hour_micro"] == 3_600_000_000_u64);
+    until(PATIENCE, || async { ring.client(0).unwrap().get("/v1/pools", vec![]).await.is_ok_and(is_listed) })
+        .await
+        .unwrap();
+}
+
+fn document(script: &str, region: &str) -> Value {
+    let mut document = shell_task("spender", script, &[region]);
+    (document["max_runtime"], document["resources"]["chips"]) = (json!("600s"), json!({ "kind": "GPU", "count": 1 }));
+    document
+}
+
+async fn start(client: &Client, document: &Value, key: &str) -> String {
+    submit(client, document, key).await.unwrap()["id"].as_str().unwrap().to_owned()
+}
+
+async fn wait_for(client: &Client, path: &str, condition: impl Fn(&Value) -> bool) {
+    let met = until(PATIENCE, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
+    assert!(met.is_ok(), "{:?}", client.get(path, vec![]).await);
+}
+
+async fn stopped_by(client: &Client, task: &str, budget: &str) {
+    let task = ended(client, task, PATIENCE).await.unwrap();
+    assert!(task["state"] == "cancelled" && task["reason"]["detail"].as_str().unwrap().contains(budget), "{task}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_restart() {
+    let each = vec![String::new(), "[billing]\nenabled = false\n".to_owned()];
+    let mut ring = Ring::start(RingOptions { nodes: 2, each, ..RingOptions::default() }).await.unwrap();
+    let admin = ring.client(0).unwrap();
+    admin.post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
+    admin.post("/v1/users", json!({ "name": "ada" })).await.unwrap();
+    admin.post("/v1/grants", json!({ "role": "submitter", "user": "ada", "project": "vision" })).await.unwrap();
+    let token = admin.post("/v1/tokens", json!({ "user": "ada" })).await.unwrap();
+    raise_price(&ring, 1).await;
+    let set =
+        |amount: &str| format!("budget set --project vision --currency CNY --span total --hard --amount {amount}");
+    prints(&ring, 0, &set("-1"), 2, "negative");
+    prints(&ring, 0, &set("9223372036855"), 2, "exceeds the maximum");
+    prints(&ring, 0, &set("9"), 0, "9.000000");
+    prints(&ring, 0, "budget set --project default --currency CNY --soft --amount 1", 0, "month");
+    prints(&ring, 0, "quota set --project vision --running-tasks 3", 0, "vision");
+
+    let (vision, sleeper) = (admin.clone().in_project(Some("vision".to_owned())), document("sleep 600", "r1"));
+    let mut tasks = Vec::new();
+    for key in ["a", "b", "c", "queued"] {
+        tasks.push(start(&vision, &sleeper, key).await);
+    }
+    let queued = format!("/v1/tasks/{}", tasks.pop().unwrap());
+    for task in &tasks {
+        stopped_by(&vision, task, "the budget of project vision (9.000000 CNY in total) is used up").await;
+    }
+    // The final figures may be a little below the estimate that stopped the runs; this limit is certain to be reached.
+    prints(&ring, 0, &set("5"), 0, "used_up");
+    ring.kill_and_restart(0).await.unwrap();
+    let admin = ring.client(0).unwrap();
+    let vision = admin.clone().in_project(Some("vision".to_owned()));
+    let refusal = submit(&vision, &sleeper, "late").await.unwrap_err().to_string();
+    assert!(refusal.contains("the budget of project vision (5.000000 CNY in total) is used up"), "{refusal}");
+    wait_for(&vision, &queued, |task| task["state"] == "pending" && task["reason"]["code"] == "budget_exceeded").await;
+    let plan = format!("task plan --project vision {}", file(&ring, "task.json", &sleeper.to_string()));
+    prints(&ring, 0, &plan, 0, "would not start now: the budget of project vision");
+
+    let as_ada = |line: &str| {
+        let mut ada = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+        ada.env("CAUSEWAY_TOKEN", token["token"].as_str().unwrap()).output().unwrap()
+    };
+    assert_eq!(as_ada("budget list -o name").stdout, b"vision\n");
+    assert_eq!(
+        [as_ada(&set("99")), as_ada("budget get --project default")].map(|done| done.status.code()),
+        [Some(4); 2]
+    );
+    let alerts = items(&admin.get("/v1/alerts", vec![]).await.unwrap());
+    let mut raised: Vec<_> =
+        alerts.iter().map(|alert| (&alert["summary"].as_str().unwrap()[..4], alert["count"].as_u64())).collect();
+    raised.sort_unstable();
+    assert_eq!(raised, ["100 ", "50 %", "80 %"].map(|start| (start, Some(1))));
+
+    prints(&ring, 0, "budget delete --project vision --currency CNY --span total", 0, "deleted");
+    wait_for(&vision, &queued, |task| task["state"] == "running").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_another_currency_nor_retries_escape_a_budget() {
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    let (client, sleeper) = (ring.client(0).unwrap(), document("sleep 600", "r0"));
+    raise_price(&ring, 0).await;
+    let earlier = start(&client, &sleeper, "earlier").await;
+    wait_for(&client, &format!("/v1/tasks/{earlier}"), |task| task["state"] == "running").await;
+    let set = |rest: &str| assert_eq!(cli(&ring, 0, &format!("budget set --project default {rest}")).0, 0);
+    set("--currency EUR --hard --amount 100");
+    wait_for(&client, "/v1/alerts", |page| page["items"][0]["kind"] == "budget_currency").await;
+    let refused = start(&client, &sleeper, "refused").await;
+    assert_eq!(ended(&client, &refused, PATIENCE).await.unwrap()["reason"]["code"], "budget_exceeded");
+    prints(&ring, 0, &format!("task explain {refused}"), 0, "may only spend EUR");
+    set("--currency EUR --hard --amount 0");
+    stopped_by(&client, &earlier, "0.000000 EUR for 2").await;
+
+    // A soft budget admits its currency and stops nothing. Each run alone fits the task's own budget.
+    set("--currency CNY --soft --amount 0");
+    let mut retried = document("sleep 1.5; exit 75", "r0");
+    retried["max_runtime"] = json!("4s");
+    retried["retry"] = json!({ "max_attempts": 10, "on_exit": [75] });
+    retried["budget"] = json!({ "amount_minor": 400, "currency": "CNY" });
+    stopped_by(&client, &start(&client, &retried, "retried").await, "the budget of the task (4.000000 CNY)").await;
+}

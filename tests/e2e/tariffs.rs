@@ -1,0 +1,92 @@
+//! Tariffs, set with the CLI at a provider: what a buyer is offered, and what it is charged.
+
+use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, submit, until};
+use serde_json::{Value, json};
+
+/// Runs the CLI at a node. Returns its exit code and everything that it printed.
+pub(crate) fn cli(ring: &Ring, at: usize, line: &str) -> (i32, String) {
+    let done = causeway(&ring.nodes[at].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    (done.status.code().unwrap(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+}
+
+/// Checks a command's exit code, and that it prints `wanted`.
+pub(crate) fn prints(ring: &Ring, at: usize, line: &str, code: i32, wanted: &str) {
+    let (found, printed) = cli(ring, at, line);
+    assert!(found == code && printed.contains(wanted), "{line}: {found}, {printed}");
+}
+
+/// Writes a file, and returns its path.
+pub(crate) fn file(ring: &Ring, name: &str, text: &str) -> String {
+    let path = ring.folder().join(name);
+    std::fs::write(&path, text).unwrap();
+    path.display().to_string()
+}
+
+/// A chip costs 2 for at least the next hour, and 10 within three hours. Region r0 gets 25 % off.
+fn tariff() -> String {
+    let hour = jiff::Timestamp::now().as_second() / 3600;
+    format!(
+        "name = 'gpu'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
+        [price]\ncpu_core_hour = 0\nmemory_gib_hour = 0\nchip_hour = 10\n\
+        [[rate]]\nname = 'night'\nfrom = '{}:00'\nto = '{}:00'\nchip_hour = 2\n\
+        [discount_percent]\nr0 = 25\n",
+        hour % 24,
+        (hour + 2) % 24
+    )
+}
+
+fn document(max_runtime: &str) -> Value {
+    let mut document = shell_task("priced", "echo done > out", &["r1"]);
+    document["resources"]["chips"] = json!({ "kind": "GPU", "count": 1 });
+    document["max_runtime"] = json!(max_runtime);
+    document
+}
+
+/// Waits until r0 knows `listed` as the price of r1's chips. Then runs a task there, and returns its receipt's price.
+async fn charged(ring: &Ring, listed: u64, max_runtime: &str, key: &str) -> u64 {
+    let client = ring.client(0).unwrap();
+    let is_listed = |pool: &Value| pool["region"] == "r1" && pool["chip_hour_micro"] == listed;
+    let pools = || async { client.get("/v1/pools", vec![]).await.is_ok_and(|page| items(&page).iter().any(is_listed)) };
+    until(PATIENCE, pools).await.expect("the digest lists the current rate");
+    let task = submit(&client, &document(max_runtime), key).await.unwrap()["id"].as_str().unwrap().to_owned();
+    assert_eq!(ended(&client, &task, PATIENCE).await.unwrap()["state"], "succeeded");
+    let receipt =
+        || async { client.get("/v1/receipts", vec![("task", Some(task.clone()))]).await.unwrap()["items"][0].take() };
+    until(PATIENCE, || async { receipt().await["state"] == "confirmed" }).await.unwrap();
+    receipt().await["price_hour_micro"].as_u64().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_discount() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let (text, path) = (tariff(), file(&ring, "gpu.toml", &tariff()));
+    prints(&ring, 1, &format!("tariff set {path}"), 0, "current");
+    let refusals = [
+        ("'gpu'", "'other'", 5, "gpu and other of pool main overlap"),
+        ("CNY", "EUR", 2, "pool main is priced in CNY"),
+        ("'main'", "'mian'", 2, "no pool \"mian\""),
+        ("r0 =", "r9 =", 2, "no member is named \"r9\""),
+        ("= 10", "= -10", 2, "line 8, `chip_hour = -10`: the amount is negative"),
+    ];
+    for (old, new, code, cause) in refusals {
+        prints(&ring, 1, &format!("tariff set {}", file(&ring, "bad.toml", &text.replace(old, new))), code, cause);
+    }
+    assert_eq!(cli(&ring, 1, "tariff get gpu").1, std::fs::read_to_string(&path).unwrap());
+    prints(&ring, 1, &format!("tariff test {path} --chips 1 --max-runtime 4h --partner r0"), 0, "30.000000");
+
+    assert_eq!(charged(&ring, 2_000_000, "600s", "short").await, 1_500_000);
+    ring.kill_and_restart(1).await.unwrap();
+    assert_eq!(charged(&ring, 2_000_000, "4h", "long").await, 7_500_000);
+    let mut long = document("4h");
+    let plan = |document: &Value| format!("task plan {}", file(&ring, "task.json", &document.to_string()));
+    prints(&ring, 0, &plan(&long), 1, "at most 30.00 CNY");
+    // The listed rate fits this budget, but the offer does not.
+    long["budget"] = json!({ "amount_minor": 2_999, "currency": "CNY" });
+    prints(&ring, 0, &plan(&long), 0, "budget_exceeded");
+
+    ring.client(1).unwrap().post("/v1/pools/main/signal", json!({ "chip_hour_micro": 4_000_000 })).await.unwrap();
+    assert_eq!(charged(&ring, 4_000_000, "4h", "signalled").await, 3_000_000);
+    prints(&ring, 1, "tariff delete gpu", 0, "deleted");
+    assert_eq!(charged(&ring, 1_000_000, "4h", "declared").await, 1_010_063);
+    prints(&ring, 1, "tariff get gpu", 3, "no tariff");
+}
