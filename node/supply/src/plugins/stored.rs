@@ -110,7 +110,8 @@ impl Plugins {
         // A capacity digest drops the last pools if it is too large, so closed pools go last.
         let mut pools: Vec<&PoolSpec> = stored.pools.values().collect();
         pools.sort_by_key(|pool| stored.restrictions.closed_pools.contains(&pool.name));
-        let (before, after) = (lock(&self.config).clone(), self.config_with(pools));
+        let before = lock(&self.config).clone();
+        let after = self.config_with(pools);
         let mut restarted = Vec::new();
         let mut applied = self.restart_plugins(&before, &after, &mut restarted).await;
         if applied.is_ok() {
