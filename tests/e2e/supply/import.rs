@@ -12,10 +12,10 @@ async fn an_import_takes_all_rows_or_none_and_can_be_repeated() {
     write(&template);
     assert_eq!(cli.ok("pool import pools.csv --dry-run")["pools"][0]["action"], "add");
     write(&template.replace("H800", "A100").replace("768G", "768"));
-    cli.fails("pool import pools.csv", 2, "row 3, column I (chip)");
-    cli.fails("pool import pools.csv", 2, "row 4, column G (memory)");
+    cli.fails("pool import pools.csv", 1, "row 3, column I (chip)");
+    cli.fails("pool import pools.csv", 1, "row 4, column G (memory)");
     write(&template.replace("example-cpu", "main"));
-    cli.fails("pool import pools.csv", 2, "row 4, pool main");
+    cli.fails("pool import pools.csv", 1, "row 4, pool main");
     assert_eq!(cli.names("pool definitions"), ["main"]);
 
     // 10,000 rows, each a server class.

@@ -9,7 +9,7 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     let (cli, buyer) = (Cli(&ring, None), ring.client(1).unwrap());
     cli.ok("pool add big --backend local --servers 2 --cores 64 --memory 512G --storage 1T --cpu-model INX8480P");
     cli.fails("pool add big --backend fake --cores 1 --memory 1G", 5, "already exists");
-    cli.fails("pool add other --backend absent --cores 1 --memory 1G", 2, "not a backend");
+    cli.fails("pool add other --backend absent --cores 1 --memory 1G", 1, "not a backend");
     cli.fails("pool retire main -y", 5, "configuration file");
     let sources = items(&cli.ok("pool definitions"));
     assert_eq!([&sources[0]["source"], &sources[1]["source"]], ["api", "config"]);
