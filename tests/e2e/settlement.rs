@@ -7,6 +7,14 @@ use std::process::{Command, Output};
 /// A legal name that is neither harmless markup nor ASCII.
 const NAME: &str = "大连 <script>alert(1)</script>";
 
+const TARIFF: &str = r#"name = "volume"
+pool = "main"
+currency = "CNY"
+first_day = 2020-01-01
+price = { cpu_core_hour = 36000, memory_gib_hour = 0, chip_hour = 0 }
+rebate = [{ above_per_month = 0.1, percent = 10 }]
+"#;
+
 /// Starts one node for each `[billing]` section. A task costs 1 CNY a second, and invoices are due at once.
 async fn ring(sections: &[&str]) -> Ring {
     let section =
@@ -95,9 +103,12 @@ fn sum(rows: &[Value]) -> i64 {
     rows.iter().map(|row| row["amount_micro"].as_i64().unwrap()).sum()
 }
 
-/// Two projects of r0 buy from r1, which closes the month and then refunds the first run. Returns r0's invoice, the
-/// runs' receipts and the next month.
+/// Two projects of r0 buy from r1, which grants a rebate, closes the month and then refunds the first run. Returns r0's
+/// invoice, the runs' receipts and the next month.
 async fn closed_month(ring: &Ring) -> (Value, [Value; 2], String) {
+    let tariff = ring.folder().join("tariff.toml");
+    std::fs::write(&tariff, TARIFF).unwrap();
+    text(causeway(&ring.nodes[1].data_dir, &["tariff", "set", tariff.to_str().unwrap()]).unwrap());
     ring.client(0).unwrap().post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
     let (first, second) = tokio::join!(buy(ring, 0, 1, "default", 0.2), buy(ring, 0, 1, "vision", 0.1));
     let open = listed(ring, 1, "statements?state=open", 1).await.remove(0);
@@ -114,7 +125,10 @@ async fn cli_invoice_and_exports_show_one_total() {
     let mut ring = ring(&["", "tax_percent = 6"]).await;
     let (invoice, runs, next) = closed_month(&ring).await;
     let [number, id, period] = ["number", "statement", "period"].map(|field| invoice[field].as_str().unwrap());
-    let total = sum(&runs) + (sum(&runs) * 6 + 50) / 100;
+    let rebate = invoice["rebate_micro"].as_i64().unwrap();
+    assert!(rebate.abs_diff((sum(&runs) - 100_000) / 10) <= 1, "{invoice}");
+    let tax = ((sum(&runs) - rebate) * 6 + 50) / 100;
+    let total = sum(&runs) - rebate + tax;
     assert_eq!((&invoice["total_micro"], &invoice["state"]), (&json!(total), &json!("overdue")));
     for (at, side, sign) in [(0, "buyer", -1), (1, "provider", 1)] {
         for line in
@@ -130,7 +144,7 @@ async fn cli_invoice_and_exports_show_one_total() {
             [(export("csv"), "amount", "invoice"), (export("focus"), "BilledCost", "InvoiceId")]
         {
             assert_eq!(column(&csv, amounts).iter().map(|amount| micro(amount)).sum::<i64>(), total, "{csv}");
-            assert_eq!(column(&csv, numbers), [number; 3]);
+            assert_eq!(column(&csv, numbers), [number; 4]);
         }
         let rows: Vec<Value> = serde_json::from_str(&export("json")).unwrap();
         let query = [("period", period), ("side", side), ("limit", "1")].map(|(name, it)| (name, Some(it.to_owned())));
@@ -182,7 +196,7 @@ async fn cli_invoice_and_exports_show_one_total() {
         text(Command::new("hledger").env("LC_ALL", "C.UTF-8").arg("-f").arg(&journal).args(arguments).output().unwrap())
     };
     hledger(&["check"]);
-    for (account, expected) in [("cash", -total), ("tax", total - sum(&runs)), ("partner:r1", refund)] {
+    for (account, expected) in [("cash", -total), ("tax", tax), ("rebates", -rebate), ("partner:r1", refund)] {
         let report = hledger(&["balance", "--no-total", account]);
         assert_eq!(micro(report.split_whitespace().next().unwrap()), expected, "{report}");
     }
