@@ -1,6 +1,5 @@
 //! The buyer's check of a receipt against the award and its own record of the run.
 
-use crate::observation::Award;
 use crate::period::{Calendar, Period};
 use crate::receipt::{Ground, Receipt};
 use crate::run::Purchase;
@@ -39,8 +38,12 @@ pub(crate) fn check(purchase: &Purchase, receipt: &Receipt, now: Timestamp, tole
     if purchase.ending.is_some_and(|ending| ending.is_lost) && !is_free {
         return if receipt.is_closing() { Finding::Wrong(Ground::RunLost) } else { Finding::TooEarly };
     }
-    let limit = longest_ms(purchase, award, receipt, now);
-    if receipt.usage.billed_ms() > limit.saturating_add(limit / DRIFT).saturating_add(tolerance_ms) {
+    let limit = purchase.ending.map_or(now, |ending| ending.at).0.saturating_sub(award.at.0);
+    let limit = limit.saturating_add(limit / DRIFT).saturating_add(tolerance_ms);
+    // The provider has signed the reported time itself, so no tolerance applies. An interim receipt may exceed it by the
+    // time in which results were stored.
+    let reported = purchase.ending.and_then(|ending| ending.wall_ms).filter(|_| receipt.is_closing());
+    if receipt.usage.billed_ms() > reported.map_or(limit, |wall_ms| wall_ms.min(limit)) {
         return Finding::Wrong(Ground::Time);
     }
     Finding::Correct
@@ -60,14 +63,6 @@ pub(crate) fn has_plausible_months(
     let last = calendar.period_of(Timestamp(now.0 + CALENDAR_SKEW_MS)).next();
     let mut open = receipt.marks().filter(|mark| Some(mark.period) > closed);
     open.all(|mark| (first..=last).contains(&mark.period) && mark.amount_micro <= receipt.amount.micro())
-}
-
-/// The longest that the run can have taken: from its award to its end, and no longer than its provider reported.
-fn longest_ms(purchase: &Purchase, award: &Award, receipt: &Receipt, now: Timestamp) -> u64 {
-    let window = purchase.ending.map_or(now, |ending| ending.at).0.saturating_sub(award.at.0);
-    // An interim receipt may include the time in which results were stored. The final one corrects that.
-    let reported = purchase.ending.and_then(|ending| ending.wall_ms).filter(|_| receipt.is_closing());
-    reported.map_or(window, |wall_ms| wall_ms.min(window))
 }
 
 /// A correction needs no approval up to the agreed total or, without one, the buyer's own estimate.

@@ -93,6 +93,8 @@ pub struct Sale {
     pub(crate) is_settled: bool,
     /// This node's own record allows that the buyer gave the run up.
     pub(crate) may_be_lost: bool,
+    /// A crash hid the run's outcome, so the meter was not limited to the reported time.
+    pub(crate) missed_outcome: bool,
     /// When the open receipt was issued.
     pub(crate) issued_at: Timestamp,
     /// The month in which the meter runs, or stopped.

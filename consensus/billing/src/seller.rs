@@ -114,6 +114,7 @@ impl Seller {
         let is_orphan = |run: &RunId| Subject::of(*run) == Subject::Task && !leases.contains(run);
         for run in book.live(Side::Provider).filter(is_orphan).collect::<Vec<_>>() {
             let Some(sale) = book.sale_mut(run) else { continue };
+            sale.missed_outcome = !sale.is_ended();
             sale.meter.enter(at, Phase::Stopped);
             (sale.is_settled, sale.may_be_lost) = (true, true);
             self.issue(run, sale, Kind::Final, at);
@@ -136,6 +137,7 @@ impl Seller {
                         freezes,
                         is_settled: false,
                         may_be_lost: false,
+                        missed_outcome: false,
                         issued_at: at,
                         period: self.current(book, at),
                         marks: Vec::new(),
@@ -267,6 +269,16 @@ impl Seller {
                 let Some(sale) = book.sale_mut(run) else { return Ok(()) };
                 if objection.ground == Ground::RunLost && sale.may_be_lost && sale.meter.usage.waived.is_none() {
                     sale.meter.usage.waived = Some(FreeReason::Superseded);
+                    self.issue(run, sale, Kind::Final, signed.receipt.until);
+                }
+                if let Some(wall_ms) = objection.ending.and_then(|ending| ending.wall_ms)
+                    && objection.ground == Ground::Time
+                    && signed.receipt.kind == Kind::Final
+                    && sale.missed_outcome
+                    && let Some(excess_ms @ 1..) = sale.meter.usage.running_ms.checked_sub(wall_ms)
+                {
+                    sale.meter.usage.running_ms = wall_ms;
+                    sale.meter.usage.staging_ms += excess_ms;
                     self.issue(run, sale, Kind::Final, signed.receipt.until);
                 }
                 sale.receipts.open = Some(SignedReceipt { objection: Some(objection), ..signed });

@@ -46,8 +46,11 @@ fn main() -> ExitCode {
                 tally.waiting,
                 tally.slowest_return
             );
-            let Audited { confirmed, disputes } = &tally.billing;
-            println!("the ledgers agree: {confirmed} receipts are countersigned, {} are disputed", disputes.len());
+            let Audited { confirmed, uncharged, disputes } = &tally.billing;
+            println!(
+                "the ledgers agree: {confirmed} receipts are countersigned, {} are disputed; crashes left {uncharged} tasks uncharged",
+                disputes.len()
+            );
             disputes.iter().for_each(|dispute| println!("  {dispute}"));
             ExitCode::SUCCESS
         }

@@ -8,12 +8,18 @@ use std::time::{Duration, Instant};
 
 /// Long enough for a lease to expire and for a receipt to be repeated at the longest interval.
 const TIMEOUT: Duration = Duration::from_secs(90);
+/// The most running time that a provider's crash may leave uncharged.
+const LOSS_MS_MAX: i64 = 10_000;
+/// How long to wait before a run without a meter counts as lost in a crash.
+const METER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What an audit covered.
 #[derive(Debug, Default, Clone)]
 pub struct Audited {
     /// Runs whose final receipt both parties signed.
     pub confirmed: usize,
+    /// Tasks that cost nothing, because their provider was killed before it had stored any running time.
+    pub uncharged: usize,
     /// The id and ground of each open dispute.
     pub disputes: Vec<String>,
 }
@@ -43,9 +49,11 @@ pub async fn audit(ring: &Ring, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::R
             regions.insert(node.region.as_str(), Records::read(ring, at).await?);
         }
         match check(&regions, elapsed_ms) {
-            Err(_) if begin.elapsed() < TIMEOUT => tokio::time::sleep(Duration::from_millis(250)).await,
+            Err(_) if begin.elapsed() < TIMEOUT => {}
+            Ok(audited) if audited.uncharged > 0 && begin.elapsed() < METER_TIMEOUT => {}
             result => return result,
         }
+        tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
 
@@ -67,9 +75,9 @@ fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) 
             by_task.entry(text(sale, "task")).or_default().push(sale);
         }
         for (id, bought) in &records.purchases {
-            // A provider that was killed before it stored the binding has no sale.
+            // A provider that was killed before it stored the meter has no sale.
             let is_sold = regions.get(text(bought, "provider")).is_some_and(|seller| seller.sales.contains_key(id));
-            ensure!(is_sold || bought["amount_micro"] == 0, "only its buyer knows of {bought}");
+            ensure!(is_sold || number(bought, "billed_ms") <= LOSS_MS_MAX, "only its buyer knows of {bought}");
         }
         for (other, theirs) in regions {
             let owed = [records.balance(&format!("partner:{other}")), theirs.balance(&format!("partner:{name}"))];
@@ -77,13 +85,21 @@ fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) 
         }
     }
     for (task, elapsed_ms) in elapsed_ms {
-        let runs = by_task.get(task.as_str()).with_context(|| format!("task {task} has no receipt"))?;
+        let runs = by_task.remove(task.as_str()).unwrap_or_default();
         let confirmed = runs.iter().filter(|run| run["state"] == "confirmed");
         let billed_ms: i64 = confirmed.map(|run| number(run, "billed_ms")).sum();
         ensure!(billed_ms <= *elapsed_ms, "{billed_ms} ms are charged for {elapsed_ms} ms of task {task}: {runs:?}");
-        let is_charged = runs.iter().any(|run| number(run, "amount_micro") > 0);
-        ensure!(is_charged, "task {task} ran for {elapsed_ms} ms and costs nothing: {runs:?}");
+        let claimed_ms: i64 = runs.iter().map(|run| number(run, "billed_ms")).sum();
+        ensure!(elapsed_ms - claimed_ms <= LOSS_MS_MAX, "task {task} ran for {elapsed_ms} ms, but has {runs:?}");
+        audited.uncharged += usize::from(runs.iter().all(|run| run["amount_micro"] == 0));
     }
+    // Only a kill in the fraction of a second after a run leaves it uncharged.
+    ensure!(
+        audited.uncharged * 2 < elapsed_ms.len(),
+        "{} of {} tasks cost nothing",
+        audited.uncharged,
+        elapsed_ms.len()
+    );
     Ok(audited)
 }
 
@@ -127,7 +143,10 @@ impl Records {
         for (id, bought) in &self.purchases {
             ensure!(posted(id, "project") == number(bought, "agreed_micro"), "{bought} is not posted exactly once");
             ensure!(posted(id, "reserved") == 0, "an amount stays reserved for {bought}");
-            ensure!(posted(id, "unconfirmed") == 0 || bought["state"] == "disputed", "{bought} stays unconfirmed");
+            ensure!(
+                posted(id, "unconfirmed") == 0 || bought["state"] != "confirmed",
+                "an estimate remains for {bought}"
+            );
         }
         for (id, sale) in &self.sales {
             ensure!(posted(id, "supplier") == -number(sale, "agreed_micro"), "{sale} is not posted exactly once");

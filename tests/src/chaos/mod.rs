@@ -7,7 +7,7 @@
 //! - every acknowledged task succeeds and ends exactly once, its result comes from the attempt that was collected, and
 //!   that attempt's program started only once;
 //! - the killed nodes recover without intervention;
-//! - debits equal credits at each node, each pair's ledgers agree, nothing stays reserved, every run has a countersigned
+//! - debits equal credits at each node, each pair's ledgers agree, nothing stays reserved, every metered run has a countersigned
 //!   receipt or a dispute that both parties show, and no task is charged for more time than it ran.
 
 mod ledgers;

@@ -6,6 +6,7 @@ use super::world::{Deal, PRICE, STEP_MS, World, member};
 use crate::ledger::Account;
 use crate::observation::Outcome;
 use crate::receipt::{Ground, Receipt};
+use crate::run::{Run, Side};
 use rand::RngExt as _;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -84,7 +85,10 @@ fn both_ledgers_agree_or_name_a_dispute_and_no_second_is_charged_twice() {
         world.audit();
         let (mut owed, mut due) = ([[0_i128; 3]; 3], [[0_i128; 3]; 3]);
         for Plan { deal, fate, ran_ms, .. } in plans {
+            let sale = world.stored(deal.provider, deal.run, Side::Provider);
+            let missed_outcome = matches!(sale, Some(Run::Sale(sale)) if sale.missed_outcome);
             match fate {
+                Fate::Overtime if missed_outcome => assert_eq!(world.agreed(deal), ran_ms),
                 Fate::Succeeds => assert!((ran_ms - 3_000..=ran_ms).contains(&world.agreed(deal)), "{deal:?}"),
                 Fate::Lost | Fate::Superseded => assert_eq!(world.agreed(deal), 0),
                 Fate::Overpriced => assert_disputed(&world, deal, Ground::Terms),

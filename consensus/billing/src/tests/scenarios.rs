@@ -127,6 +127,19 @@ fn a_meter_ends_with_its_lease_even_if_a_crash_hides_the_end() {
 }
 
 #[test]
+fn a_crash_that_hides_the_outcome_charges_no_more_than_the_reported_time() {
+    for wall_ms in [7_400, 1_000] {
+        let mut world = World::new(0);
+        let deal = world.start(0, 1);
+        world.pass(9_000);
+        world.finish(deal, wall_ms);
+        world.restart(1);
+        world.pass(4_000);
+        assert_eq!(world.agreed(deal), wall_ms);
+    }
+}
+
+#[test]
 fn the_origin_pays_for_a_run_that_a_custodian_awarded() {
     let mut world = World::new(0);
     let deal = world.start_with(0, 1, 2, PRICE);
