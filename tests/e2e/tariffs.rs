@@ -63,9 +63,9 @@ async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_dis
     prints(&ring, 1, &format!("tariff set {path}"), 0, "current");
     let refusals = [
         ("'gpu'", "'other'", 5, "gpu and other of pool main overlap"),
-        ("CNY", "EUR", 2, "pool main is priced in CNY"),
-        ("'main'", "'mian'", 2, "no pool \"mian\""),
-        ("r0 =", "r9 =", 2, "no member is named \"r9\""),
+        ("CNY", "EUR", 1, "pool main is priced in CNY"),
+        ("'main'", "'mian'", 1, "no pool \"mian\""),
+        ("r0 =", "r9 =", 1, "no member is named \"r9\""),
         ("= 10", "= -10", 2, "line 8, `chip_hour = -10`: the amount is negative"),
     ];
     for (old, new, code, cause) in refusals {

@@ -72,7 +72,7 @@ pub struct TariffService {
 
 fn refused(error: TariffError) -> ApiError {
     let code = if matches!(error, TariffError::Overlap { .. }) { Code::Conflict } else { Code::Invalid };
-    ApiError::new(code, error.to_string())
+    ApiError::new(code, error.to_string()).hint("Correct the file; `causeway tariff list` shows the other tariffs.")
 }
 
 fn absent(name: &str) -> ApiError {
