@@ -254,9 +254,9 @@ async fn a_dispute_is_approved_and_members_that_opt_in_net_their_debts() {
     assert_eq!((&proposal["members"], &proposal["mismatches"]), (&json!(["r0", "r1", "r2"]), &json!([])));
     assert!(!proposal.to_string().contains("r3"), "{proposal}");
     assert_eq!(cli_json(&ring, 2, "netting propose"), proposal);
+    let rows = |list: &str| proposal[list].as_array().unwrap().clone();
     let net = |list: &str, region: &str| {
-        let part =
-            |role: &str| sum(&items(&proposal[list]).into_iter().filter(|it| it[role] == region).collect::<Vec<_>>());
+        let part = |role: &str| sum(&rows(list).into_iter().filter(|it| it[role] == region).collect::<Vec<_>>());
         part("payee") - part("payer")
     };
     let expected = [amounts[1] - amounts[0], amounts[0] - amounts[1] - amounts[2], amounts[2]];
@@ -264,7 +264,7 @@ async fn a_dispute_is_approved_and_members_that_opt_in_net_their_debts() {
         assert_eq!(["r0", "r1", "r2"].map(|region| net(list, region)), expected, "{proposal}");
     }
 
-    for debt in items(&proposal["debts"]) {
+    for debt in rows("debts") {
         let [payer, payee, id] = [&debt["payer"], &debt["payee"], &proposal["id"]].map(|it| it.as_str().unwrap());
         let amount = decimal(debt["amount_micro"].as_i64().unwrap());
         cli(
