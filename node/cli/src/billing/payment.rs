@@ -135,7 +135,9 @@ pub async fn run_netting(command: NettingCommand, context: &Context) -> Result<E
     }
     if is_table(output) && !proposal.debts.is_empty() {
         output.say("once all transfers are made, the payee of each debt records that debt as paid:");
-        output.say(format!("  causeway payment record --from PAYER --amount AMOUNT --reference {}", proposal.id));
+        // The same debts can recur, and a reference counts once.
+        let reference = format!("{}-{}", proposal.id, jiff::tz::TimeZone::UTC.to_datetime(output.now).date());
+        output.say(format!("  causeway payment record --from PAYER --amount AMOUNT --reference {reference}"));
     }
     Ok(Exit::Ok)
 }
