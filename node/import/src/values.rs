@@ -50,10 +50,8 @@ fn number(text: &str, is_whole: impl Fn(&str) -> bool) -> Result<(u128, String),
                 (".", false) => Some(at),
                 _ => {
                     let (whole, fraction) = (&digits[..at], &digits[at + 1..]);
-                    return Err(format!(
-                        "{} is ambiguous: write {whole}{fraction} or {whole}.{fraction}0",
-                        quote(text)
-                    ));
+                    let decimals = fraction.strip_suffix('0').map_or_else(|| format!("{fraction}0"), str::to_owned);
+                    return Err(format!("{} is ambiguous: write {whole}{fraction} or {whole}.{decimals}", quote(text)));
                 }
             }
         }

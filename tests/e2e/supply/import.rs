@@ -31,7 +31,7 @@ async fn an_import_takes_all_rows_or_none_and_can_be_repeated() {
         [&first["source"], &first["file"], &first["revision"]],
         [&json!("import"), &json!("pools.csv"), &json!(1)]
     );
-    task_is(&client, &large_task(&client, "one", "echo done > out").await, "succeeded").await;
+    task_is(&client, &large_task(&client, "one", "true").await, "succeeded").await;
 
     write(&file(2));
     let again = cli.ok("pool import pools.csv");

@@ -47,6 +47,7 @@ impl Cli<'_> {
 async fn large_task(client: &Client, name: &str, script: &str) -> String {
     let mut document = shell_task(name, script, &[]);
     (document["resources"]["cpu"], document["max_runtime"]) = (16.into(), "10m".into());
+    document["outputs"] = Value::Array(Vec::new());
     submit(client, &document, name).await.unwrap()["id"].as_str().unwrap().to_owned()
 }
 

@@ -54,7 +54,7 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     let long = large_task(&client, "long", "sleep 600").await;
     task_is(&client, &long, "running").await;
     admin.ok("partner suspend acme --reason audit");
-    let waiting = large_task(&client, "waiting", "echo done > out").await;
+    let waiting = large_task(&client, "waiting", "true").await;
     is_held_back(&client, &waiting).await;
 
     // With only a lapsed document, it is expired, also after a crash. A renewal counts once it is approved.
@@ -68,7 +68,7 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     let (admin, ann, client) = (Cli(&ring, None), Cli(&ring, Some(&tokens[0])), ring.client(0).unwrap());
     ann.ok("partner upload acme 执照.html --kind licence");
     assert_eq!(ann.ok("pool describe large")["blocked"], "partner acme is expired");
-    is_held_back(&client, &large_task(&client, "later", "echo done > out").await).await;
+    is_held_back(&client, &large_task(&client, "later", "true").await).await;
     admin.ok("partner approve acme");
     task_is(&client, &waiting, "succeeded").await;
 

@@ -15,14 +15,14 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     assert_eq!([&sources[0]["source"], &sources[1]["source"]], ["api", "config"]);
 
     // Another region resolves its identifier and runs a task in it.
-    shows(&buyer, "/v1/identifiers", "-INX8480P-64-512G-1000G-2~").await;
+    shows(&buyer, "/v1/identifiers", "-INX8480P-64-512G-1T-2~").await;
     let key = items(&buyer.get("/v1/identifiers", vec![]).await.unwrap())[0]["key"].clone();
     let identifier = format!("/v1/identifiers/{}", key.as_str().unwrap());
     let long = large_task(&buyer, "long", "sleep 600").await;
     task_is(&buyer, &long, "running").await;
     cli.ok("pool change big --servers 3");
     cli.fails("pool change big --servers 4 --revision 1", 5, "revision 2");
-    shows(&buyer, &identifier, "-1000G-3~").await;
+    shows(&buyer, &identifier, "-1T-3~").await;
 
     // An inactive pool keeps its run and gets no other, even after a crash and an `uncordon`.
     cli.ok("pool deactivate big");
@@ -30,7 +30,7 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     ring.kill_and_restart(0).await.unwrap();
     let (cli, own) = (Cli(&ring, None), ring.client(0).unwrap());
     assert_eq!(cli.ok("pool uncordon big")["cordoned"], true);
-    let short = large_task(&own, "short", "echo done > out").await;
+    let short = large_task(&own, "short", "true").await;
     is_held_back(&own, &short).await;
     assert_eq!(items(&cli.ok("pool guests")).len(), 1);
     cli.ok("pool activate big");
@@ -54,11 +54,11 @@ async fn a_plugin_gets_new_pools_without_losing_a_run() {
     );
     let ring = ring(1, plugin).await;
     let (cli, client) = (Cli(&ring, None), ring.client(0).unwrap());
-    cli.ok("pool add first --backend own --firmness held --cores 16 --memory 8G --storage 1G");
+    cli.ok("pool add first --backend own --firmness held --cores 16 --memory 8G --storage 1T");
     let long = large_task(&client, "long", "sleep 600").await;
     task_is(&client, &long, "running").await;
-    cli.ok("pool add second --backend own --firmness held --cores 16 --memory 8G --storage 1G");
-    task_is(&client, &large_task(&client, "short", "echo done > out").await, "succeeded").await;
+    cli.ok("pool add second --backend own --firmness held --cores 16 --memory 8G --storage 1T");
+    task_is(&client, &large_task(&client, "short", "true").await, "succeeded").await;
     shows(&client, "/v1/adapters/own", "restarted with changed pools").await;
     assert_eq!(cli.ok("pool inventory first")["runs"][0]["phase"], "started");
 }
