@@ -5,6 +5,7 @@
 //!   -> admission handler -> services -> HTTP -> node.json                                      SIGTERM: the reverse order
 //! ```
 
+mod billing;
 pub(crate) mod dictionary;
 mod epochs;
 pub mod gossip;
@@ -30,8 +31,6 @@ use node_api::node_file::{NodeFile, Published};
 use node_artifacts::projects::ProjectArtifacts;
 use node_audit::{Audit, AuditParts};
 use node_backup::Checkpoints;
-use node_billing::budgets::{Budgets, StoredBudgets};
-use node_billing::tariffs::{StoredTariffs, TariffService};
 use node_config::NodeConfig;
 use node_http::server::HttpServer;
 use node_http::state::{AppState, DiskReady, Services};
@@ -65,7 +64,7 @@ use node_tasks::quotas::Quotas;
 use node_tasks::readiness::PlacementReady;
 use node_tasks::tickets::Tickets;
 use node_telemetry::metrics::Metrics;
-use placement::{Placement, PlacementParts};
+use placement::PlacementParts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -129,8 +128,8 @@ impl Node {
     /// Starts all parts in dependency order. The error names the part that failed.
     pub async fn start(config: NodeConfig) -> anyhow::Result<Self> {
         let began = Instant::now();
-        let room = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
-        let ballast = Ballast::new(&config.data.dir, config.data.ballast_bytes, room.clone());
+        let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
+        let ballast = Ballast::new(&config.data.dir, config.data.ballast_bytes, disk.clone());
         let first_start = FirstStart::detect(&config.data.dir);
         // If the disk is full, deleting the ballast frees the space needed to start.
         ballast.look();
@@ -150,7 +149,7 @@ impl Node {
         first_start.finish().context("removing the first-start marker")?;
         late.registry.serve_registry(registry.clone());
         let metrics = Arc::new(Metrics::new());
-        let motions = ProposalDriver::open(ProposalParts {
+        let proposals = ProposalDriver::open(ProposalParts {
             registry: registry.clone(),
             mesh: mesh.clone(),
             signer: signer.clone(),
@@ -158,9 +157,9 @@ impl Node {
             metrics: metrics.clone(),
         })
         .context("reading the votes of members")?;
-        late.registry.serve_votes(Arc::new(VoteRepair::new(motions.clone())));
-        tasks.spawn(motions.clone().run(stop.clone()));
-        let members = follow_members(&registry, &mesh, &motions, &membership, &stop, &tasks);
+        late.registry.serve_votes(Arc::new(VoteRepair::new(proposals.clone())));
+        tasks.spawn(proposals.clone().run(stop.clone()));
+        let members = follow_members(&registry, &mesh, &proposals, &membership, &stop, &tasks);
         tasks.spawn(roster::save(config.data.dir.clone(), mesh.clone(), members.clone(), stop.clone()));
         tasks.spawn(parts::announce(
             membership.member,
@@ -171,7 +170,7 @@ impl Node {
             stop.clone(),
         ));
 
-        apply_initial_policy(folder.path(), &membership, &registry, &signer, &motions)
+        apply_initial_policy(folder.path(), &membership, &registry, &signer, &proposals)
             .await
             .context("setting the approvals chosen at `causeway init`")?;
         tasks.spawn(report_mismatch(membership.member, config.region.place(), members.clone(), stop.clone()));
@@ -183,7 +182,7 @@ impl Node {
             parts::wall,
         );
         let invitations = Arc::new(invitations.context("reading this member's invitations")?);
-        let desk = AdmissionHandler::new(
+        let admission = AdmissionHandler::new(
             membership.member,
             membership.genesis.clone(),
             identity.transport_key(),
@@ -191,9 +190,9 @@ impl Node {
             Arc::new(registry.clone()),
             parts::wall,
         );
-        let desk = Arc::new(desk.with_invitations(invitations.clone()));
-        late.join.set(desk.clone());
-        let approvals = Arc::new(Approvals::new(desk, mesh.clone()));
+        let admission = Arc::new(admission.with_invitations(invitations.clone()));
+        late.join.set(admission.clone());
+        let approvals = Arc::new(Approvals::new(admission, mesh.clone()));
         late.registry.serve_admission(approvals.clone());
         tasks.spawn(approvals.clone().run(stop.clone()));
 
@@ -210,7 +209,7 @@ impl Node {
         late.registry.serve_repair(Arc::new(PendingRepair::new(pending.clone())));
         parts::watch_refusals(&metrics, &registry);
         tasks.spawn(pending.clone().run(stop.clone()));
-        let door = LiveRegistry::new(
+        let registry_client = LiveRegistry::new(
             membership.member,
             registry.clone(),
             signer.clone(),
@@ -218,14 +217,15 @@ impl Node {
             pending.clone(),
             commit_wait,
         );
-        tasks.spawn(door.clone().resend(stop.clone()));
+        tasks.spawn(registry_client.clone().resend(stop.clone()));
         let dictionary = DictionaryService::default();
         // Load the active release first, so that every part starts with it.
         dictionary.follow(&registry.reader()).context("reading the active dictionary release")?;
         tasks.spawn(parts::follow_dictionary(dictionary.clone(), registry.clone(), stop.clone()));
-        parts::watch_registry(&metrics, door.clone(), pending.clone());
-        let door: Arc<dyn Registry> = Arc::new(door);
-        let again = epochs::follow(&config, &membership, &late.registry, &registry, &door, &mesh, (&stop, &tasks));
+        parts::watch_registry(&metrics, registry_client.clone(), pending.clone());
+        let registry_client: Arc<dyn Registry> = Arc::new(registry_client);
+        let again =
+            epochs::follow(&config, &membership, &late.registry, &registry, &registry_client, &mesh, (&stop, &tasks));
         let rotation = Arc::new(KeyRotation::new(RotationParts {
             me: membership.member,
             files: KeyFiles::new(config.keys_dir()),
@@ -238,10 +238,9 @@ impl Node {
         late.registry.serve_keys(rotation.clone());
         tasks.spawn(rotation.clone().run(stop.clone()));
         let member_service =
-            MemberService::new(membership.member, registry.clone(), mesh.clone(), motions.clone(), approvals);
+            MemberService::new(membership.member, registry.clone(), mesh.clone(), proposals.clone(), approvals);
         let member_service = Arc::new(member_service.describing(parts::version(), config.region.place()));
-        let in_force = dictionary.clone();
-        let billing_inbox = node_billing::Inbox::new(membership.member);
+        let active = dictionary.clone();
         let placement_parts = PlacementParts {
             config: config.clone(),
             me: membership.member,
@@ -252,45 +251,12 @@ impl Node {
             registry: registry.clone(),
             members,
             release: dictionary.watch(),
-            dictionary: Arc::new(move || in_force.current()),
+            dictionary: Arc::new(move || active.current()),
             supervisor_exe: std::env::current_exe().context("finding this program's own path")?,
             stop: stop.clone(),
             tasks: tasks.clone(),
         };
-        let observer = config.billing.enabled.then(|| billing_inbox.clone() as _);
-        let tariffs = StoredTariffs::load(&records, &billing_inbox).context("reading the tariffs")?;
-        let budgets = StoredBudgets::load(&records).context("reading the budgets")?;
-        let settings = [tariffs.settings(), budgets.settings()].concat();
-        let placement = Placement::start_observed(placement_parts, observer, settings)
-            .await
-            .context("starting task placement and execution")?;
-        let tariffs = TariffService::new(tariffs, &config, &placement.negotiation, &placement.members, &billing_inbox);
-        let (me, federation, key) = (membership.member, membership.federation.id, identity.signing_key().clone());
-        let billing_parts = node_billing::BillingParts {
-            config: &config,
-            identity: consensus_billing::Identity { me, federation, key },
-            inbox: billing_inbox,
-            records: records.clone(),
-            tasks: Arc::clone(placement.negotiation.board()),
-            negotiation: placement.negotiation.clone(),
-            operations: placement.operations.clone(),
-            basis: parts::measurement_basis(Arc::clone(&placement.plugins), dictionary.clone()),
-            members: placement.members.clone(),
-            mesh: mesh.clone(),
-            metrics: &metrics,
-        };
-        let (accounts, billing) = node_billing::start(billing_parts, stop.clone());
-        tasks.spawn(billing);
-        let reports = node_reports::Reports::new(node_reports::ReportParts {
-            records: records.clone(),
-            time_zone: config.billing.zone(),
-            negotiation: placement.negotiation.clone(),
-            registry: door.clone(),
-            dictionary: dictionary.clone(),
-        });
-        tasks.spawn(reports.clone().run(stop.clone()));
-        let settlements = node_billing::Settlements::new(accounts.clone(), &config, mesh.clone());
-        late.billing.set(Arc::new(settlements.clone()));
+        let (placement, billing) = billing::start_placement(placement_parts).await?;
         tasks.spawn(parts::watch_adapters(Arc::clone(&metrics), placement.adapters.clone(), stop.clone()));
         metrics::watch(&metrics, &placement.negotiation, &tasks, stop.clone());
         node_artifacts::metrics::watch(&metrics, &placement.artifacts);
@@ -301,10 +267,10 @@ impl Node {
         late.gossip.set(Arc::new(GossipRouter {
             digests: placement.digests.clone(),
             registrations: pending,
-            votes: motions.clone(),
+            votes: proposals.clone(),
         }));
         let plugins = Arc::clone(&placement.plugins);
-        tasks.spawn(dictionary::task(&config, &plugins, &door, &dictionary, &stop));
+        tasks.spawn(dictionary::task(&config, &plugins, &registry_client, &dictionary, &stop));
         let pools = PoolWatch::default();
         let seen = pools.clone();
         tasks.spawn(pools.run(placement.negotiation.clone(), placement.members.clone(), stop.clone()));
@@ -338,10 +304,16 @@ impl Node {
         });
         let intake = intake.context("reading pools and partners")?;
         tasks.spawn(intake.clone().run(stop.clone()));
-        let budgets = Budgets::open(budgets, &accounts, &placement.negotiation, access.authority(), &alerts).await;
-        tasks.spawn(budgets.clone().run(stop.clone()));
-        let raised = alerts.clone();
-        tasks.spawn(settlements.clone().watch(move |event| raised.raise(event), stop.clone()));
+        let mut extensions = Extensions::new();
+        let dependencies = billing::Dependencies {
+            placement: &placement,
+            registry: registry_client.clone(),
+            dictionary: dictionary.clone(),
+            authority: access.authority(),
+            alerts: alerts.clone(),
+            metrics: &metrics,
+        };
+        late.billing.set(billing.start(dependencies, &mut extensions).await);
         let raised = alerts.clone();
         let guard = node_http::guard::Guard::new(&config, records.clone(), move |event| raised.raise(event));
         tasks.spawn(guard.clone().maintain(stop.clone()));
@@ -350,40 +322,40 @@ impl Node {
             Quotas::open(negotiation, placement.members.clone(), access.authority(), store, project_artifacts.clone());
         let quotas = quotas.await.context("reading the quotas")?;
         tasks.spawn(quotas.clone().maintain(stop.clone()));
-        machine_metrics::watch(&metrics, room.clone());
+        machine_metrics::watch(&metrics, disk.clone());
         let services = Services {
             artifacts: Some(placement.artifacts.clone()),
             pools: Some(placement.pools.clone()),
             adapters: Some(placement.adapters.clone()),
             operations: Some(placement.operations.clone()),
             tasks: Some(placement.tasks.clone()),
-            identifiers: Some(Arc::new(IdentifierService::new(door.clone(), dictionary.clone(), Some(Arc::new(seen))))),
-            dictionary: Some(Arc::new(Dictionaries { service: dictionary, registry: door.clone() })),
-            registry: Some(Arc::new(RegistryService(door))),
+            identifiers: Some(Arc::new(IdentifierService::new(
+                registry_client.clone(),
+                dictionary.clone(),
+                Some(Arc::new(seen)),
+            ))),
+            dictionary: Some(Arc::new(Dictionaries { service: dictionary, registry: registry_client.clone() })),
+            registry: Some(Arc::new(RegistryService(registry_client))),
             members: Some(member_service.clone()),
             records: Some(records),
             readiness: vec![
                 Arc::new(parts::RegistryReady { registry: registry.clone(), me: membership.member }),
                 Arc::new(PlacementReady(placement.negotiation.clone())),
-                Arc::new(DiskReady(room.clone())),
+                Arc::new(DiskReady(disk.clone())),
             ],
-            disk: Some(room),
+            disk: Some(disk),
             audit: Some(audit.log()),
         };
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         let region = config.region.name.clone();
         let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, services)
             .context("reading the stored responses for idempotency keys")?;
-        let mut extensions = Extensions::new();
         extensions.insert(audit);
         extensions.insert(checkpoints);
         extensions.insert(alerts);
         extensions.insert(intake);
         extensions.insert(Arc::clone(&plugins));
         extensions.insert(guard);
-        extensions.insert(accounts);
-        extensions.insert(reports);
-        extensions.insert(settlements);
         extensions.insert(member_service);
         extensions.insert(invitations);
         extensions.insert(rotation);
@@ -392,8 +364,6 @@ impl Node {
         extensions.insert(tickets.clone());
         extensions.insert::<Arc<dyn TicketAuthority>>(tickets.clone());
         extensions.insert(quotas);
-        extensions.insert(tariffs);
-        extensions.insert(budgets);
         extensions.insert(placement.pools.clone());
         if let Some(sso) = node_access::Sso::new(&config.oidc, &access)? {
             extensions.insert(sso);
@@ -512,7 +482,7 @@ async fn start_registry(
 fn follow_members(
     registry: &RegistryHandle,
     mesh: &MeshHandle,
-    motions: &ProposalDriver,
+    proposals: &ProposalDriver,
     membership: &Membership,
     stop: &CancellationToken,
     tasks: &TaskTracker,
@@ -520,7 +490,7 @@ fn follow_members(
     if !registry.has_applied_admission() {
         mesh.set_roster(membership.roster.clone());
     }
-    let (members, task) = roster::follow(registry.clone(), mesh.clone(), motions.standings(), stop.clone());
+    let (members, task) = roster::follow(registry.clone(), mesh.clone(), proposals.standings(), stop.clone());
     tasks.spawn(async move { drop(task.await) });
     members
 }
@@ -581,17 +551,17 @@ fn shown_certificate(
 /// # Errors
 /// A part cannot start, or a fatal error stops the node.
 pub async fn run(config: NodeConfig) -> anyhow::Result<Ended> {
-    let mut told = parts::ShutdownSignals::new()?;
+    let mut signals = parts::ShutdownSignals::new()?;
     let node = tokio::select! {
         node = Node::start(config) => node?,
-        signal = told.stopped_by() => {
+        signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");
             return Ok(Ended::Told);
         }
     };
     let (failed, again) = (node.stop.clone(), node.again.clone());
     let signal = tokio::select! {
-        signal = told.stopped_by() => signal,
+        signal = signals.stopped_by() => signal,
         () = again.cancelled() => {
             node.stop().await;
             return Ok(Ended::Again);

@@ -2,7 +2,6 @@
 //! record.
 
 use async_trait::async_trait;
-use consensus_billing::measure::Basis;
 use consensus_core::registry::Command;
 use consensus_core::registry::command::MemberUpdate;
 use consensus_core::registry::propose_error::ProposeError;
@@ -22,7 +21,6 @@ use node_registry::interface::Registry as _;
 use node_registry::pending::PendingDriver;
 use node_registry::transport::MeshTransport;
 use node_supply::adapters::Adapters;
-use node_supply::plugins::Plugins;
 use node_telemetry::metrics::{AdapterBackend, Direction, Metrics, RefusedReason, State};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -320,14 +318,6 @@ pub(super) async fn prune_uploads(artifacts: node_artifacts::projects::ProjectAr
             tracing::warn!(%error, "failed to prune the owners of artifacts");
         }
     }
-}
-
-/// Looks a server class up among this region's current pools, and its models in the active dictionary.
-pub(super) fn measurement_basis(plugins: Arc<Plugins>, dictionary: DictionaryService) -> node_billing::BasisLookup {
-    Arc::new(move |pool, class| {
-        let (class, servers) = plugins.server_class(pool, class)?;
-        Some(Basis::new(&dictionary.current(), class, &servers))
-    })
 }
 
 #[cfg(test)]
