@@ -113,7 +113,7 @@ async fn closed_month(ring: &Ring) -> (Value, [Value; 2], String) {
     let (first, second) = tokio::join!(buy(ring, 0, 1, "default", 0.2), buy(ring, 0, 1, "vision", 0.1));
     let open = listed(ring, 1, "statements?state=open", 1).await.remove(0);
     assert!(items(&cli_json(ring, 0, "invoice list")).is_empty());
-    cli(ring, 1, &format!("statement close {}", open["period"].as_str().unwrap()));
+    cli(ring, 1, &format!("statement close --yes {}", open["period"].as_str().unwrap()));
     listed(ring, 1, "invoices", 1).await;
     cli(ring, 1, &format!("receipt correct {} --amount 0.05 --note =1+1", first["id"].as_str().unwrap()));
     let next = listed(ring, 0, "statements?state=open", 1).await[0]["period"].as_str().unwrap().to_owned();
@@ -228,7 +228,7 @@ async fn a_dispute_is_approved_and_members_that_opt_in_net_their_debts() {
     let amounts: Vec<i64> = futures::future::join_all(runs).await.chunks(1).map(sum).collect();
     let period = listed(&ring, 3, "statements", 1).await[0]["period"].as_str().unwrap().to_owned();
     for at in 0..4 {
-        cli(&ring, at, &format!("statement close {period}"));
+        cli(&ring, at, &format!("statement close --yes {period}"));
     }
     for (at, count) in [(0, 2), (1, 3), (2, 1)] {
         listed(&ring, at, "invoices", count).await;

@@ -61,10 +61,18 @@ async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_dis
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
     let (text, path) = (tariff(), file(&ring, "gpu.toml", &tariff()));
     prints(&ring, 1, &format!("tariff set {path}"), 0, "current");
+    prints(
+        &ring,
+        1,
+        "pool add spare --backend fake --cores 1 --memory 1G --currency CNY --core-price 2",
+        0,
+        "2.000000",
+    );
     let refusals = [
         ("'gpu'", "'other'", 5, "gpu and other of pool main overlap"),
         ("CNY", "EUR", 1, "pool main is priced in CNY"),
         ("'main'", "'mian'", 1, "no pool \"mian\""),
+        ("'main'", "'spare'", 5, "belongs to pool \"main\""),
         ("r0 =", "r9 =", 1, "no member is named \"r9\""),
         ("= 10", "= -10", 2, "line 8, `chip_hour = -10`: the amount is negative"),
     ];

@@ -7,7 +7,7 @@ use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Source, Transfer}
 use crate::month::{Month, MonthKey};
 use crate::payment::{PaymentKey, SignedPayment};
 use crate::period::{Calendar, Period};
-use crate::receipt::Receipt;
+use crate::receipt::{BATCH_MAX, Receipt, SignedReceipt};
 use crate::run::{Purchase, Run, Sale, Side};
 use crate::spending::{Shares, Spending, Totals};
 use crate::statement::Item;
@@ -205,6 +205,20 @@ impl<S: Store> Book<S> {
     pub fn closed(&self, side: Side, partner: MemberId) -> Option<Period> {
         let mut months = self.months.range(MonthKey::all(side, partner));
         months.rfind(|(_, month)| month.agreed().is_some()).map(|(key, _)| key.period)
+    }
+
+    /// Whether the buyer has yet to answer a receipt that changes the month or an earlier one. Disputed receipts do not
+    /// count. Only the oldest of a long outbox are read.
+    pub fn awaits_receipts(&mut self, month: MonthKey) -> Result<bool, ReadError> {
+        let prefix = month.partner.0.to_be_bytes();
+        let outbox = self.store.scan(Table::Outbox, &prefix, BATCH_MAX)?;
+        for (key, _) in outbox.iter().take_while(|(key, _)| key.starts_with(&prefix)) {
+            self.load(store::parse_key(key)?)?;
+        }
+        Ok(self.runs.values().filter(|run| run.awaits() == Some(month.partner)).map(Run::receipts).any(|receipts| {
+            let changes = |open: &SignedReceipt| !open.receipt.preserves(Some(month.period), receipts.agreed());
+            !receipts.is_disputed() && receipts.open.as_ref().is_some_and(changes)
+        }))
     }
 
     /// A month, which the next commit will write.

@@ -35,6 +35,8 @@ pub struct Debt {
     pub received_micro: i128,
     /// What this region has paid.
     pub paid_micro: i128,
+    /// Payments that wait for the payee's confirmation, with the sign of the debt that they would settle.
+    pub claimed_micro: i128,
     /// The debtor's invoices that make up the net amount, newest first. Any rest is an overpayment or a credit note.
     pub open: Vec<OpenInvoice>,
 }
@@ -61,16 +63,21 @@ pub fn debts<'a>(
     now: Timestamp,
 ) -> BTreeMap<(MemberId, Currency), Debt> {
     let mut debts: BTreeMap<(MemberId, Currency), Debt> = BTreeMap::new();
-    for signed in payments.into_iter().filter(|signed| signed.state == PaymentState::Received) {
+    for signed in payments.into_iter().filter(|signed| signed.state != PaymentState::Rejected) {
         let (key, amount) = (&signed.payment.key, &signed.payment.amount);
         let partner = if key.payee == me { key.payer } else { key.payee };
         let debt = debts.entry((partner, amount.currency().clone())).or_default();
-        *(if key.payee == me { &mut debt.received_micro } else { &mut debt.paid_micro }) += i128::from(amount.micro());
+        let micro = i128::from(amount.micro());
+        match (signed.state == PaymentState::Received, key.payee == me) {
+            (true, true) => debt.received_micro += micro,
+            (true, false) => debt.paid_micro += micro,
+            (false, is_payee) => debt.claimed_micro += if is_payee { micro } else { -micro },
+        }
     }
     let mut invoices = Vec::new();
     for statement in statements.into_iter().filter(|statement| statement.provider != statement.buyer) {
         let is_sale = statement.provider == me;
-        for invoice in statement.invoices() {
+        for invoice in statement.invoices().into_iter().filter(|it| !it.currency.is_none() || it.total_micro != 0) {
             let key = (if is_sale { statement.buyer } else { statement.provider }, invoice.currency.clone());
             let debt = debts.entry(key.clone()).or_default();
             *(if is_sale { &mut debt.sold_micro } else { &mut debt.bought_micro }) += invoice.total_micro;

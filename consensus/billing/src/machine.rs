@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::money::{Money, MoneyError};
 use crate::month::MonthKey;
 use crate::observation::Observation;
-use crate::payment::{self, Payment, PaymentKey, REFERENCE_BYTES_MAX};
+use crate::payment::{self, Payment, PaymentKey};
 use crate::period::Period;
 use crate::proof::{Hash, Role, Signature, Tree};
 use crate::receipt::{Batch, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
@@ -125,14 +125,11 @@ pub enum SettleError {
     #[error("this region has received no statement from that provider for that month")]
     NoStatement,
     /// The approval is for an earlier draft.
-    #[error("the provider has replaced that statement; review the new one")]
+    #[error("the current statement was not issued at exactly that time; review it again, and copy its time")]
     OtherStatement,
-    /// The payment is not valid.
-    #[error(
-        "a payment is between this region and another, and needs an amount above zero and a reference of 1 to \
-         {REFERENCE_BYTES_MAX} bytes without control characters"
-    )]
-    Payment,
+    /// The payment is not valid, for this reason.
+    #[error("{0}")]
+    Payment(&'static str),
     /// The reference is taken.
     #[error("that reference is already used for a payment of {0}")]
     ReferenceUsed(Money),

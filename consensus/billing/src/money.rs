@@ -20,10 +20,18 @@ impl Currency {
 
     /// Reads a code that a user has typed.
     pub fn parse(code: &str) -> Result<Self, &'static str> {
+        if code.eq_ignore_ascii_case("RMB") {
+            return Err("the ISO 4217 code of the renminbi is CNY");
+        }
         let is_code = code.len() == 3 && code.bytes().all(|byte| byte.is_ascii_alphabetic());
         is_code
             .then(|| Self::new(&code.to_ascii_uppercase()))
             .ok_or("expected the three letters of an ISO 4217 code, such as CNY")
+    }
+
+    /// Whether it is that of a pool without prices.
+    pub fn is_none(&self) -> bool {
+        self.0 == "XXX"
     }
 
     /// The code.

@@ -42,13 +42,20 @@ pub struct Payment {
 }
 
 impl Payment {
-    pub(crate) fn is_bounded(&self) -> bool {
+    /// Returns what is wrong with it.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         let PaymentKey { payer, payee, reference } = &self.key;
-        payer != payee
-            && (1..=REFERENCE_BYTES_MAX).contains(&reference.len())
-            && !reference.contains(char::is_control)
-            && self.amount.micro() > 0
-            && self.amount.currency().as_str().len() <= CURRENCY_BYTES_MAX
+        if payer == payee {
+            Err("a region cannot pay itself")
+        } else if !(1..=REFERENCE_BYTES_MAX).contains(&reference.len()) || reference.contains(char::is_control) {
+            Err("the reference must have 1 to 128 bytes, and no control characters")
+        } else if self.amount.micro() == 0 {
+            Err("the amount must be above zero")
+        } else if self.amount.currency().as_str().len() > CURRENCY_BYTES_MAX {
+            Err("the currency code is too long")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -121,8 +128,15 @@ impl SignedPayment {
 /// Records a payment that this region made or received. Repeating it changes nothing.
 pub(crate) fn record(book: &mut Book<impl Store>, me: &Identity, payment: Payment) -> Result<(), SettleError> {
     let key = &payment.key;
-    if !payment.is_bounded() || ![key.payer, key.payee].contains(&me.me) {
-        return Err(SettleError::Payment);
+    payment.check().map_err(SettleError::Payment)?;
+    if ![key.payer, key.payee].contains(&me.me) {
+        return Err(SettleError::Payment("this region is neither the payer nor the payee"));
+    }
+    let is_alike = |other: &PaymentKey| {
+        (other.payer, other.payee) == (key.payer, key.payee) && other.reference.eq_ignore_ascii_case(&key.reference)
+    };
+    if !book.payments.contains_key(key) && book.payments.keys().any(is_alike) {
+        return Err(SettleError::Payment("a recorded reference differs from this one only in case; use that one"));
     }
     let state = if me.me == key.payee { PaymentState::Received } else { PaymentState::Claimed };
     match book.payments.get(key) {

@@ -127,7 +127,7 @@ pub struct Mark {
     pub amount_micro: u64,
 }
 
-/// Charged and free time with its amount. A figure is negative if it revises an earlier month.
+/// Charged and free time with its amount. Charged time and amount are negative if they revise an earlier month.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sums {
     /// The number of runs.
@@ -194,6 +194,8 @@ impl Receipt {
             let mut sums = Sums { runs: 1, ..Sums::of(&mark) };
             let before = previous.replace(mark);
             before.iter().for_each(|before| sums.add(&Sums::of(before), -1));
+            // The final receipt can move some milliseconds from staging to running.
+            sums.free_ms = sums.free_ms.map(|ms| ms.max(0));
             let from = before.map_or(Timestamp(mark.until.0.saturating_sub(mark.usage.total_ms())), |mark| mark.until);
             let is_revision = before.is_some() && sums.billed_ms <= 0 && sums.amount_micro != 0;
             Some(Charge { period: mark.period, from: from.min(mark.until), until: mark.until, sums, is_revision })

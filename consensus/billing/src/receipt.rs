@@ -266,7 +266,7 @@ impl Message {
             Self::Receipts(batch) | Self::Verdicts { batch, .. } => batch,
             Self::Statement(signed) => return signed.is_bounded(),
             Self::Agreed(all) => return all.len() <= BATCH_MAX && all.iter().all(|it| it.receipt.is_bounded()),
-            Self::Payment(signed) => return signed.payment.is_bounded(),
+            Self::Payment(signed) => return signed.payment.check().is_ok(),
         };
         let is_bounded = |verdict: &Verdict| match verdict {
             Verdict::Object(objection) => objection.award.as_ref().is_none_or(|award| award.terms.is_bounded()),

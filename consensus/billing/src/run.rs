@@ -131,6 +131,10 @@ impl Sale {
         };
         receipt.earlier = agreed.filter(|mark| Some(mark.period) <= closed).chain(metered.map(limit)).collect();
         receipt.period = period;
+        // Within the run's own month, a correction covers the same time as the receipt that it replaces.
+        if receipt.is_correction() && period == self.period {
+            receipt.until = self.meter.read_at;
+        }
     }
 }
 

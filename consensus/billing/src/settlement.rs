@@ -113,7 +113,12 @@ impl Settlement {
             return;
         }
         for (key, _) in self.next_months(book).into_iter().filter(|(_, at)| *at <= now) {
-            out.extend(self.propose(book, me, now, key));
+            // The buyer may already have countersigned more than these totals include.
+            match book.awaits_receipts(key) {
+                Ok(true) => {}
+                Ok(false) => out.extend(self.propose(book, me, now, key)),
+                Err(error) => tracing::error!(%error, "failed to draft a statement; will retry"),
+            }
         }
         let payments = book.open_payments.iter().filter_map(|key| book.payments.get(key));
         out.extend(payments.map(|payment| payment.clone().sign(me)));

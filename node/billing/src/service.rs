@@ -256,12 +256,16 @@ impl Accounts {
                 | SettleError::ReferenceUsed(_)
                 | SettleError::PaymentRejected
                 | SettleError::PaymentReceived => Code::Conflict,
-                SettleError::Note | SettleError::Amount(_) | SettleError::FuturePeriod(_) | SettleError::Payment => {
+                SettleError::Note | SettleError::Amount(_) | SettleError::FuturePeriod(_) | SettleError::Payment(_) => {
                     Code::Invalid
                 }
                 SettleError::Read(_) => Code::Internal,
             };
-            ApiError::new(code, error.to_string())
+            let problem = ApiError::new(code, error.to_string());
+            match error {
+                SettleError::NoSale => problem.hint("Ask the provider to run this command."),
+                _ => problem,
+            }
         })
     }
 }

@@ -25,6 +25,14 @@ pub(crate) const COLUMNS: &[Column] = &[
     column("BLOCKED", "blocked", Kind::Text),
 ];
 
+/// A tariff overrides these.
+const PRICES: &[Column] = &[
+    column("PRICE/CORE/H", "definition.price.cpu_core_hour", Kind::Text),
+    column("PRICE/GIB/H", "definition.price.memory_gib_hour", Kind::Text),
+    column("PRICE/CHIP/H", "definition.price.chip_hour", Kind::Text),
+    column("CURRENCY", "definition.price.currency", Kind::Text),
+];
+
 const CLASSES: &[Column] = &[
     column("SERVER CLASS", "name", Kind::Text),
     column("SERVERS", "servers", Kind::Text),
@@ -317,8 +325,10 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
 
 fn show(context: &Context, pool: Value) -> Result<(), CliError> {
     let (pool, output) = (Reply::<PoolDefinitionView>::parse(pool)?, &context.output);
-    let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
-    output.one(&pool.json, &every, "name")?;
+    let every: Vec<Column> = COLUMNS.iter().chain(PRICES).map(|column| Column { wide: false, ..*column }).collect();
+    let mut shown = pool.json.clone();
+    shown["definition"]["price"] = crate::billing::with_decimals(output, shown["definition"]["price"].take());
+    output.one(&shown, &every, "name")?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
         print(&format!("\n{}", output.list_text(&pool.json["definition"]["classes"], CLASSES, "name")?))?;
     }

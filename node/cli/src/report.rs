@@ -142,8 +142,12 @@ pub async fn run(command: ReportCommand, context: &Context) -> Result<Exit, CliE
         ("project", if has_projects { context.project() } else { context.project_flag() }),
         ("limit", Some(node_api::page::LIMIT_MAX.to_string())),
     ];
+    let is_filtered = !args.only.is_empty() || context.project_flag().is_some();
     query.extend(args.only.into_iter().map(|(name, value)| (name, Some(value))));
     let mut page = context.client()?.list(&format!("/v1/reports/{name}"), query, true).await?;
+    if is_filtered && items(&page).is_empty() {
+        context.output.say("note: no row matches the filter; --by lists the values that occur");
+    }
     let grouped = |name: &String| DIMENSIONS.iter().find(|column| column.title.eq_ignore_ascii_case(name));
     let columns: Vec<Column> =
         [&PERIOD].into_iter().chain(args.by.iter().filter_map(grouped)).chain(figures).copied().collect();

@@ -50,12 +50,14 @@ const HEADERS: &[(Column, &str)] = &[
     (Column::ComputeClass, "computeclass 算力类型 资源类型"),
     (Column::Firmness, "firmness 保障方式"),
     (Column::Currency, "currency 币种 货币"),
-    (Column::CorePrice, "coreprice cpuprice corehourprice 核时单价 核时价格 cpu单价"),
+    (Column::CorePrice, "coreprice cpuprice corehourprice pricepercorehour 核时单价 核时价格 cpu单价"),
     (Column::MemoryPrice, "memoryprice 内存单价 内存价格"),
-    (Column::ChipPrice, "chipprice gpuprice chiphourprice 卡时单价 卡时价格 gpu单价"),
+    (Column::ChipPrice, "chipprice gpuprice chiphourprice pricepergpuhour priceperchiphour 卡时单价 卡时价格 gpu单价"),
     (Column::Carbon, "carbon carbonintensity carbongperkwh 碳强度 碳排放强度"),
     (Column::Remark, "no note notes remark remarks comment comments 序号 备注 说明"),
 ];
+
+const PRICE_WORDS: [&str; 6] = ["price", "cost", "单价", "价格", "报价", "费用"];
 
 /// Returns the column that a header names, and its unit: `Memory (GB)`, `memory_gib`, `内存/GB`.
 fn recognize(header: &str) -> Option<(Column, String)> {
@@ -101,6 +103,13 @@ impl<'a> Header<'a> {
         let mut unknown = Vec::new();
         for (index, cell) in header.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
             match recognize(cell) {
+                // Ignoring it would offer the pool for free.
+                None if PRICE_WORDS.iter().any(|word| cell.to_lowercase().contains(word)) => {
+                    let place = format!("row {row}, column {} ({cell})", letter(index));
+                    let message = "may be a price, but not of what: name it core_price, memory_price or chip_price, \
+                                   or remove it";
+                    return Err(Problem { place, message: message.to_owned() });
+                }
                 None if cell != "#" => unknown.push(quote(cell)),
                 None | Some((Column::Remark, _)) => {}
                 // A host name and a serial number identify the same server.

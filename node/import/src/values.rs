@@ -114,7 +114,15 @@ pub fn storage(text: &str, unit: &str) -> Result<u64, String> {
 
 fn size(text: &str, default: &str, base: u128) -> Result<u64, String> {
     let (micro, unit) = product(text, |unit| !(if unit.is_empty() { default } else { unit }).starts_with(['t', 'p']))?;
-    let unit = if unit.is_empty() { default } else { unit.split(' ').next().unwrap_or_default() };
+    let (unit, rest) = unit.split_once(' ').unwrap_or((&unit, ""));
+    // Words such as `SSD` or `DDR4` may follow the size, but another size would be lost.
+    let is_size = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_digit()) && word.trim_end_matches(['b', 'i']).ends_with(['g', 't'])
+    };
+    if rest.contains(['+', '*', '×']) || rest.split(|c: char| !c.is_ascii_alphanumeric()).any(is_size) {
+        return Err(format!("{} has more than one size: write their total", quote(text)));
+    }
+    let unit = if unit.is_empty() { default } else { unit };
     if unit.is_empty() && micro > 0 {
         return Err(format!("{} has no unit: write it as in 512G or 2T, or put (GB) in the header", quote(text)));
     }

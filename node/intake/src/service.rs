@@ -53,7 +53,7 @@ pub(crate) struct Draft {
 /// Fails if `expected` is given and is not the `current` revision of `what`.
 pub(crate) fn check_revision(what: &str, current: u64, expected: Option<u64>) -> Result<(), ApiError> {
     let Some(expected) = expected.filter(|expected| *expected != current) else { return Ok(()) };
-    Err(conflict(format!("{what} is at revision {current}, not {expected}: someone else has changed it")))
+    Err(conflict(format!("{what} is at revision {current}, not {expected}: it has changed since you read it")))
 }
 
 pub(crate) fn conflict(detail: String) -> ApiError {

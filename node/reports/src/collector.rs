@@ -113,7 +113,8 @@ impl Collector {
     }
 
     /// Adds the difference between two receipts of a run. It is dated by the later one, but within the month that the
-    /// receipt charges it in, so that a month's cost is that of its statements.
+    /// receipt charges it in, so that a month's cost is that of its statements. After an early close that month has not
+    /// begun, and the difference is dated now.
     fn count_change(&self, Change { project, before, after }: &Change, additions: &mut Additions) {
         let Some(latest) = after.as_ref().or(before.as_ref()) else { return };
         // For each figure: its known part, and the time for which it is missing.
@@ -144,12 +145,14 @@ impl Collector {
         }
         let series = if project.is_some() { Series::Bought } else { Series::Sold };
         let months = period::Calendar(self.rollups.calendar.0.clone());
+        let now_ms = latest.until.0.max(crate::service::now_ms());
         for ((month, labels), mut figures) in differences {
             figures.retain(|_, difference| *difference != (0, 0));
             if figures.is_empty() {
                 continue;
             }
-            let at_ms = latest.until.0.min(months.end(month).0.saturating_sub(1)).max(months.start(month).0);
+            let at_ms =
+                latest.until.0.min(months.end(month).0.saturating_sub(1)).max(months.start(month).0.min(now_ms));
             let sums = additions.at(series, at_ms, labels);
             for (figure, (known, missing_ms)) in figures {
                 sums.add(figure, known);

@@ -58,7 +58,7 @@ pub struct Reports {
     state: Arc<Mutex<State>>,
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     jiff::Timestamp::now().as_millisecond().max(0).cast_unsigned()
 }
 

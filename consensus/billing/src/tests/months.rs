@@ -160,6 +160,33 @@ fn closing_the_current_month_moves_later_usage_to_the_next() {
 }
 
 #[test]
+fn no_statement_is_proposed_while_a_countersignature_is_missing() {
+    let mut world = before_month_end(0, DAY_MS);
+    let deal = world.start(0, 1);
+    world.pass(14_000);
+    world.nodes[1].is_cut_off = true;
+    close(&mut world, 1, 1);
+    world.restart(1);
+    world.pass(5_000);
+    assert!(months(&world, 1, 0, 1).iter().all(|month| month.statement.is_none()));
+    world.nodes[1].is_cut_off = false;
+    world.pass(65_000);
+    assert_eq!(closed(&world, deal, 1).0, 14_000);
+}
+
+#[test]
+fn a_correction_in_the_open_month_keeps_the_dates_of_its_run() {
+    let mut world = before_month_end(0, DAY_MS);
+    let deal = run_for(&mut world, 1, 3_000);
+    let dates =
+        |world: &World| world.receipts(deal)[1].agreed().unwrap().charges().map(|it| (it.from, it.until)).last();
+    let before = dates(&world);
+    world.nodes[1].billing.correct(world.now, deal.run, cny(1_000), "refund").unwrap();
+    world.pass(2_000);
+    assert_eq!((world.agreed(deal), dates(&world)), (1_000, before));
+}
+
+#[test]
 fn an_outage_across_the_month_end_is_not_charged() {
     let mut world = before_month_end(0, 40_000);
     let deal = world.start(0, 1);
@@ -300,6 +327,7 @@ fn debts_offset_each_other_and_payments_count_once_the_payee_signs() {
     }
     world.pass(200_000);
     assert_eq!(owed(&world, later).0, 42_400);
+    assert_eq!([0, 1].map(|node| debt(&world, node, now).claimed_micro), [-40_007, 40_007]);
     let payee = &mut world.nodes[1].billing;
     payee.decide_payment(now, &payment("a", 1).key, true).unwrap();
     // The bank took a fee.
@@ -308,7 +336,8 @@ fn debts_offset_each_other_and_payments_count_once_the_payee_signs() {
     payee.decide_payment(now, &payment("c", 1).key, false).unwrap();
     assert!(matches!(payee.record_payment(now, payment("b", 1)), Err(SettleError::ReferenceUsed(_))));
     assert!(matches!(payee.decide_payment(now, &payment("a", 1).key, false), Err(SettleError::PaymentReceived)));
-    assert!(matches!(payee.record_payment(now, payment("d", 0)), Err(SettleError::Payment)));
+    assert!(matches!(payee.record_payment(now, payment("d", 0)), Err(SettleError::Payment(_))));
+    assert!(matches!(payee.record_payment(now, payment("B", 19_000)), Err(SettleError::Payment(_))));
     world.commit(1);
     world.restart(1);
     world.pass(200_000);

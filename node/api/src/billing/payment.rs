@@ -93,6 +93,8 @@ pub struct PartnerBalance {
     pub net_micro: i64,
     /// The overdue part of the net amount, with its sign.
     pub overdue_micro: i64,
+    /// Payments that wait for the payee's confirmation. They are not deducted from the net amount, and have its sign.
+    pub claimed_micro: i64,
 }
 
 /// Transfers that would settle the debts among the members that take part in netting. It changes nothing.

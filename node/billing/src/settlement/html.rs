@@ -71,7 +71,7 @@ pub(super) fn render(invoice: &InvoiceView, language: InvoiceLanguage) -> Result
         due => date(&terms.due_at),
         is_credit => total.total_micro < 0,
         is_internal => *state == InvoiceState::Internal,
-        is_payable => !matches!(state, InvoiceState::Internal | InvoiceState::CreditNote),
+        is_payable => matches!(state, InvoiceState::Open | InvoiceState::Overdue),
         provider => party(&invoice.provider, terms.issuer.clone()),
         buyer => party(&invoice.buyer, terms.recipient.clone().unwrap_or_default()),
         lines => invoice.lines.iter().map(line).collect::<Vec<_>>(),

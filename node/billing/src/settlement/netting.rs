@@ -6,6 +6,7 @@
 use super::Settlements;
 use async_trait::async_trait;
 use bytes::Bytes;
+use consensus_billing::debt::{self, PAYABLE_MICRO_MIN};
 use consensus_billing::netting::{Debt, Proposal};
 use consensus_billing::receipt::MESSAGE_BYTES_MAX;
 use consensus_core::codec;
@@ -57,15 +58,17 @@ impl Settlements {
     /// This region's net debts and claims with the members that take part.
     async fn report(&self) -> Result<BTreeSet<Debt>, ApiError> {
         let mut debts = self.query(|this| this.debts(&this.months()?)).await?;
-        debts.retain(|_, debt| debt.net_micro() != 0);
+        // A payment that awaits confirmation must not be made again.
+        let unpaid = |debt: &debt::Debt| debt.net_micro() - debt.claimed_micro;
+        debts.retain(|_, debt| unpaid(debt).abs() >= PAYABLE_MICRO_MIN);
         let partners: BTreeSet<MemberId> = debts.keys().map(|(partner, _)| *partner).collect();
         let probes =
             partners.into_iter().map(|partner| async move { self.takes_part(partner).await.then_some(partner) });
         let partners: BTreeSet<MemberId> = join_all(probes).await.into_iter().flatten().collect();
         let (me, mut report) = (self.accounts.me, BTreeSet::new());
         for ((partner, currency), debt) in debts.into_iter().filter(|((partner, _), _)| partners.contains(partner)) {
-            let (debtor, creditor) = if debt.net_micro() > 0 { (partner, me) } else { (me, partner) };
-            report.insert(Debt { currency, debtor, creditor, micro: debt.net_micro().abs() });
+            let (debtor, creditor) = if unpaid(&debt) > 0 { (partner, me) } else { (me, partner) };
+            report.insert(Debt { currency, debtor, creditor, micro: unpaid(&debt).abs() });
         }
         Ok(report)
     }

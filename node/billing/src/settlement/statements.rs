@@ -137,6 +137,7 @@ impl Settlements {
             received_micro: saturate(debt.received_micro),
             paid_micro: saturate(debt.paid_micro),
             net_micro: saturate(debt.net_micro()),
+            claimed_micro: saturate(debt.claimed_micro),
             overdue_micro: saturate(debt.overdue_micro()),
         };
         let mut views: Vec<_> = self.debts(&self.months()?)?.into_iter().map(view).collect();

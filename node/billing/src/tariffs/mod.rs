@@ -178,7 +178,12 @@ impl TariffService {
         let row = match new {
             Some((tariff, text)) => {
                 let row = (text, zone_name(&tariff).to_owned());
-                pools.push(tariff.pool.clone());
+                // Most likely the file was copied for another pool, and its name left unchanged.
+                if let Some(old) = pools.first().filter(|old| **old != tariff.pool) {
+                    let detail = format!("the tariff {name} belongs to pool {}", rows::quoted(old));
+                    return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name, or delete it first."));
+                }
+                pools = vec![tariff.pool.clone()];
                 tariffs.set(tariff).map_err(refused)?;
                 Some(row)
             }

@@ -44,6 +44,7 @@ impl Which {
 pub enum BudgetCommand {
     /// Adds or replaces a project's budget. Alerts are raised at 50, 80 and 100 %.
     #[command(after_help = "Example:\n  causeway budget set --project vision --amount 5000 --currency CNY --hard")]
+    #[command(group = clap::ArgGroup::new("kind").required(true))]
     Set {
         /// The limit, such as 5000 or 12.50.
         #[arg(long, value_parser = parse_micro, allow_negative_numbers = true)]
@@ -51,10 +52,10 @@ pub enum BudgetCommand {
         #[command(flatten)]
         which: Which,
         /// At the limit, stop the project's runs and refuse new tasks.
-        #[arg(long, required_unless_present = "soft", conflicts_with = "soft")]
+        #[arg(long, group = "kind")]
         hard: bool,
         /// Only raise alerts.
-        #[arg(long)]
+        #[arg(long, group = "kind")]
         soft: bool,
     },
     /// Lists the budgets that you may see, with what is spent.

@@ -43,9 +43,8 @@ const CSV: &[Field] = &[
     ("note", |it| of_run(it, |run| optional(&run.note))),
 ];
 
-/// Puts an apostrophe before text that a spreadsheet might run as a formula. Other regions choose much of it.
 pub(super) fn text(text: &str) -> String {
-    if text.starts_with(|c: char| !c.is_alphanumeric()) { format!("'{text}") } else { text.to_owned() }
+    crate::spreadsheet::text(text).into_owned()
 }
 
 pub(super) fn optional(value: &Option<String>) -> String {
@@ -91,18 +90,18 @@ fn csv(fields: &[Field], has_header: bool, charges: &[ChargeView]) -> anyhow::Re
     Ok(writer.into_inner()?)
 }
 
-/// Writes the charges that `query` selects. Returns whether any of them has no invoice yet.
+/// Writes the charges that `query` selects. Returns whether any of them has no invoice yet, or `None` if there are none.
 pub(super) async fn export(
     client: &Client,
     query: Vec<(&str, Option<String>)>,
     format: ChargeFormat,
-) -> Result<bool, CliError> {
-    let (mut token, mut separator, mut is_open) = (None, "", false);
+) -> Result<Option<bool>, CliError> {
+    let (mut token, mut separator, mut is_open) = (None, "", None);
     loop {
         let is_first = token.is_none();
         let query = [query.clone(), vec![("limit", Some(LIMIT_MAX.to_string())), ("page_token", token)]].concat();
         let page = client.get_as::<Page<ChargeView>>("/v1/charges", query).await?;
-        is_open |= page.items.iter().any(|charge| charge.invoice.is_none());
+        is_open = is_open.max(page.items.iter().map(|charge| charge.invoice.is_none()).max());
         token = page.next_page_token.clone();
         print_stream(&match format {
             ChargeFormat::Csv => csv(CSV, is_first, &page.items)?,

@@ -39,6 +39,7 @@ const BALANCES: &[Column] = &[
     column("PAID", "paid", Kind::Text),
     column("NET", "net", Kind::Text),
     column("OVERDUE", "overdue", Kind::Text),
+    column("CLAIMED", "claimed", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
 ];
 
@@ -126,8 +127,12 @@ pub async fn run(command: InvoiceCommand, context: &Context) -> Result<Exit, Cli
             let period = Some(period.to_string());
             let query = vec![("period", period), ("side", Some(side)), ("partner", partner), ("project", project)];
             let default = if output.format == Format::Json { ChargeFormat::Json } else { ChargeFormat::Csv };
-            if export(&client, query, kind.unwrap_or(default)).await? {
-                output.say("some rows have no invoice yet: until their statement is agreed, they can change");
+            match export(&client, query, kind.unwrap_or(default)).await? {
+                Some(true) => {
+                    output.say("some rows have no invoice yet: until their statement is agreed, they can change")
+                }
+                Some(false) => {}
+                None => output.say("no charges match; --side buyer exports purchases, and --side provider sales"),
             }
         }
     }

@@ -38,7 +38,7 @@ pub(crate) async fn add_cost(client: &TaskClient<'_>, task: &mut Reply<TaskView>
 }
 
 /// For tables, adds each top-level field `NAME_micro` as the decimal `NAME`.
-fn with_decimals(output: &Output, mut item: Value) -> Value {
+pub(crate) fn with_decimals(output: &Output, mut item: Value) -> Value {
     if let (Format::Table | Format::Wide, Some(fields)) = (output.format, item.as_object_mut()) {
         let as_decimal = |(name, value): (&String, &Value)| {
             Some((name.strip_suffix("_micro")?.to_owned(), json!(decimal(value.as_number()?.as_i128()?))))

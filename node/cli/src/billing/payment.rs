@@ -2,11 +2,12 @@
 
 use super::{is_table, print_page, print_table, with_decimals};
 use crate::output::{Column, Kind, column, items, wide};
-use crate::{CliError, Context, Exit, ListArgs};
+use crate::{CliError, Context, Exit, ListArgs, confirm};
 use clap::{ArgGroup, Args, Subcommand};
-use consensus_billing::money::parse_micro;
+use consensus_billing::debt::PAYABLE_MICRO_MIN;
+use consensus_billing::money::{decimal, parse_micro};
 use node_api::billing::payment::{
-    NettingProposal, NewPayment, PaymentClaim, PaymentDirection, PaymentStatus, PaymentView,
+    NettingProposal, NewPayment, PartnerBalance, PaymentClaim, PaymentDirection, PaymentStatus, PaymentView,
 };
 
 const COLUMNS: &[Column] = &[
@@ -70,6 +71,9 @@ pub enum PaymentCommand {
         /// The day of the transfer, such as 2026-02-10. Default: today.
         #[arg(long, value_name = "DAY")]
         date: Option<String>,
+        /// Do not ask for confirmation if a received amount exceeds what the region owes.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// As the payee, confirms a payment that the payer has recorded. This cannot be undone.
     #[command(after_help = "Example:\n  causeway payment confirm TX-1042 --from beijing")]
@@ -107,10 +111,13 @@ pub async fn run(command: PaymentCommand, context: &Context) -> Result<Exit, Cli
             print_page(output, client.list("/v1/payments", query, list.all).await?, COLUMNS, "reference")?;
             return Ok(Exit::Ok);
         }
-        PaymentCommand::Record { to, from, amount, currency, reference, date } => {
+        PaymentCommand::Record { to, from, amount, currency, reference, date, yes } => {
             let direction = if to.is_some() { PaymentDirection::Sent } else { PaymentDirection::Received };
             let partner = to.or(from).unwrap_or_default();
             let request = NewPayment { partner, direction, amount_micro: amount, currency, reference, paid_on: date };
+            if request.direction == PaymentDirection::Received {
+                review(context, &request, yes).await?;
+            }
             client.post_as::<PaymentView>("/v1/payments", &request).await?
         }
         PaymentCommand::Confirm(args) => client.post_as("/v1/payments:confirm", &claim(args)).await?,
@@ -121,6 +128,31 @@ pub async fn run(command: PaymentCommand, context: &Context) -> Result<Exit, Cli
         output.say(format!("it counts once {} has confirmed it", payment.payee));
     }
     Ok(Exit::Ok)
+}
+
+/// Checks a received payment for typing errors, because only the payer can undo it.
+async fn review(context: &Context, payment: &NewPayment, yes: bool) -> Result<(), CliError> {
+    let (client, NewPayment { partner, amount_micro, currency, reference, .. }) = (context.client()?, payment);
+    let query = vec![("partner", Some(partner.clone()))];
+    let known = client.list_as::<PaymentView>("/v1/payments", query, true).await?;
+    match known.items.iter().find(|known| known.payer == *partner && known.reference == reference.trim()) {
+        Some(known) if known.state == PaymentStatus::Received => return Ok(()),
+        Some(claim) if claim.amount_micro != *amount_micro => {
+            let claimed = decimal(claim.amount_micro.into());
+            context.output.say(format!("note: {partner} recorded {claimed} under this reference; your amount counts"));
+        }
+        _ => {}
+    }
+    let balances = client.list_as::<PartnerBalance>("/v1/partner-balances", Vec::new(), true).await?;
+    let owed = balances.items.iter().filter(|it| it.partner == *partner);
+    let owed = owed.filter(|it| currency.as_ref().is_none_or(|code| *code == it.currency));
+    // The partner may pay its invoices in full, without offsetting.
+    let most = owed.map(|it| it.net_micro.max(it.sold_micro.saturating_sub(it.received_micro))).max();
+    let most = i128::from(most.unwrap_or(0).max(0));
+    if i128::from(*amount_micro) >= most + PAYABLE_MICRO_MIN {
+        confirm(&format!("record more than the {} that {partner} owes", decimal(most)), yes)?;
+    }
+    Ok(())
 }
 
 /// Runs a subcommand of `netting`.

@@ -3,10 +3,11 @@
 use super::receipt::{check_keys, key};
 use super::{MonthFilter, is_table, print_table};
 use crate::output::{Column, Kind, column, items, wide};
-use crate::{CliError, Context, Exit, ListArgs, Output, Reply, encode, read_text};
+use crate::{CliError, Context, Exit, ListArgs, Output, Reply, confirm, encode, read_text};
 use clap::Subcommand;
 use consensus_billing::money::decimal;
-use consensus_billing::period::Period;
+use consensus_billing::period::{Calendar, Period};
+use consensus_core::time::Timestamp;
 use data_encoding::HEXLOWER;
 use node_api::billing::ReceiptSide;
 use node_api::billing::statement::{ClosePeriod, StatementApproval, StatementView};
@@ -78,6 +79,9 @@ pub enum StatementCommand {
     Close {
         /// The month, such as 2026-01.
         period: Period,
+        /// Do not ask for confirmation if the month has not ended.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// As the buyer, countersigns a disputed statement.
     Approve {
@@ -115,7 +119,13 @@ pub async fn run(command: StatementCommand, context: &Context) -> Result<Exit, C
         StatementCommand::Show { id } => {
             show(output, &context.client()?.get_as(&format!("/v1/statements/{}", encode(&id)), Vec::new()).await?)?;
         }
-        StatementCommand::Close { period } => {
+        StatementCommand::Close { period, yes } => {
+            // The node's time zone is unknown here. Zones range from 12 hours behind UTC to 14 ahead.
+            let local =
+                |hours: i64| Timestamp((output.now.as_millisecond() + hours * 3_600_000).max(0).cast_unsigned());
+            if [-12, 14].map(|hours| Calendar::default().period_of(local(hours))).contains(&period) {
+                confirm(&format!("close {period} for good, although it may not have ended"), yes)?;
+            }
             context.client()?.post("/v1/statements:close", json!(ClosePeriod { period: period.to_string() })).await?;
             output.say(format!("closed {period}; each buyer with charges gets its statement within seconds"));
             output.next(format!("causeway statement list --period {period}"));
@@ -164,7 +174,11 @@ fn show(output: &Output, statement: &Reply<StatementView>) -> Result<(), CliErro
     output.one(&summarised(output, statement.json.clone()), &columns, "id")?;
     print_lines(output, "Lines", &statement.json["lines"])?;
     if let (Some(_), Some(terms)) = (&statement.dispute, &statement.terms) {
-        print_lines(output, "The buyer's own figures", &statement.json["dispute"]["lines"])?;
+        if statement.json["dispute"]["ground"] == "tax" {
+            output.say("the tax rate exceeds the buyer's `billing.tax_percent_max`");
+        } else {
+            print_lines(output, "The buyer's own figures", &statement.json["dispute"]["lines"])?;
+        }
         if statement.side == ReceiptSide::Buyer {
             let StatementView { id, .. } = &**statement;
             output.say(format!("to accept it: causeway statement approve {id} --issued-at {}", terms.issued_at));

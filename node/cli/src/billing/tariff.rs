@@ -172,6 +172,14 @@ impl Example {
 
     fn price(&self, output: &Output) -> Result<(), CliError> {
         let schedule = self.schedule()?;
+        if self.time_zone == TimeZone::UTC && schedule.tariffs().iter().any(|tariff| tariff.zone == TimeZone::UTC) {
+            output.say("note: times are in UTC; if the node has another `billing.time_zone`, pass it as --time-zone");
+        }
+        if let Some(partner) = &self.partner
+            && !schedule.tariffs().iter().any(|tariff| tariff.discounts.contains_key(partner.as_str()))
+        {
+            output.say(format!("note: {partner:?} has no discount"));
+        }
         let from = self.time(&schedule.tariffs()[0])?;
         let duration_ms = u64::try_from(self.max_runtime.as_millis()).unwrap_or(u64::MAX).max(1);
         let span = from..Timestamp(from.0.saturating_add(duration_ms));

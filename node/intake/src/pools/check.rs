@@ -66,7 +66,10 @@ pub(super) fn may_define(
     let Some(partner) = &new.partner else { return Ok(()) };
     let message = match state.partners.get(partner).map(|partner| partner.view.state) {
         Some(PartnerState::Approved | PartnerState::Suspended) => return Ok(()),
-        Some(other) => format!("partner {partner} is {}: expected an approved one", crate::partners::word(other)),
+        Some(other) => format!(
+            "partner {partner} has the state `{}`; approve it first, with `causeway partner approve`",
+            crate::partners::word(other)
+        ),
         None => format!("there is no partner {partner:?}"),
     };
     Err(ApiError::field(FieldError::new("partner", message)))

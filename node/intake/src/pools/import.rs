@@ -52,6 +52,7 @@ impl Intake {
         let first_rows: BTreeMap<String, usize> = pools.iter().map(|pool| (pool.name.clone(), pool.row)).collect();
         let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
         let (mut specs, mut results, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut free = 0;
         let is_visible = visibility(&before, caller);
         for pool in pools {
             let name = pool.name.clone();
@@ -68,6 +69,10 @@ impl Intake {
                 }
                 Err(error) => problems.push(FieldError::new(place(&name), error.detail)),
             }
+            let price = &new.price;
+            if old.is_none() && price.cpu_core_hour_micro | price.memory_gib_hour_micro | price.chip_hour_micro == 0 {
+                free += 1;
+            }
             let action = old.map_or("add", |old| if *old == new { "none" } else { "change" }).to_owned();
             results.push(ImportedPool { pool: name.clone(), action, changes: differences(old, &new) });
             let pool = PoolDefinitionView { file: query.file_name.clone(), ..new_pool(&name, new, PoolSource::Import) };
@@ -78,6 +83,9 @@ impl Intake {
         check::refuse(problems)?;
         check::totals(&draft.state)?;
         self.check_runs(&draft.state).await?;
+        notes.extend(
+            (free > 0).then(|| format!("new pools without a price, which every region may use for free: {free}")),
+        );
         notes.extend(self.dictionary_note(&specs));
         if !query.dry_run {
             self.commit(draft).await?;

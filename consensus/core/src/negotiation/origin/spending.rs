@@ -25,7 +25,8 @@ impl Project {
     pub(super) fn budget_refusal(&self, currency: &str, price_hour_micro: u64) -> Option<Reason> {
         let Allowance { currencies, detail } = self.allowance.as_ref()?;
         let is_allowed = price_hour_micro == 0 || currencies.iter().any(|allowed| allowed == currency);
-        (!is_allowed).then(|| Reason::new(ReasonCode::BudgetExceeded, format!("the price is in {currency}; {detail}")))
+        (!is_allowed)
+            .then(|| Reason::new(ReasonCode::BudgetExceeded, format!("{detail}; this pool charges {currency}")))
     }
 
     /// Why the project may not start any run.

@@ -272,7 +272,7 @@ fn fit(
                     format!("; the budget is in {}", budget.currency)
                 };
                 format!(
-                    "{place}/{} would cost up to {}.{:02} {}{other}",
+                    "{place}/{} would cost up to {}.{:02} {} at its list price{other}",
                     pool.name,
                     cost_micro / 1_000_000,
                     cost_micro / 10_000 % 100,
