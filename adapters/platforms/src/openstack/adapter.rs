@@ -52,26 +52,26 @@ impl Locks {
 
 /// The last reported state of each run, so that each change is broadcast once.
 pub(super) struct Events {
-    told: Mutex<BTreeMap<RunKey, RunState>>,
+    reported: Mutex<BTreeMap<RunKey, RunState>>,
     sender: broadcast::Sender<RunEvent>,
 }
 
 impl Events {
     pub(super) fn observe(&self, key: RunKey, state: &RunState) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.get(&key) != Some(state) {
-            told.insert(key, state.clone());
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported.get(&key) != Some(state) {
+            reported.insert(key, state.clone());
             let _ = self.sender.send(RunEvent { key, state: state.clone() });
         }
     }
 
     /// The runs whose state has been reported.
     pub(super) fn known(&self) -> BTreeSet<RunKey> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
     pub(super) fn forget(&self, key: RunKey) {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
     }
 }
 
@@ -113,7 +113,7 @@ impl OpenStackAdapter {
             flavours: FlavourCache::default(),
             names: Mutex::default(),
             locks: Locks::default(),
-            events: Events { told: Mutex::default(), sender },
+            events: Events { reported: Mutex::default(), sender },
             failing: Mutex::default(),
             cloud,
         });
@@ -301,9 +301,9 @@ impl Adapter for SharedAdapter {
         self.submit_run(request, None).await
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         self.cloud.take_credential();
-        self.submit_run(request, Some(&desk)).await
+        self.submit_run(request, Some(&ticket)).await
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -368,7 +368,7 @@ impl Adapter for SharedAdapter {
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
         self.cloud.take_credential();
         let first = self.inventory.hosts(Duration::ZERO).await.map_err(self.refused())?;
-        Ok(Arc::clone(&self.inventory).tell(first, follow))
+        Ok(Arc::clone(&self.inventory).stream_inventory(first, follow))
     }
 
     async fn provision(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {

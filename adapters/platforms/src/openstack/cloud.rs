@@ -85,7 +85,7 @@ pub(super) struct Cloud {
     pub(super) shared: Option<&'static str>,
     built_in: Arc<Rules>,
     /// The operator's rules, if configured.
-    book: Option<RuleLibrary>,
+    library: Option<RuleLibrary>,
     session: Mutex<Session>,
     /// Serializes logins.
     logging_in: tokio::sync::Mutex<()>,
@@ -114,11 +114,11 @@ impl Cloud {
         let http = builder.build().map_err(|error| error.to_string())?;
         let built_in = Arc::new(Config::rules()?);
         // Problems with rule files are reported in the health notes.
-        let book = config.rules_dir.as_deref().map(|folder| RuleLibrary::open(folder).0);
+        let library = config.rules_dir.as_deref().map(|folder| RuleLibrary::open(folder).0);
         let shared = (config.site.is_none() && owner.is_some()).then_some(DEFAULT_SITE);
         let site = config.site.clone().or(owner).unwrap_or_else(|| DEFAULT_SITE.to_owned());
         let (session, logging_in) = (Mutex::default(), tokio::sync::Mutex::default());
-        Ok(Self { http, config, site, shared, built_in, book, session, logging_in })
+        Ok(Self { http, config, site, shared, built_in, library, session, logging_in })
     }
 
     fn session(&self) -> std::sync::MutexGuard<'_, Session> {
@@ -127,24 +127,24 @@ impl Cloud {
 
     /// The rules for `pool` (`""` if not yet known) and the negotiated Nova version.
     pub(super) fn rules(&self, pool: &str) -> Arc<Rules> {
-        let chosen = self.book.as_ref().and_then(|book| {
+        let chosen = self.library.as_ref().and_then(|library| {
             let version = self.session().versions.get(&Service::Compute).copied();
             let version = version.map(|version| version.to_string()).unwrap_or_default();
-            book.choose(KIND, &version, pool)
+            library.choose(KIND, &version, pool)
         });
         chosen.unwrap_or_else(|| Arc::clone(&self.built_in))
     }
 
     /// Reloads changed rule files.
     pub(super) fn reload_rules(&self) {
-        if let Some(book) = &self.book {
-            book.reload();
+        if let Some(library) = &self.library {
+            library.reload();
         }
     }
 
     /// Current problems with the rule files.
     pub(super) fn rule_notes(&self) -> Vec<String> {
-        let problems = self.book.iter().flat_map(RuleLibrary::problems);
+        let problems = self.library.iter().flat_map(RuleLibrary::problems);
         problems.map(|problem| format!("{}: {}", problem.path.display(), problem.why)).collect()
     }
 
@@ -185,9 +185,9 @@ impl Cloud {
         let id = response.headers().get("x-subject-token").and_then(|id| id.to_str().ok()).map(str::to_owned);
         let body = body_of("identity", response).await?;
         let cannot = |why: String| CloudError::Unreachable { service: "identity", why };
-        let answer: LoginResponse = serde_json::from_slice(&body).map_err(|error| cannot(error.to_string()))?;
+        let response: LoginResponse = serde_json::from_slice(&body).map_err(|error| cannot(error.to_string()))?;
         let id = id.ok_or_else(|| cannot("the response has no token".to_owned()))?;
-        let token = Token::read(id, answer, &self.config, Instant::now()).map_err(CloudError::Setup)?;
+        let token = Token::read(id, response, &self.config, Instant::now()).map_err(CloudError::Setup)?;
         let token = Arc::new(token);
         self.session().token = Some(Arc::clone(&token));
         Ok(token)
@@ -208,9 +208,9 @@ impl Cloud {
         if let Some(version) = self.session().versions.get(&service) {
             return Ok(Some(*version));
         }
-        let told: Value = self.request(service, Method::GET, "/", None, None).await?;
+        let response: Value = self.request(service, Method::GET, "/", None, None).await?;
         // Nova returns `version`; Placement returns `versions`.
-        let one = told.get("version").or_else(|| told.get("versions")?.as_array()?.last());
+        let one = response.get("version").or_else(|| response.get("versions")?.as_array()?.last());
         let text = |name: &str| one?.get(name)?.as_str();
         let found = text("max_version").or_else(|| text("version")).unwrap_or_default();
         let too_old = || CloudError::TooOld { service: service.name(), expected: least, found: found.to_owned() };

@@ -117,8 +117,8 @@ impl FlavourList {
         let mut list = Self::default();
         let rules = cloud.rules("");
         if cloud.has(Service::Accelerator).await? {
-            let told: Profiles = cloud.get(Service::Accelerator, "/device_profiles").await?;
-            for profile in told.device_profiles {
+            let response: Profiles = cloud.get(Service::Accelerator, "/device_profiles").await?;
+            for profile in response.device_profiles {
                 let mut all = Parts::default();
                 let mut wrong = None;
                 for group in &profile.groups {
@@ -140,16 +140,16 @@ impl FlavourList {
             let page: Flavours = cloud.get(Service::Compute, &path).await?;
             marker = page.flavors.last().map(|last| format!("&marker={}", last.id)).unwrap_or_default();
             let whole = page.flavors.len() == PAGE;
-            for told in page.flavors.into_iter().filter(|told| !told.disabled) {
+            for flavor in page.flavors.into_iter().filter(|flavor| !flavor.disabled) {
                 let numbers = json!({
-                    "vcpus": told.vcpus, "ram": told.ram, "disk": told.disk, "ephemeral": told.ephemeral,
+                    "vcpus": flavor.vcpus, "ram": flavor.ram, "disk": flavor.disk, "ephemeral": flavor.ephemeral,
                 });
-                let parts = list.parts(&rules, &numbers, &told.extra_specs);
+                let parts = list.parts(&rules, &numbers, &flavor.extra_specs);
                 match parts.and_then(|parts| Ok((parts.quantity(), parts.accelerators()?))) {
                     Ok((has, chips)) => {
-                        list.flavours.push(Flavour { id: told.id, name: told.name, has, chips });
+                        list.flavours.push(Flavour { id: flavor.id, name: flavor.name, has, chips });
                     }
-                    Err(error) => list.notes.push(format!("flavour {}: {error}", told.name)),
+                    Err(error) => list.notes.push(format!("flavour {}: {error}", flavor.name)),
                 }
             }
             if !whole {

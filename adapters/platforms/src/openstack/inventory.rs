@@ -188,8 +188,8 @@ impl Inventory {
         for class in ["VCPU", "PCPU"] {
             let path = format!("/allocation_candidates?resources={class}:1&limit={CANDIDATES_MAX}");
             match self.cloud.get::<Candidates>(Service::Placement, &path).await {
-                Ok(told) => {
-                    known.extend(told.provider_summaries.into_iter().map(|(id, one)| (id, Arc::new(one))));
+                Ok(hosts) => {
+                    known.extend(hosts.provider_summaries.into_iter().map(|(id, one)| (id, Arc::new(one))));
                 }
                 // A cloud without this resource class rejects the query.
                 Err(error) if error.is_status(400) => {}
@@ -221,7 +221,7 @@ impl Inventory {
             self.kept().full.insert(id.clone(), (generation, Arc::clone(&summary)));
             known.insert(id, summary);
         }
-        let mut hosts = self.told(&listed.resource_providers, &known);
+        let mut hosts = self.hosts_of(&listed.resource_providers, &known);
         let zones = self.zones().await;
         for (name, server) in &mut hosts.servers {
             // Placement uses the hypervisor's name, which may be the fully qualified form of the service's host name.
@@ -243,7 +243,7 @@ impl Inventory {
             return Arc::clone(zones);
         }
         let zones = match self.cloud.get::<Zones>(Service::Compute, "/os-availability-zone/detail").await {
-            Ok(told) => Arc::new(told.by_host()),
+            Ok(response) => Arc::new(response.by_host()),
             Err(error) => {
                 tracing::debug!(%error, "failed to list availability zones");
                 known.map(|(_, zones)| zones).unwrap_or_default()
@@ -259,17 +259,21 @@ impl Inventory {
         let inventories = self.cloud.find::<Inventories>(Service::Placement, &format!("{at}/inventories")).await?;
         let usages = self.cloud.find::<Usages>(Service::Placement, &format!("{at}/usages")).await?;
         let traits = self.cloud.find::<Traits>(Service::Placement, &format!("{at}/traits")).await?;
-        let usages = usages.map(|told| told.usages).unwrap_or_default();
-        let resources = inventories.map(|told| told.inventories).unwrap_or_default().into_iter().map(|(class, of)| {
-            let used = usages.get(&class).copied().unwrap_or(0);
-            // Placement's own formula, which truncates.
-            let capacity = (of.total.saturating_sub(of.reserved) as f64 * of.allocation_ratio) as u64;
-            (class, Use { capacity, used })
-        });
-        Ok(Summary { resources: resources.collect(), traits: traits.map(|told| told.traits).unwrap_or_default() })
+        let usages = usages.map(|response| response.usages).unwrap_or_default();
+        let resources =
+            inventories.map(|response| response.inventories).unwrap_or_default().into_iter().map(|(class, of)| {
+                let used = usages.get(&class).copied().unwrap_or(0);
+                // Placement's own formula, which truncates.
+                let capacity = (of.total.saturating_sub(of.reserved) as f64 * of.allocation_ratio) as u64;
+                (class, Use { capacity, used })
+            });
+        Ok(Summary {
+            resources: resources.collect(),
+            traits: traits.map(|response| response.traits).unwrap_or_default(),
+        })
     }
 
-    fn told(&self, providers: &[Provider], known: &BTreeMap<String, Arc<Summary>>) -> Hosts {
+    fn hosts_of(&self, providers: &[Provider], known: &BTreeMap<String, Arc<Summary>>) -> Hosts {
         let mut trees: BTreeMap<&str, Vec<&Provider>> = BTreeMap::new();
         for provider in providers {
             trees.entry(provider.root_provider_uuid.as_deref().unwrap_or(&provider.uuid)).or_default().push(provider);
@@ -391,8 +395,8 @@ impl Inventory {
     /// Adds Cinder's storage pools, if the cloud has Cinder and the credential may list them.
     async fn volumes(&self, hosts: &mut Hosts) {
         match self.cloud.get::<VolumePools>(Service::Volume, "/scheduler-stats/get_pools?detail=true").await {
-            Ok(told) => {
-                for pool in told.pools {
+            Ok(response) => {
+                for pool in response.pools {
                     // A backend may report "infinite" or "unknown" instead of a number.
                     let gib = |name: &str| {
                         pool.capabilities.get(name).and_then(serde_json::Value::as_f64).unwrap_or(0.0).max(0.0)
@@ -415,19 +419,19 @@ impl Inventory {
     }
 
     /// Streams all servers and volumes. With `follow`, keeps streaming changes until the receiver is dropped.
-    pub(super) fn tell(self: Arc<Self>, first: Arc<Hosts>, follow: bool) -> mpsc::Receiver<InventoryEvent> {
+    pub(super) fn stream_inventory(self: Arc<Self>, first: Arc<Hosts>, follow: bool) -> mpsc::Receiver<InventoryEvent> {
         let (sender, receiver) = mpsc::channel(64);
         tokio::spawn(async move {
             let every = Duration::from_millis(self.cloud.config.poll_ms);
-            let (mut told, mut now) = (Arc::new(Hosts::default()), first);
+            let (mut reported, mut now) = (Arc::new(Hosts::default()), first);
             let mut synced = false;
             loop {
-                for event in changes(&told, &now) {
+                for event in changes(&reported, &now) {
                     if sender.send(event).await.is_err() {
                         return;
                     }
                 }
-                told = now;
+                reported = now;
                 if !std::mem::replace(&mut synced, true) && sender.send(InventoryEvent::Synced).await.is_err() {
                     return;
                 }
@@ -450,12 +454,12 @@ impl Inventory {
     }
 }
 
-/// The events that turn `told` into `now`.
-fn changes<'a>(told: &'a Hosts, now: &'a Hosts) -> impl Iterator<Item = InventoryEvent> + 'a {
-    let servers = now.servers.iter().filter(|(id, server)| told.servers.get(*id) != Some(server));
-    let volumes = now.volumes.iter().filter(|(id, volume)| told.volumes.get(*id) != Some(volume));
-    let gone = told.servers.keys().filter(|id| !now.servers.contains_key(*id));
-    let gone = gone.chain(told.volumes.keys().filter(|id| !now.volumes.contains_key(*id)));
+/// The events that turn `reported` into `now`.
+fn changes<'a>(reported: &'a Hosts, now: &'a Hosts) -> impl Iterator<Item = InventoryEvent> + 'a {
+    let servers = now.servers.iter().filter(|(id, server)| reported.servers.get(*id) != Some(server));
+    let volumes = now.volumes.iter().filter(|(id, volume)| reported.volumes.get(*id) != Some(volume));
+    let gone = reported.servers.keys().filter(|id| !now.servers.contains_key(*id));
+    let gone = gone.chain(reported.volumes.keys().filter(|id| !now.volumes.contains_key(*id)));
     servers
         .map(|(_, server)| InventoryEvent::Server(server.clone()))
         .chain(volumes.map(|(_, volume)| InventoryEvent::Volume(volume.clone())))

@@ -135,11 +135,11 @@ impl Token {
     ///
     /// # Errors
     /// If a catalogue endpoint is ambiguous or its URL is not allowed.
-    pub(super) fn read(id: String, answer: LoginResponse, config: &Config, now: Instant) -> Result<Self, String> {
-        let life = answer.token.expires_at.duration_since(answer.token.issued_at);
-        let life = Duration::try_from(life).unwrap_or_default();
-        let endpoints = choose(&answer.token.catalog, config)?;
-        Ok(Self { id: Zeroizing::new(id), renew_at: now + life.saturating_sub(RENEW_BEFORE), endpoints })
+    pub(super) fn read(id: String, response: LoginResponse, config: &Config, now: Instant) -> Result<Self, String> {
+        let lifetime = response.token.expires_at.duration_since(response.token.issued_at);
+        let lifetime = Duration::try_from(lifetime).unwrap_or_default();
+        let endpoints = choose(&response.token.catalog, config)?;
+        Ok(Self { id: Zeroizing::new(id), renew_at: now + lifetime.saturating_sub(RENEW_BEFORE), endpoints })
     }
 }
 

@@ -24,8 +24,8 @@ fn tag_of(tag: ResourceTag) -> ServerTag {
 }
 
 impl OpenStackAdapter {
-    fn told(&self, tag: ResourceTag, server: &NovaServer, has: Quantity) -> Result<Resource, AdapterError> {
-        let state = match server.stands(&self.cloud).map_err(unmapped)?.machine.as_str() {
+    fn resource_of(&self, tag: ResourceTag, server: &NovaServer, has: Quantity) -> Result<Resource, AdapterError> {
+        let state = match server.states(&self.cloud).map_err(unmapped)?.machine.as_str() {
             "ready" => ResourceState::Ready,
             "stopped" => ResourceState::Stopped,
             "released" => ResourceState::Released,
@@ -43,7 +43,7 @@ impl OpenStackAdapter {
     }
 
     async fn whole(&self, tag: ResourceTag, server: &NovaServer) -> Result<Resource, AdapterError> {
-        self.told(tag, server, self.has(server).await?)
+        self.resource_of(tag, server, self.has(server).await?)
     }
 
     /// Waits, up to a timeout, until a server is assigned a host or scheduling fails.

@@ -85,7 +85,7 @@ pub(super) struct ServerStates {
 
 impl NovaServer {
     /// Whether the server is neither deleted nor being deleted.
-    fn lives(&self) -> bool {
+    fn is_live(&self) -> bool {
         !matches!(self.status.as_str(), "DELETED" | "SOFT_DELETED") && !self.leaves()
     }
 
@@ -94,7 +94,7 @@ impl NovaServer {
         self.task_state.as_deref().is_some_and(|task| matches!(task, "deleting" | "soft-deleting"))
     }
 
-    pub(super) fn stands(&self, cloud: &Cloud) -> Result<ServerStates, ConvertError> {
+    pub(super) fn states(&self, cloud: &Cloud) -> Result<ServerStates, ConvertError> {
         let source = json!({ "status": self.status, "task_state": self.task_state });
         let made = cloud.rules("").convert(Direction::North, "server", &source)?;
         let text = |name: &str| made[name].as_str().unwrap_or_default().to_owned();
@@ -111,8 +111,9 @@ impl NovaServer {
     /// The launch time, or the creation time if Nova reports none.
     pub(super) fn began(&self) -> Timestamp {
         // Nova omits the time zone in this field.
-        let told = self.launched_at.as_ref().and_then(|text| format!("{}Z", text.trim_end_matches('Z')).parse().ok());
-        told.unwrap_or(self.created)
+        let launched =
+            self.launched_at.as_ref().and_then(|text| format!("{}Z", text.trim_end_matches('Z')).parse().ok());
+        launched.unwrap_or(self.created)
     }
 }
 
@@ -142,7 +143,7 @@ impl Cloud {
     /// All servers of one kind that are marked with `site` and are not being deleted.
     pub(super) async fn servers_of_kind(&self, kind: &str, site: &str) -> Result<Vec<NovaServer>, CloudError> {
         let mut servers = self.servers_where(&format!("tags=causeway-site-{site}")).await?;
-        servers.retain(|server| server.lives() && server.metadata.get(KIND).is_some_and(|of| of == kind));
+        servers.retain(|server| server.is_live() && server.metadata.get(KIND).is_some_and(|of| of == kind));
         Ok(servers)
     }
 
@@ -151,7 +152,7 @@ impl Cloud {
         let mut servers = self.servers_where(&format!("tags={}", tag.lookup)).await?;
         let may_be_ours = |site: &String| *site == self.site || self.shared == Some(site.as_str());
         servers.retain(|server| {
-            server.lives()
+            server.is_live()
                 && server.metadata.get(TAG) == Some(&tag.tag)
                 && server.metadata.get(SITE).is_some_and(may_be_ours)
         });
@@ -171,7 +172,7 @@ impl Cloud {
         let since = (Timestamp::now() - DELETED_LOOKBACK).strftime("%Y-%m-%dT%H:%M:%SZ");
         let query = format!("name=%5E{}%24&changes-since={since}", tag.tag.replace('.', "%5C."));
         let servers = self.servers_where(&query).await?;
-        let mut gone = servers.into_iter().filter(|server| !server.lives());
+        let mut gone = servers.into_iter().filter(|server| !server.is_live());
         Ok(gone.next().map(|server| (server.id.clone(), !server.leaves())))
     }
 
@@ -219,14 +220,14 @@ impl Cloud {
 
     /// Fetches a server's console output.
     pub(super) async fn console(&self, id: &str) -> Result<String, CloudError> {
-        let told = self.act(id, &json!({ "os-getConsoleOutput": {} })).await?;
-        Ok(told["output"].as_str().unwrap_or_default().to_owned())
+        let response = self.act(id, &json!({ "os-getConsoleOutput": {} })).await?;
+        Ok(response["output"].as_str().unwrap_or_default().to_owned())
     }
 
     /// Whether Placement still has allocations for a server. Returns `false` if the credential may not query them.
     pub(super) async fn holds_capacity(&self, id: &str) -> Result<bool, CloudError> {
         match self.get::<Value>(Service::Placement, &format!("/allocations/{id}")).await {
-            Ok(told) => Ok(told["allocations"].as_object().is_some_and(|taken| !taken.is_empty())),
+            Ok(response) => Ok(response["allocations"].as_object().is_some_and(|taken| !taken.is_empty())),
             Err(CloudError::NoService(_)) => Ok(false),
             Err(error) if error.is_status(403) || error.is_status(404) => Ok(false),
             Err(error) => Err(error),

@@ -72,11 +72,11 @@ pub(super) fn key_of(server: &NovaServer) -> Option<RunKey> {
 }
 
 impl OpenStackAdapter {
-    /// Starts a run. The runner reports its result if `desk` holds a ticket; otherwise the console does.
+    /// Starts a run. The runner reports its result if there is a `ticket`; otherwise the console does.
     pub(super) async fn submit_run(
         &self,
         request: RunRequest,
-        desk: Option<&RunnerTicket>,
+        ticket: Option<&RunnerTicket>,
     ) -> Result<RunStatus, AdapterError> {
         let unsupported = |why: &str| AdapterError::fatal(ReasonCode::BackendUnsupported, why);
         if request.image.is_some() {
@@ -90,7 +90,7 @@ impl OpenStackAdapter {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, why));
         }
         let files = !request.inputs.is_empty() || request.outputs.iter().any(|output| !output.optional);
-        if files && desk.is_none() {
+        if files && ticket.is_none() {
             return Err(unsupported("inputs, outputs: file transfer needs a runner; set config.runner"));
         }
         let (key, tag) = (request.key, tag_of(request.key));
@@ -102,8 +102,8 @@ impl OpenStackAdapter {
         // Without `config.volumes`, the runner creates directories on the server's own disk.
         let attached = if self.cloud.config.volumes.is_some() { request.volumes.as_slice() } else { &[] };
         self.needs_cinder(attached.len()).await?;
-        let script = match (desk, &self.cloud.config.runner) {
-            (Some(desk), Some(runner)) => script::runner_data(&tag.tag, runner, desk, attached),
+        let script = match (ticket, &self.cloud.config.runner) {
+            (Some(ticket), Some(runner)) => script::runner_data(&tag.tag, runner, ticket, attached),
             (None, None) => script::user_data(&tag.tag, &request),
             _ => {
                 return Err(unsupported(
@@ -111,7 +111,7 @@ impl OpenStackAdapter {
                 ));
             }
         };
-        let limit_ms = request.max_runtime_ms.saturating_add(desk.map_or(0, |desk| desk.linger_ms));
+        let limit_ms = request.max_runtime_ms.saturating_add(ticket.map_or(0, |ticket| ticket.linger_ms));
         let user_data = BASE64.encode(script.as_bytes());
         if user_data.len() > USER_DATA_BYTES_MAX {
             let why =
@@ -178,7 +178,7 @@ impl OpenStackAdapter {
     /// Returns a run's status and completes pending work: a cancellation not yet carried out, an exceeded time limit or
     /// an unrecorded result. Every status query does this, so any live process can finish the work.
     pub(super) async fn settle(&self, key: RunKey, server: NovaServer) -> Result<RunStatus, AdapterError> {
-        let state = match server.stands(&self.cloud).map_err(unmapped)?.run.as_str() {
+        let state = match server.states(&self.cloud).map_err(unmapped)?.run.as_str() {
             "ended" => RunState::Ended(self.ending(&server).await?),
             now => {
                 let stop = server.metadata.contains_key(STOP) || self.over_time(&server).await?;
@@ -260,11 +260,11 @@ impl OpenStackAdapter {
             }
         };
         let tag = server.metadata.get(TAG).map(String::as_str).unwrap_or_default();
-        let told = script::read_console(tag, &console).and_then(|(_, end)| end);
-        Ok(match (told, stopped) {
+        let console_end = script::read_console(tag, &console).and_then(|(_, end)| end);
+        Ok(match (console_end, stopped) {
             (Some(ConsoleEnd { exit_code: 0, usage, .. }), _) => EndNote::new(Some(0), None, usage.wall_ms),
-            (told, Some(code)) => {
-                let wall_ms = told.map_or(wall_ms, |end| end.usage.wall_ms);
+            (console_end, Some(code)) => {
+                let wall_ms = console_end.map_or(wall_ms, |end| end.usage.wall_ms);
                 EndNote::new(None, Some((*code, "the server was powered off")), wall_ms)
             }
             (Some(end), None) if end.timed_out => {
@@ -329,7 +329,7 @@ impl OpenStackAdapter {
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
         let server = self.known(key).await?;
-        let ended = server.stands(&self.cloud).map_err(unmapped)?.run == "ended";
+        let ended = server.states(&self.cloud).map_err(unmapped)?.run == "ended";
         // The console has only one stream.
         if stream == LogStream::Stderr {
             return Ok(LogChunk { offset, bytes: Vec::new(), end: ended });
@@ -339,17 +339,17 @@ impl OpenStackAdapter {
             Err(error) if error.is_status(404) || error.is_status(409) => String::new(),
             Err(error) => return Err(self.cloud.refusal(&error)),
         };
-        let said = script::read_console(&tag_of(key).tag, &console).map(|(said, _)| said).unwrap_or_default();
-        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(said.len());
-        let to = from.saturating_add(bytes_max).min(said.len());
-        Ok(LogChunk { offset, bytes: said.as_bytes()[from..to].to_vec(), end: ended && to == said.len() })
+        let output = script::read_console(&tag_of(key).tag, &console).map(|(output, _)| output).unwrap_or_default();
+        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(output.len());
+        let to = from.saturating_add(bytes_max).min(output.len());
+        Ok(LogChunk { offset, bytes: output.as_bytes()[from..to].to_vec(), end: ended && to == output.len() })
     }
 
     pub(super) async fn cancel_run(&self, key: RunKey) -> Result<(), AdapterError> {
         // Wait for an in-flight submission of the same key.
         let _alone = self.locks.hold(&tag_of(key).tag).await;
         let Some(mut server) = self.run(key).await? else { return Ok(()) };
-        if server.stands(&self.cloud).map_err(unmapped)?.run == "ended" || server.metadata.contains_key(STOP) {
+        if server.states(&self.cloud).map_err(unmapped)?.run == "ended" || server.metadata.contains_key(STOP) {
             return self.settle(key, server).await.map(drop);
         }
         // Nova rejects metadata while a server is building.
@@ -358,7 +358,7 @@ impl OpenStackAdapter {
             let why = "the server is still building; retry the cancellation";
             return Err(AdapterError::passing(ReasonCode::Busy, why));
         }
-        if server.stands(&self.cloud).map_err(unmapped)?.run == "ended" {
+        if server.states(&self.cloud).map_err(unmapped)?.run == "ended" {
             return self.settle(key, server).await.map(drop);
         }
         self.note(&server, STOP, ReasonCode::Cancelled.code()).await?;
@@ -370,7 +370,7 @@ impl OpenStackAdapter {
         let _alone = self.locks.hold(&tag_of(key).tag).await;
         let Some(server) = self.run(key).await? else { return Ok(()) };
         // A runner reports the result before its server powers off.
-        if self.cloud.config.runner.is_none() && server.stands(&self.cloud).map_err(unmapped)?.run != "ended" {
+        if self.cloud.config.runner.is_none() && server.states(&self.cloud).map_err(unmapped)?.run != "ended" {
             return Err(AdapterError::fatal(ReasonCode::Internal, "cannot remove a run that has not ended"));
         }
         self.delete_server(&server).await?;

@@ -80,9 +80,9 @@ const VOLUME: &str = r#"volume() {
 
 /// The script for a run with a runner. It contains only the runner gateway ticket and the volumes to mount. The runner
 /// reports any missing volume.
-pub(super) fn runner_data(tag: &str, runner: &str, desk: &RunnerTicket, volumes: &[RunVolume]) -> String {
+pub(super) fn runner_data(tag: &str, runner: &str, ticket: &RunnerTicket, volumes: &[RunVolume]) -> String {
     let mut script = format!("#!/bin/sh\n# Causeway's run {tag}. The server switches itself off at the end.\n");
-    for (name, value) in desk.variables() {
+    for (name, value) in ticket.variables() {
         let _ = writeln!(script, "export {name}={}", quoted(&value));
     }
     if !volumes.is_empty() {
@@ -114,7 +114,7 @@ pub(super) fn read_console<'a>(tag: &str, console: &'a str) -> Option<(&'a str, 
     let Some(at) = console.rfind(&end) else {
         return start.map(|start| (&console[start..], None));
     };
-    let said = &console[start.unwrap_or(0).min(at)..at];
+    let output = &console[start.unwrap_or(0).min(at)..at];
     let mut numbers = console[at + end.len()..].split_whitespace();
     let exit_code = numbers.next().and_then(|code| code.parse().ok());
     let wall_ms = numbers.next().and_then(|wall| wall.parse().ok());
@@ -124,5 +124,5 @@ pub(super) fn read_console<'a>(tag: &str, console: &'a str) -> Option<(&'a str, 
         timed_out: exit_code == TIMED_OUT,
         usage: Usage { wall_ms, ..Usage::default() },
     });
-    Some((said, end))
+    Some((output, end))
 }

@@ -38,7 +38,7 @@ fn only_blank_disks_of_the_right_size_become_volumes() {
     // These two disks fail to mount.
     play(folder, "mount", "case \"$1\" in /dev/vdd | /dev/vdg) exit 1 ;; esac");
     play(folder, "runner", "");
-    let desk = RunnerTicket {
+    let ticket = RunnerTicket {
         run: "r".to_owned(),
         url: "http://desk".to_owned(),
         token: "t".to_owned(),
@@ -47,7 +47,7 @@ fn only_blank_disks_of_the_right_size_become_volumes() {
     };
     let volume = |name: &str, size_bytes| RunVolume { name: name.to_owned(), path: name.to_owned(), size_bytes };
     let volumes = [volume("one", gib(2)), volume("two", gib(1) + 1), volume("three", 5), volume("four", gib(3))];
-    let text = script::runner_data("tag", "runner", &desk, &volumes);
+    let text = script::runner_data("tag", "runner", &ticket, &volumes);
     let text = text.strip_suffix("poweroff\n").expect("the server goes off at the end");
     let ran = std::process::Command::new("/bin/sh")
         .args(["-c", text])

@@ -35,7 +35,7 @@ const END_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct RuleSource {
     pub(super) path: PathBuf,
     pub(super) seen: Mutex<(Option<SystemTime>, u64)>,
-    pub(super) trouble: Mutex<Option<String>>,
+    pub(super) last_error: Mutex<Option<String>>,
 }
 
 impl RuleSource {
@@ -79,7 +79,7 @@ impl RestAdapter {
             return;
         }
         *seen = stamp;
-        let trouble = match Api::read(&self.source.path) {
+        let problem = match Api::read(&self.source.path) {
             Ok(api) => {
                 tracing::info!(rules = api.rules.name(), "rules reloaded");
                 self.runs.set_api(Arc::new(api));
@@ -87,7 +87,7 @@ impl RestAdapter {
             }
             Err(error) => Some(format!("failed to reload the rules; keeping the previous ones: {error}")),
         };
-        *self.source.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *self.source.last_error.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }
 
     async fn alone(&self, tag: String) -> OwnedMutexGuard<()> {
@@ -100,8 +100,8 @@ impl RestAdapter {
     }
 
     /// Parses the run from a submit response. Returns `None` if the run must be looked up instead.
-    fn told(api: &Api, key: RunKey, answer: &Answer) -> Result<Option<ReportedRun>, AdapterError> {
-        let Answer::Json(body) = answer else { return Ok(None) };
+    fn submitted_run(api: &Api, key: RunKey, response: &Answer) -> Result<Option<ReportedRun>, AdapterError> {
+        let Answer::Json(body) = response else { return Ok(None) };
         if !api.rules.has(Direction::North, "submit") {
             return Ok(None);
         }
@@ -113,7 +113,7 @@ impl RestAdapter {
             )));
         }
         // If the run has already ended, a lookup gives the full result.
-        Ok(run.under_way().is_some().then_some(run))
+        Ok(run.active_state().is_some().then_some(run))
     }
 
     /// Rejects a request that would not fit even an empty server of the class.
@@ -135,7 +135,7 @@ impl RestAdapter {
         let verb = api.verb("submit")?;
         let uploads = api.has("upload");
         let chip = chip_of(&self.pools, &run.pool, &run.class);
-        let what = submission(run, chip, !uploads, api.patience.inline_bytes_max).await?;
+        let what = submission(run, chip, !uploads, api.limits.inline_bytes_max).await?;
         let parts = api.request(verb, &what)?;
         if uploads {
             self.runs.files.upload(api, &self.runs.client, &tag_of(key), &run.inputs, deadline).await?;
@@ -145,8 +145,8 @@ impl RestAdapter {
             let sent = self.runs.client.send(api, verb, &parts, Payload::Rules, &Sink::Json, deadline).await;
             let failure = match sent {
                 // The run may exist even if the response is unusable.
-                Ok(answer) => match Self::told(api, key, &answer) {
-                    Ok(Some(said)) => return Ok(said),
+                Ok(response) => match Self::submitted_run(api, key, &response) {
+                    Ok(Some(reported)) => return Ok(reported),
                     Ok(None) => down("submit: the platform accepted the run but does not list it"),
                     Err(error) => error,
                 },
@@ -154,11 +154,11 @@ impl RestAdapter {
                 Err(failure) => return Err(failure.into()),
             };
             // The response was lost or unusable, so look for the run before resending.
-            if let Some(said) = self.runs.find(api, key).await? {
-                return Ok(said);
+            if let Some(reported) = self.runs.find(api, key).await? {
+                return Ok(reported);
             }
             tries += 1;
-            if tries > api.patience.retries_max.min(2) || !failure.retryable || Instant::now() >= deadline {
+            if tries > api.limits.retries_max.min(2) || !failure.retryable || Instant::now() >= deadline {
                 return Err(failure);
             }
         }
@@ -171,7 +171,7 @@ impl RestAdapter {
         let api = self.runs.api();
         let deadline = Runs::deadline(&api);
         let _alone = self.alone(tag_of(key)).await;
-        if let Some((_, state)) = self.seen(&api, key).await? {
+        if let Some((_, state)) = self.fetch_run(&api, key).await? {
             return Ok(RunStatus { key, state });
         }
         let asked = Instant::now();
@@ -183,7 +183,7 @@ impl RestAdapter {
 
     /// Cancels those of `runs` that are still active.
     async fn end(&self, api: &Api, key: RunKey, runs: &[ReportedRun], grace_ms: u64) -> Result<(), AdapterError> {
-        for run in runs.iter().filter(|run| run.under_way().is_some()) {
+        for run in runs.iter().filter(|run| run.active_state().is_some()) {
             let what = json!({ "tag": tag_of(key), "handle": run.handle, "grace_ms": grace_ms });
             self.runs.ask(api, "cancel", &what, Runs::deadline(api)).await?;
         }
@@ -196,11 +196,11 @@ impl RestAdapter {
     /// exit is an orphan and is cancelled.
     async fn over(&self, api: &Api, key: RunKey) -> Result<Vec<ReportedRun>, AdapterError> {
         let began = Instant::now();
-        let within = Duration::from_millis(api.patience.verb_ms);
+        let within = Duration::from_millis(api.limits.verb_ms);
         let mut cancelled = false;
         loop {
             let runs = self.runs.all(api, key).await?;
-            if runs.iter().all(|run| run.under_way().is_none()) {
+            if runs.iter().all(|run| run.active_state().is_none()) {
                 return Ok(runs);
             }
             if self.runner.is_none() {
@@ -218,7 +218,7 @@ impl RestAdapter {
     }
 
     /// Fetches the run and its state from the platform.
-    async fn seen(&self, api: &Arc<Api>, key: RunKey) -> Result<Option<(ReportedRun, RunState)>, AdapterError> {
+    async fn fetch_run(&self, api: &Arc<Api>, key: RunKey) -> Result<Option<(ReportedRun, RunState)>, AdapterError> {
         let asked = Instant::now();
         match self.runs.find(api, key).await? {
             Some(run) => {
@@ -244,7 +244,7 @@ impl RestAdapter {
         let sink = match (&verb.text, verb.ranged) {
             (Some(_), _) => Sink::Json,
             (None, true) => Sink::Beginning(bytes_max),
-            (None, false) => Sink::Beginning(api.patience.log_bytes_max),
+            (None, false) => Sink::Beginning(api.limits.log_bytes_max),
         };
         let whole = match self.runs.client.send(api, verb, &parts, Payload::Rules, &sink, deadline).await? {
             Answer::Raw(bytes) => bytes,
@@ -284,15 +284,15 @@ impl Adapter for RestAdapter {
         let api = self.runs.api();
         let mut notes = vec![format!("rules {}", api.rules.name())];
         notes.extend(self.runs.client.endpoint.notes.iter().cloned());
-        notes.extend(self.source.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone());
-        notes.extend(self.runs.trouble());
-        notes.extend(self.runs.files.trouble());
+        notes.extend(self.source.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        notes.extend(self.runs.last_error());
+        notes.extend(self.runs.files.last_error());
         if let Some(wait) = self.runs.client.asked_to_wait() {
             notes.push(format!("the platform requested a backoff of {} ms", wait.as_millis()));
         }
         let mut ready = true;
         if api.has("health") {
-            let soon = Instant::now() + Duration::from_millis(api.patience.request_ms.min(800));
+            let soon = Instant::now() + Duration::from_millis(api.limits.request_ms.min(800));
             match self.runs.ask(&api, "health", &json!({}), soon).await {
                 Ok(Answer::Json(_)) => {}
                 Ok(_) => (ready, notes) = (false, [notes, vec!["health: endpoint not found".to_owned()]].concat()),
@@ -319,13 +319,13 @@ impl Adapter for RestAdapter {
         self.start(request).await
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         let Some(runner) = &self.runner else { return Err(AdapterError::unsupported("start the runner")) };
         // The runner does not know the image's entrypoint.
         if request.command.first().is_none_or(String::is_empty) {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
-        self.start(runner.job(request, &desk)).await.map_err(|error| without_token(error, &desk))
+        self.start(runner.job(request, &ticket)).await.map_err(|error| without_token(error, &ticket))
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -349,16 +349,16 @@ impl Adapter for RestAdapter {
     ) -> Result<LogChunk, AdapterError> {
         let api = self.runs.api();
         // Read the state first: if the run had already ended, the log read afterwards is complete.
-        let (run, state) = self.seen(&api, key).await?.ok_or_else(|| lost(key))?;
+        let (run, state) = self.fetch_run(&api, key).await?.ok_or_else(|| lost(key))?;
         let ended = matches!(state, RunState::Ended(_));
         let name = match stream {
             LogStream::Stdout => "stdout",
             LogStream::Stderr => "stderr",
         };
         let verb = api.verb("logs")?;
-        let told_apart = verb.streams.as_ref().is_none_or(|streams| streams.iter().any(|known| known == name));
-        if !told_apart || bytes_max == 0 {
-            return Ok(LogChunk { offset, bytes: Vec::new(), end: ended && !told_apart });
+        let has_stream = verb.streams.as_ref().is_none_or(|streams| streams.iter().any(|known| known == name));
+        if !has_stream || bytes_max == 0 {
+            return Ok(LogChunk { offset, bytes: Vec::new(), end: ended && !has_stream });
         }
         let what = json!({ "tag": tag_of(key), "handle": run.handle, "stream": name, "offset": offset,
             "bytes_max": bytes_max });
@@ -369,7 +369,7 @@ impl Adapter for RestAdapter {
 
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {
         let api = self.runs.api();
-        let (run, state) = self.seen(&api, key).await?.ok_or_else(|| lost(key))?;
+        let (run, state) = self.fetch_run(&api, key).await?.ok_or_else(|| lost(key))?;
         if api.has("renew") && !matches!(state, RunState::Ended(_)) {
             let what = json!({ "tag": tag_of(key), "handle": run.handle, "ttl_ms": ttl_ms });
             self.runs.ask(&api, "renew", &what, Runs::deadline(&api)).await?;
@@ -386,7 +386,7 @@ impl Adapter for RestAdapter {
             self.runs.stale(key);
             return Ok(());
         }
-        let Some((run, state)) = self.seen(&api, key).await? else { return Ok(()) };
+        let Some((run, state)) = self.fetch_run(&api, key).await? else { return Ok(()) };
         if matches!(state, RunState::Ended(_)) {
             return Ok(());
         }
@@ -425,7 +425,7 @@ impl Adapter for RestAdapter {
     }
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
-        machines::tell(Arc::clone(&self.runs), follow).await
+        machines::stream_inventory(Arc::clone(&self.runs), follow).await
     }
 
     async fn reserve(&self, request: ReserveRequest) -> Result<Reservation, AdapterError> {

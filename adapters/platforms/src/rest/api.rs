@@ -67,7 +67,7 @@ pub(super) struct Api {
     pub(super) base_url: Option<String>,
     pub(super) auth: AuthText,
     pub(super) headers: BTreeMap<String, String>,
-    pub(super) patience: Limits,
+    pub(super) limits: Limits,
     pub(super) firmness: Firmness,
     pub(super) runs_images: bool,
     pub(super) errors: Vec<ErrorRule>,
@@ -152,7 +152,7 @@ impl Api {
             base_url: http.base_url,
             auth: http.auth,
             headers: http.headers,
-            patience: http.patience,
+            limits: http.patience,
             firmness: http.firmness,
             runs_images: http.runs_images,
             errors,
@@ -217,10 +217,10 @@ impl Api {
     pub(super) fn read_answer<T: for<'a> Deserialize<'a>>(
         &self,
         section: &str,
-        answer: &Value,
+        response: &Value,
     ) -> Result<T, AdapterError> {
         let down = |why: String| AdapterError::passing(ReasonCode::AdapterDown, why);
-        let read = self.rules.convert(Direction::North, section, answer).map_err(|error| down(error.to_string()))?;
+        let read = self.rules.convert(Direction::North, section, response).map_err(|error| down(error.to_string()))?;
         serde_json::from_value(read).map_err(|error| {
             down(format!("rules {}: [north.{section}] produced invalid output: {error}", self.rules.name()))
         })
@@ -275,17 +275,17 @@ fn error_rule(text: ErrorText) -> Result<ErrorRule, String> {
     })
 }
 
-fn check(patience: &Limits) -> Result<(), (&'static str, &'static str)> {
+fn check(limits: &Limits) -> Result<(), (&'static str, &'static str)> {
     let in_range = |field, holds: bool, expected| if holds { Ok(()) } else { Err((field, expected)) };
-    in_range("request_ms", (10..=600_000).contains(&patience.request_ms), "expected 10 to 600000")?;
-    in_range("verb_ms", (10..=600_000).contains(&patience.verb_ms), "expected 10 to 600000")?;
-    in_range("answer_bytes_max", (1..=64 << 20).contains(&patience.answer_bytes_max), "expected 1 byte to 64 MiB")?;
-    in_range("requests_max", (1..=256).contains(&patience.requests_max), "expected 1 to 256")?;
-    in_range("retries_max", patience.retries_max <= 20, "expected 0 to 20")?;
-    in_range("backoff_ms_min", patience.backoff_ms_min > 0, "expected at least 1")?;
-    in_range("backoff_ms_max", patience.backoff_ms_max >= patience.backoff_ms_min, "expected at least backoff_ms_min")?;
-    in_range("poll_ms", (10..=3_600_000).contains(&patience.poll_ms), "expected 10 to 3600000")?;
-    in_range("servers_poll_ms", (10..=3_600_000).contains(&patience.servers_poll_ms), "expected 10 to 3600000")?;
-    in_range("pages_max", (1..=100_000).contains(&patience.pages_max), "expected 1 to 100000")?;
-    in_range("log_bytes_max", patience.log_bytes_max <= 256 << 20, "expected at most 256 MiB")
+    in_range("request_ms", (10..=600_000).contains(&limits.request_ms), "expected 10 to 600000")?;
+    in_range("verb_ms", (10..=600_000).contains(&limits.verb_ms), "expected 10 to 600000")?;
+    in_range("answer_bytes_max", (1..=64 << 20).contains(&limits.answer_bytes_max), "expected 1 byte to 64 MiB")?;
+    in_range("requests_max", (1..=256).contains(&limits.requests_max), "expected 1 to 256")?;
+    in_range("retries_max", limits.retries_max <= 20, "expected 0 to 20")?;
+    in_range("backoff_ms_min", limits.backoff_ms_min > 0, "expected at least 1")?;
+    in_range("backoff_ms_max", limits.backoff_ms_max >= limits.backoff_ms_min, "expected at least backoff_ms_min")?;
+    in_range("poll_ms", (10..=3_600_000).contains(&limits.poll_ms), "expected 10 to 3600000")?;
+    in_range("servers_poll_ms", (10..=3_600_000).contains(&limits.servers_poll_ms), "expected 10 to 3600000")?;
+    in_range("pages_max", (1..=100_000).contains(&limits.pages_max), "expected 1 to 100000")?;
+    in_range("log_bytes_max", limits.log_bytes_max <= 256 << 20, "expected at most 256 MiB")
 }

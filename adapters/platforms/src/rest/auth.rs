@@ -62,7 +62,7 @@ impl SignIn {
         auth: &AuthText,
         endpoint: &Endpoint,
         credentials: &Credentials,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Signed>, Failure> {
         match auth {
             AuthText::None => Ok(None),
@@ -88,13 +88,13 @@ impl SignIn {
                         Some(refresh) => {
                             let (mut fields, _) = fields_of(&how.refresh_fields, credentials)?;
                             fields.insert(how.refresh_as.clone(), refresh);
-                            ask(how, fields, endpoint, patience).await.ok()
+                            ask(how, fields, endpoint, timeout).await.ok()
                         }
                         None => None,
                     };
                     let (value, refresh, until) = match refreshed {
-                        Some(answer) => answer,
-                        None => ask(how, fields, endpoint, patience).await?,
+                        Some(response) => response,
+                        None => ask(how, fields, endpoint, timeout).await?,
                     };
                     held.0 = Some(Token { value, refresh, until, made_of, number });
                 }
@@ -135,13 +135,13 @@ fn fields_of(
     Ok((fields, hash.finalize().into()))
 }
 
-fn at<'a>(answer: &'a Value, path: &str) -> Option<&'a Value> {
-    path.split('.').try_fold(answer, |value, step| value.get(step))
+fn at<'a>(response: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(response, |value, step| value.get(step))
 }
 
 type TokenGrant = (Zeroizing<String>, Option<Zeroizing<String>>, Option<Instant>);
 
-async fn ask(how: &TokenText, fields: Fields, endpoint: &Endpoint, patience: Duration) -> Result<TokenGrant, Failure> {
+async fn ask(how: &TokenText, fields: Fields, endpoint: &Endpoint, timeout: Duration) -> Result<TokenGrant, Failure> {
     let mut url = endpoint.url.clone();
     url.path_segments_mut()
         .map_err(|()| permitted("the base URL cannot have a path"))?
@@ -151,7 +151,7 @@ async fn ask(how: &TokenText, fields: Fields, endpoint: &Endpoint, patience: Dur
         Encoding::Form => ("application/x-www-form-urlencoded", form(&fields)),
         Encoding::Json => ("application/json", json(&fields)?),
     };
-    let request = endpoint.http.post(url).timeout(patience).header("content-type", kind).body(body.as_bytes().to_vec());
+    let request = endpoint.http.post(url).timeout(timeout).header("content-type", kind).body(body.as_bytes().to_vec());
     let down = |why: String| Failure {
         error: AdapterError::passing(ReasonCode::AdapterDown, format!("sign-in: {why}")),
         retry: Retry::NotDone,
@@ -159,32 +159,32 @@ async fn ask(how: &TokenText, fields: Fields, endpoint: &Endpoint, patience: Dur
         unauthorized: None,
     };
     let began = Instant::now();
-    let answer = request.send().await.map_err(|error| down(network(&error)))?;
-    let status = answer.status();
-    let told = how.token_header.as_ref().and_then(|name| answer.headers().get(name)).cloned();
-    let after = retry_after(answer.headers());
-    let body = read_bounded(answer, TOKEN_RESPONSE_BYTES_MAX).await.map_err(|problem| down(problem.to_string()))?;
+    let response = request.send().await.map_err(|error| down(network(&error)))?;
+    let status = response.status();
+    let token_header = how.token_header.as_ref().and_then(|name| response.headers().get(name)).cloned();
+    let after = retry_after(response.headers());
+    let body = read_bounded(response, TOKEN_RESPONSE_BYTES_MAX).await.map_err(|problem| down(problem.to_string()))?;
     let body = Zeroizing::new(body);
     if matches!(status.as_u16(), 400 | 401 | 403) {
         // Include the body: it explains what is wrong and contains no token.
-        let said = shown(&String::from_utf8_lossy(&body[..body.len().min(600)]));
-        return Err(permitted(format!("sign-in: HTTP {}: {said}", status.as_u16())).into());
+        let excerpt = shown(&String::from_utf8_lossy(&body[..body.len().min(600)]));
+        return Err(permitted(format!("sign-in: HTTP {}: {excerpt}", status.as_u16())).into());
     }
     if !status.is_success() {
         return Err(Failure { after, ..down(format!("HTTP {}", status.as_u16())) });
     }
     let json: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
-    let token = match (&how.token_header, told) {
-        (Some(_), told) => told.and_then(|value| value.to_str().ok().map(str::to_owned)),
+    let token = match (&how.token_header, token_header) {
+        (Some(_), header) => header.and_then(|value| value.to_str().ok().map(str::to_owned)),
         (None, _) => at(&json, &how.token).and_then(Value::as_str).map(str::to_owned),
     };
     let token = token.filter(|token| !token.is_empty()).map(Zeroizing::new).ok_or_else(|| {
         let place = how.token_header.as_ref().unwrap_or(&how.token);
         down(format!("the response has no token at {place:?}"))
     })?;
-    let life =
+    let lifetime =
         at(&json, &how.expires_s).and_then(Value::as_u64).map(|seconds| Duration::from_secs(seconds.min(31_536_000)));
-    let until = life.map(|life| began + life - Duration::from_secs(how.early_s).min(life / 2));
+    let until = lifetime.map(|lifetime| began + lifetime - Duration::from_secs(how.early_s).min(lifetime / 2));
     let refresh = how.refresh_token.as_ref().and_then(|path| at(&json, path)).and_then(Value::as_str);
     Ok((token, refresh.map(|text| Zeroizing::new(text.to_owned())), until))
 }

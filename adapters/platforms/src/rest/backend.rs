@@ -89,16 +89,16 @@ impl Backend for RestBackend {
         let wrong = |why: String| AdapterError::fatal(ReasonCode::InvalidTask, format!("config: {why}"));
         let config: Config = serde_json::from_value(config).map_err(|error| wrong(error.to_string()))?;
         let runner = config.runner().map_err(wrong)?;
-        let source = RuleSource { path: config.rules, seen: Mutex::default(), trouble: Mutex::default() };
+        let source = RuleSource { path: config.rules, seen: Mutex::default(), last_error: Mutex::default() };
         *source.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = source.stamp();
         let api = Arc::new(Api::read(&source.path).map_err(|error| wrong(format!("rules: {error}")))?);
         let url = config.url.or_else(|| api.base_url.clone());
         let url = url.ok_or_else(|| wrong("url: required because the rules have no base_url".to_owned()))?;
         let endpoint = EndpointConfig { url, ca_file: config.ca_file, insecure: config.insecure };
-        let endpoint = Endpoint::new(&endpoint, Duration::from_millis(api.patience.request_ms))?;
+        let endpoint = Endpoint::new(&endpoint, Duration::from_millis(api.limits.request_ms))?;
         files::prepare(&config.files_dir)
             .map_err(|error| wrong(format!("files_dir {}: {error}", config.files_dir.display())))?;
-        let client = Arc::new(Client::new(endpoint, api.patience.requests_max));
+        let client = Arc::new(Client::new(endpoint, api.limits.requests_max));
         // The poller runs outside any call, so it uses the credentials from this one.
         client.remember(&api);
         let runs = Arc::new(Runs::new(client, api, Arc::new(Files::new(config.files_dir)), runner.is_some()));

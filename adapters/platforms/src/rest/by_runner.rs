@@ -19,11 +19,11 @@ pub(super) struct Runner {
 impl Runner {
     /// Rewrites `request` to start the runner with its ticket. The runner gateway supplies the command, files, volumes
     /// and lease.
-    pub(super) fn job(&self, request: RunRequest, desk: &RunnerTicket) -> RunRequest {
-        let max_runtime_ms = request.max_runtime_ms.saturating_add(desk.linger_ms);
+    pub(super) fn job(&self, request: RunRequest, ticket: &RunnerTicket) -> RunRequest {
+        let max_runtime_ms = request.max_runtime_ms.saturating_add(ticket.linger_ms);
         let mut job = request;
         job.command = vec![self.path.clone()];
-        job.env = desk.variables().into_iter().collect();
+        job.env = ticket.variables().into_iter().collect();
         if let Some(dir) = &self.run_dir {
             job.env.insert(DIR_VARIABLE.to_owned(), dir.clone());
         }
@@ -39,8 +39,8 @@ impl Runner {
 }
 
 /// Redacts the ticket's token from `error`. A platform may echo the request, truncated at any point.
-pub(super) fn without_token(error: AdapterError, desk: &RunnerTicket) -> AdapterError {
-    let start = desk.token.get(..TOKEN_PREFIX_LEN).unwrap_or(&desk.token);
+pub(super) fn without_token(error: AdapterError, ticket: &RunnerTicket) -> AdapterError {
+    let start = ticket.token.get(..TOKEN_PREFIX_LEN).unwrap_or(&ticket.token);
     let detail = &error.reason.detail;
     let Some(at) = detail.find(start).filter(|_| !start.is_empty()) else { return error };
     let detail = format!("{}(rest omitted: it contains the run's token)", &detail[..at]);
@@ -54,19 +54,19 @@ mod tests {
 
     #[test]
     fn token_is_redacted_even_if_truncated() {
-        let desk = RunnerTicket {
+        let ticket = RunnerTicket {
             run: "run".to_owned(),
             url: "http://127.0.0.1:1".to_owned(),
             token: "0123456789abcdef".to_owned(),
             ca_pem: String::new(),
             linger_ms: 1,
         };
-        for (said, shown) in [
+        for (message, shown) in [
             ("no room", "no room"),
             ("bad: 0123456789abcdef, sorry", "bad: (rest omitted: it contains the run's token)"),
             ("bad: 0123456789…", "bad: (rest omitted: it contains the run's token)"),
         ] {
-            let error = without_token(AdapterError::passing(ReasonCode::Busy, said), &desk);
+            let error = without_token(AdapterError::passing(ReasonCode::Busy, message), &ticket);
             assert_eq!((error.retryable, error.reason.detail.as_str()), (true, shown));
         }
     }

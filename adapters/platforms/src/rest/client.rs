@@ -62,7 +62,7 @@ pub(super) struct Client {
     sign_in: SignIn,
     slots: Semaphore,
     /// End of the backoff requested by `Retry-After`.
-    heard: Mutex<Option<Instant>>,
+    backoff_until: Mutex<Option<Instant>>,
 }
 
 impl Client {
@@ -72,7 +72,7 @@ impl Client {
             credentials: Credentials::default(),
             sign_in: SignIn::default(),
             slots: Semaphore::new(requests_max),
-            heard: Mutex::new(None),
+            backoff_until: Mutex::new(None),
         }
     }
 
@@ -86,8 +86,8 @@ impl Client {
 
     /// The remaining backoff requested by the platform.
     pub(super) fn asked_to_wait(&self) -> Option<Duration> {
-        let heard = *self.heard.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        heard.and_then(|until| until.checked_duration_since(Instant::now())).filter(|left| !left.is_zero())
+        let backoff_until = *self.backoff_until.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        backoff_until.and_then(|until| until.checked_duration_since(Instant::now())).filter(|left| !left.is_zero())
     }
 
     /// Sends a request, retrying until it succeeds or `deadline` passes.
@@ -103,7 +103,7 @@ impl Client {
         sink: &Sink,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        let patience = &api.patience;
+        let limits = &api.limits;
         let (mut tries, mut unsure, mut signed_again) = (0, false, false);
         let mut previous = None;
         loop {
@@ -121,7 +121,7 @@ impl Client {
                 self.once(api, verb, parts, payload, sink, deadline).await
             });
             let mut failure = match sent.await {
-                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(failure)) => failure,
                 Err(_) => Failure {
                     error: AdapterError::passing(ReasonCode::AdapterDown, format!("{}: request timed out", verb.name)),
@@ -151,12 +151,13 @@ impl Client {
                 Retry::Unsure => verb.repeatable,
             };
             if let Some(after) = failure.after {
-                let after = after.min(Duration::from_millis(patience.retry_after_ms_max));
-                *self.heard.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(Instant::now() + after);
+                let after = after.min(Duration::from_millis(limits.retry_after_ms_max));
+                *self.backoff_until.lock().unwrap_or_else(std::sync::PoisonError::into_inner) =
+                    Some(Instant::now() + after);
             }
-            let doubled = patience.backoff_ms_min.saturating_mul(1 << tries.min(20)).min(patience.backoff_ms_max);
+            let doubled = limits.backoff_ms_min.saturating_mul(1 << tries.min(20)).min(limits.backoff_ms_max);
             let wait = Duration::from_millis(rand::random_range(doubled / 2..=doubled));
-            if !may || tries >= patience.retries_max || Instant::now() + wait >= deadline {
+            if !may || tries >= limits.retries_max || Instant::now() + wait >= deadline {
                 if unsure && failure.retry != Retry::Never {
                     failure.retry = Retry::Unsure;
                 }
@@ -182,7 +183,7 @@ impl Client {
         let left = deadline.saturating_duration_since(Instant::now());
         // A file transfer may use all of the verb's remaining time.
         let one = if matches!((payload, sink), (Payload::Rules, Sink::Json | Sink::Beginning(_))) {
-            left.min(Duration::from_millis(api.patience.request_ms))
+            left.min(Duration::from_millis(api.limits.request_ms))
         } else {
             left
         };
@@ -209,7 +210,7 @@ impl Client {
                 }
             }
         }
-        let answer = request.send().await.map_err(|error| Failure {
+        let response = request.send().await.map_err(|error| Failure {
             // A request that cannot be built from the rules would fail the same way again.
             retry: if error.is_builder() {
                 Retry::Never
@@ -222,19 +223,19 @@ impl Client {
             after: None,
             unauthorized: None,
         })?;
-        self.read(api, verb, answer, sink, number).await
+        self.read(api, verb, response, sink, number).await
     }
 
     async fn read(
         &self,
         api: &Api,
         verb: &Verb,
-        answer: reqwest::Response,
+        response: reqwest::Response,
         sink: &Sink,
         number: Option<u64>,
     ) -> Result<Answer, Failure> {
-        let status = answer.status();
-        let after = retry_after(answer.headers());
+        let status = response.status();
+        let after = retry_after(response.headers());
         let unsure = |why: String| Failure {
             error: AdapterError::passing(ReasonCode::AdapterDown, format!("{}: {why}", verb.name)),
             retry: Retry::Unsure,
@@ -247,8 +248,8 @@ impl Client {
             Failure { retry, ..unsure(problem.to_string()) }
         };
         if needs_body(api, status) {
-            let bytes_max = if status.is_success() { api.patience.answer_bytes_max } else { FAULT_BYTES_MAX };
-            let read = match read_bounded(answer, bytes_max).await {
+            let bytes_max = if status.is_success() { api.limits.answer_bytes_max } else { FAULT_BYTES_MAX };
+            let read = match read_bounded(response, bytes_max).await {
                 Ok(read) => read,
                 // The status code is enough to identify a failure.
                 Err(_) if !status.is_success() => Vec::new(),
@@ -272,14 +273,14 @@ impl Client {
         }
         match sink {
             Sink::Json => {
-                let read = read_bounded(answer, api.patience.answer_bytes_max).await.map_err(unread)?;
+                let read = read_bounded(response, api.limits.answer_bytes_max).await.map_err(unread)?;
                 json(&read).map(Answer::Json).map_err(unsure)
             }
             Sink::Beginning(bytes_max) => {
-                beginning(answer, *bytes_max).await.map(Answer::Raw).map_err(|error| unsure(network(&error)))
+                beginning(response, *bytes_max).await.map(Answer::Raw).map_err(|error| unsure(network(&error)))
             }
             Sink::File(path, bytes_max) => {
-                file(answer, path, *bytes_max, verb).await.map(|(digest, length)| Answer::File(digest, length))
+                file(response, path, *bytes_max, verb).await.map(|(digest, length)| Answer::File(digest, length))
             }
         }
     }
@@ -337,9 +338,9 @@ fn json(body: &[u8]) -> Result<Value, String> {
     serde_json::from_slice(body).map_err(|error| format!("the response is not JSON: {error}"))
 }
 
-async fn beginning(answer: reqwest::Response, bytes_max: usize) -> Result<Vec<u8>, reqwest::Error> {
+async fn beginning(response: reqwest::Response, bytes_max: usize) -> Result<Vec<u8>, reqwest::Error> {
     let mut body = Vec::new();
-    let mut pieces = answer.bytes_stream();
+    let mut pieces = response.bytes_stream();
     while body.len() < bytes_max {
         let Some(piece) = pieces.next().await.transpose()? else { break };
         body.extend_from_slice(&piece[..piece.len().min(bytes_max - body.len())]);
@@ -348,7 +349,7 @@ async fn beginning(answer: reqwest::Response, bytes_max: usize) -> Result<Vec<u8
 }
 
 async fn file(
-    answer: reqwest::Response,
+    response: reqwest::Response,
     path: &Path,
     bytes_max: u64,
     verb: &Verb,
@@ -358,7 +359,7 @@ async fn file(
     };
     let mut file = tokio::fs::File::create(path).await.map_err(disk)?;
     let (mut hash, mut length) = (Sha256::new(), 0_u64);
-    let mut pieces = answer.bytes_stream();
+    let mut pieces = response.bytes_stream();
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| Failure {
             error: AdapterError::passing(ReasonCode::AdapterDown, format!("{}: {}", verb.name, network(&error))),

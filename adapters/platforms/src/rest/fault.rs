@@ -42,17 +42,17 @@ pub(super) fn judge(api: &Api, verb: &Verb, status: StatusCode, body: &[u8]) -> 
         let Some(code) = rule.code else {
             return if rule.means == Means::Absent { Verdict::Absent } else { Verdict::Done };
         };
-        let said = rule.detail.as_ref().and_then(|detail| detail.run(names()).ok());
-        let said = said.map(|said| said.as_str().map_or_else(|| said.to_string(), str::to_owned));
-        let detail = format!("{}: HTTP {number}: {}", verb.name, shown(&said.unwrap_or_default()));
+        let detail = rule.detail.as_ref().and_then(|detail| detail.run(names()).ok());
+        let detail = detail.map(|detail| detail.as_str().map_or_else(|| detail.to_string(), str::to_owned));
+        let detail = format!("{}: HTTP {number}: {}", verb.name, shown(&detail.unwrap_or_default()));
         let retryable = rule.retryable.unwrap_or(code.is_retryable());
         return Verdict::Fault(AdapterError { retryable, reason: cpi::reason::Reason::new(code, detail) });
     }
     if status.is_success() {
         return Verdict::Success;
     }
-    let said = String::from_utf8_lossy(&body[..body.len().min(1200)]);
-    let detail = format!("{}: HTTP {number}: {}", verb.name, shown(&said));
+    let excerpt = String::from_utf8_lossy(&body[..body.len().min(1200)]);
+    let detail = format!("{}: HTTP {number}: {}", verb.name, shown(&excerpt));
     Verdict::Fault(match number {
         404 | 410 if verb.name != "submit" && verb.name != "provision" => return Verdict::Absent,
         400 | 413 | 422 => AdapterError::fatal(ReasonCode::InvalidTask, detail),

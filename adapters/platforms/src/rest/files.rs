@@ -33,7 +33,7 @@ pub(super) struct Files {
     dir: PathBuf,
     fetched: Mutex<BTreeMap<String, Progress>>,
     /// The last error, for the health notes.
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -42,11 +42,11 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 impl Files {
     pub(super) fn new(dir: PathBuf) -> Self {
-        Self { dir, fetched: Mutex::default(), trouble: Mutex::default() }
+        Self { dir, fetched: Mutex::default(), last_error: Mutex::default() }
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
-        lock(&self.trouble).clone()
+    pub(super) fn last_error(&self) -> Option<String> {
+        lock(&self.last_error).clone()
     }
 
     fn folder(&self, tag: &str) -> PathBuf {
@@ -84,7 +84,7 @@ impl Files {
         if declared.is_empty() {
             return Some((Vec::new(), Vec::new()));
         }
-        let mut under_way = {
+        let mut in_flight = {
             let mut fetched = lock(&self.fetched);
             match fetched.get(&run.tag) {
                 Some(Progress::Done(done)) => return Some(done.clone()),
@@ -101,7 +101,7 @@ impl Files {
                                 lock(&files.fetched).insert(run.tag, Progress::Done(done));
                             }
                             Err(error) => {
-                                *lock(&files.trouble) = Some(format!("outputs of {}: {error}", run.tag));
+                                *lock(&files.last_error) = Some(format!("outputs of {}: {error}", run.tag));
                                 lock(&files.fetched).remove(&run.tag);
                             }
                         }
@@ -111,7 +111,7 @@ impl Files {
                 }
             }
         };
-        let _ = tokio::time::timeout(FETCH_INLINE, under_way.wait_for(|done| *done)).await;
+        let _ = tokio::time::timeout(FETCH_INLINE, in_flight.wait_for(|done| *done)).await;
         match lock(&self.fetched).get(&run.tag) {
             Some(Progress::Done(done)) => Some(done.clone()),
             _ => None,
@@ -136,7 +136,7 @@ impl Files {
             let (part, source) = (folder.join(format!("{name}.part")), folder.join(name));
             let what = json!({ "tag": run.tag, "handle": run.handle, "path": output.path });
             let parts = api.request(verb, &what)?;
-            let sink = Sink::File(part.clone(), api.patience.output_bytes_max);
+            let sink = Sink::File(part.clone(), api.limits.output_bytes_max);
             match client.send(api, verb, &parts, Payload::Rules, &sink, deadline).await.map_err(AdapterError::from) {
                 Ok(Answer::File(digest, size_bytes)) => {
                     tokio::fs::rename(&part, &source).await.map_err(disk)?;

@@ -32,12 +32,12 @@ struct ReportedQuantity {
 }
 
 impl From<ReportedQuantity> for Quantity {
-    fn from(said: ReportedQuantity) -> Self {
+    fn from(reported: ReportedQuantity) -> Self {
         Self {
-            cpu_milli: said.cpu_milli,
-            memory_bytes: said.memory_bytes,
-            storage_bytes: said.storage_bytes,
-            chip_milli: said.chip_milli,
+            cpu_milli: reported.cpu_milli,
+            memory_bytes: reported.memory_bytes,
+            storage_bytes: reported.storage_bytes,
+            chip_milli: reported.chip_milli,
         }
     }
 }
@@ -116,8 +116,8 @@ impl ReportedMachine {
             MachineState::Stopped => ResourceState::Stopped,
             MachineState::Released => ResourceState::Released,
             MachineState::Failed => {
-                let unsaid = || Reason::new(ReasonCode::Internal, "the platform reported no reason");
-                ResourceState::Failed(self.reason.map_or_else(unsaid, Reason::from))
+                let no_reason = || Reason::new(ReasonCode::Internal, "the platform reported no reason");
+                ResourceState::Failed(self.reason.map_or_else(no_reason, Reason::from))
             }
         };
         Resource { tag, state, handle: self.handle, has: self.has.into(), addresses: self.addresses }
@@ -135,48 +135,51 @@ pub(super) async fn pools(runs: &Runs, configured: &[PoolSpec]) -> Result<Vec<Po
     if !api.has("classes") {
         return Ok(pools);
     }
-    let mut told: BTreeMap<String, Vec<ServerClass>> = BTreeMap::new();
+    let mut by_pool: BTreeMap<String, Vec<ServerClass>> = BTreeMap::new();
     runs.pages(&api, api.verb("classes")?, &json!({}), Runs::deadline(&api), |item| {
-        let said: ReportedClass = api.read_answer("class", item)?;
-        told.entry(said.pool).or_default().push(ServerClass {
-            name: said.name,
-            cpu_model: said.cpu_model,
-            chip: said.chip,
-            per_server: said.per_server.into(),
-            servers: said.servers,
+        let reported: ReportedClass = api.read_answer("class", item)?;
+        by_pool.entry(reported.pool).or_default().push(ServerClass {
+            name: reported.name,
+            cpu_model: reported.cpu_model,
+            chip: reported.chip,
+            per_server: reported.per_server.into(),
+            servers: reported.servers,
         });
         Ok(())
     })
     .await?;
     for pool in &mut pools {
-        pool.classes = told.remove(&pool.name).unwrap_or_default();
+        pool.classes = by_pool.remove(&pool.name).unwrap_or_default();
     }
     Ok(pools)
 }
 
 /// Streams all servers and volumes. With `follow`, keeps streaming changes until the receiver is dropped.
-pub(super) async fn tell(runs: Arc<Runs>, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
+pub(super) async fn stream_inventory(
+    runs: Arc<Runs>,
+    follow: bool,
+) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
     let (sender, receiver) = mpsc::channel(QUEUE);
-    let mut told = BTreeMap::new();
+    let mut sent = BTreeMap::new();
     // Poll once before spawning, so that the caller sees any error.
-    let first = look(&runs).await?;
+    let first = poll_inventory(&runs).await?;
     tokio::spawn(async move {
         let mut now = first;
         let mut synced = false;
         loop {
-            let gone: Vec<String> = told.keys().filter(|id| !now.contains_key(*id)).cloned().collect();
+            let gone: Vec<String> = sent.keys().filter(|id| !now.contains_key(*id)).cloned().collect();
             for id in gone {
-                told.remove(&id);
+                sent.remove(&id);
                 if sender.send(InventoryEvent::Gone(id)).await.is_err() {
                     return;
                 }
             }
             for (id, event) in now {
-                if told.get(&id) != Some(&event) {
+                if sent.get(&id) != Some(&event) {
                     if sender.send(event.clone()).await.is_err() {
                         return;
                     }
-                    told.insert(id, event);
+                    sent.insert(id, event);
                 }
             }
             if !synced && sender.send(InventoryEvent::Synced).await.is_err() {
@@ -187,12 +190,12 @@ pub(super) async fn tell(runs: Arc<Runs>, follow: bool) -> Result<mpsc::Receiver
                 return;
             }
             now = loop {
-                let wait = Duration::from_millis(runs.api().patience.servers_poll_ms);
+                let wait = Duration::from_millis(runs.api().limits.servers_poll_ms);
                 tokio::select! {
                     () = tokio::time::sleep(wait) => {}
                     () = sender.closed() => return,
                 }
-                match look(&runs).await {
+                match poll_inventory(&runs).await {
                     Ok(now) => break now,
                     Err(error) => tracing::warn!(%error, "failed to list servers; will retry"),
                 }
@@ -202,28 +205,28 @@ pub(super) async fn tell(runs: Arc<Runs>, follow: bool) -> Result<mpsc::Receiver
     Ok(receiver)
 }
 
-async fn look(runs: &Runs) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
+async fn poll_inventory(runs: &Runs) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
     let api = runs.api();
     let mut now = BTreeMap::new();
     runs.pages(&api, api.verb("servers")?, &json!({}), Runs::deadline(&api), |item| {
-        let said: ReportedServer = api.read_answer("server", item)?;
+        let reported: ReportedServer = api.read_answer("server", item)?;
         let server = Server {
-            id: said.id.clone(),
-            pool: said.pool,
-            class: said.class,
-            total: said.total.into(),
-            free: said.free.into(),
-            chip: said.chip,
-            partitions: said.partitions,
-            topology: said.topology,
-            schedulable: said.schedulable,
-            note: said.note,
+            id: reported.id.clone(),
+            pool: reported.pool,
+            class: reported.class,
+            total: reported.total.into(),
+            free: reported.free.into(),
+            chip: reported.chip,
+            partitions: reported.partitions,
+            topology: reported.topology,
+            schedulable: reported.schedulable,
+            note: reported.note,
         };
         if !server.total.fits(&server.free) {
             let why = format!("servers: {} reports more free than total capacity", server.id);
             return Err(AdapterError::passing(ReasonCode::AdapterDown, why));
         }
-        now.insert(said.id, InventoryEvent::Server(server));
+        now.insert(reported.id, InventoryEvent::Server(server));
         Ok(())
     })
     .await?;
@@ -265,26 +268,26 @@ async fn find(runs: &Runs, api: &Api, tag: ResourceTag) -> Result<Option<Resourc
     let text = machine_tag(tag);
     let mut same: Vec<ReportedMachine> = Vec::new();
     runs.pages(api, api.verb("machines")?, &json!({ "tag": text }), Runs::deadline(api), |item| {
-        let said: ReportedMachine = api.read_answer("machine", item)?;
-        if said.tag == text {
-            same.push(said);
+        let reported: ReportedMachine = api.read_answer("machine", item)?;
+        if reported.tag == text {
+            same.push(reported);
         }
         Ok(())
     })
     .await?;
     // Prefer machines that are not released, then the lowest handle.
     same.sort_by(|a, b| {
-        let gone = |said: &ReportedMachine| said.state == MachineState::Released;
+        let gone = |reported: &ReportedMachine| reported.state == MachineState::Released;
         (gone(a), &a.handle).cmp(&(gone(b), &b.handle))
     });
-    Ok(same.into_iter().next().map(|said| said.resource(tag)))
+    Ok(same.into_iter().next().map(|reported| reported.resource(tag)))
 }
 
 pub(super) async fn resource(runs: &Runs, tag: ResourceTag) -> Result<Option<Resource>, AdapterError> {
     find(runs, &runs.api(), tag).await
 }
 
-async fn there(runs: &Runs, api: &Api, tag: ResourceTag) -> Result<Resource, AdapterError> {
+async fn existing_machine(runs: &Runs, api: &Api, tag: ResourceTag) -> Result<Resource, AdapterError> {
     let found = find(runs, api, tag).await?;
     found.ok_or_else(|| AdapterError::fatal(ReasonCode::RunLost, format!("machine {tag} not found on the platform")))
 }
@@ -324,7 +327,7 @@ pub(super) async fn provision(
             Err(failure) => AdapterError::from(failure),
         };
         tries += 1;
-        if tries > api.patience.retries_max.min(2) || !error.retryable || error.reason.code != ReasonCode::AdapterDown {
+        if tries > api.limits.retries_max.min(2) || !error.retryable || error.reason.code != ReasonCode::AdapterDown {
             return Err(error);
         }
     }
@@ -332,16 +335,16 @@ pub(super) async fn provision(
 
 pub(super) async fn modify(runs: &Runs, tag: ResourceTag, wanted: Quantity) -> Result<Resource, AdapterError> {
     let api = runs.api();
-    let found = there(runs, &api, tag).await?;
+    let found = existing_machine(runs, &api, tag).await?;
     let (need, _) = need(&wanted, None);
     let what = json!({ "tag": machine_tag(tag), "handle": found.handle, "need": need });
     runs.ask(&api, "modify", &what, Runs::deadline(&api)).await?;
-    there(runs, &api, tag).await
+    existing_machine(runs, &api, tag).await
 }
 
 pub(super) async fn power(runs: &Runs, tag: ResourceTag, action: PowerAction) -> Result<Resource, AdapterError> {
     let api = runs.api();
-    let found = there(runs, &api, tag).await?;
+    let found = existing_machine(runs, &api, tag).await?;
     let action = match action {
         PowerAction::Start => "start",
         PowerAction::Stop => "stop",
@@ -349,7 +352,7 @@ pub(super) async fn power(runs: &Runs, tag: ResourceTag, action: PowerAction) ->
     };
     let what = json!({ "tag": machine_tag(tag), "handle": found.handle, "action": action });
     runs.ask(&api, "power", &what, Runs::deadline(&api)).await?;
-    there(runs, &api, tag).await
+    existing_machine(runs, &api, tag).await
 }
 
 pub(super) async fn release(runs: &Runs, tag: ResourceTag) -> Result<Resource, AdapterError> {

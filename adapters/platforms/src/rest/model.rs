@@ -44,7 +44,7 @@ pub(super) async fn submission(
     let mut inputs = Vec::with_capacity(run.inputs.len());
     let mut left = inline_bytes_max;
     for input in &run.inputs {
-        let mut told = json!({ "path": input.path, "digest": input.digest.hex(), "executable": input.executable });
+        let mut entry = json!({ "path": input.path, "digest": input.digest.hex(), "executable": input.executable });
         if inline {
             let length = tokio::fs::metadata(&input.source).await.map_err(lost)?.len();
             left = left.checked_sub(length).ok_or_else(|| {
@@ -52,9 +52,9 @@ pub(super) async fn submission(
                 AdapterError::fatal(ReasonCode::BackendUnsupported, why)
             })?;
             let content = tokio::fs::read(&input.source).await.map_err(lost)?;
-            told["content_base64"] = Value::String(BASE64.encode(&content));
+            entry["content_base64"] = Value::String(BASE64.encode(&content));
         }
-        inputs.push(told);
+        inputs.push(entry);
     }
     let outputs = run.outputs.iter().map(|output| json!({ "path": output.path, "optional": output.optional }));
     let (need, chip) = need(&run.need, chip);
@@ -100,8 +100,8 @@ pub(super) struct ReportedReason {
 }
 
 impl From<ReportedReason> for Reason {
-    fn from(said: ReportedReason) -> Self {
-        Self::new(said.code, super::fault::shown(&said.detail.unwrap_or_default()))
+    fn from(reported: ReportedReason) -> Self {
+        Self::new(reported.code, super::fault::shown(&reported.detail.unwrap_or_default()))
     }
 }
 
@@ -163,12 +163,12 @@ pub(super) struct ReportedOutput {
 
 impl ReportedRun {
     pub(super) fn declared(&self) -> Vec<RunOutput> {
-        let output = |said: &ReportedOutput| RunOutput { path: said.path.clone(), optional: said.optional };
+        let output = |reported: &ReportedOutput| RunOutput { path: reported.path.clone(), optional: reported.optional };
         self.outputs.iter().map(output).collect()
     }
 
     /// The run's state if it is still active; `None` if it has ended.
-    pub(super) fn under_way(&self) -> Option<RunState> {
+    pub(super) fn active_state(&self) -> Option<RunState> {
         match self.state {
             StateName::Starting => Some(RunState::Starting),
             StateName::Running => Some(RunState::Running),
@@ -179,8 +179,8 @@ impl ReportedRun {
 
     /// Builds the run's result from the downloaded outputs and the names of the missing ones.
     pub(super) fn end(&self, outputs: Vec<OutputFound>, missing: &[String]) -> RunEnd {
-        let said = self.reason.clone().map(Reason::from);
-        let reason = said.or_else(|| match (self.exit_code, self.signal) {
+        let reported = self.reason.clone().map(Reason::from);
+        let reason = reported.or_else(|| match (self.exit_code, self.signal) {
             (Some(0), _) if missing.is_empty() => None,
             (Some(0), _) => Some(Reason::new(ReasonCode::OutputMissing, missing.join("; "))),
             (Some(code), _) => Some(Reason::new(ReasonCode::ExitNonzero, format!("exit code {code}"))),

@@ -45,7 +45,7 @@ pub(super) struct Runs {
     known: Mutex<BTreeMap<RunKey, CachedRun>>,
     events: broadcast::Sender<RunEvent>,
     /// The last problem and its time, for the health notes.
-    trouble: Mutex<Option<(Instant, String)>>,
+    last_error: Mutex<Option<(Instant, String)>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -56,7 +56,7 @@ impl Runs {
     pub(super) fn new(client: SharedClient, api: Arc<Api>, files: Arc<Files>, by_runner: bool) -> Self {
         let (events, _) = broadcast::channel(EVENTS_CAPACITY);
         let api = RwLock::new(api);
-        Self { client, api, files, by_runner, known: Mutex::default(), events, trouble: Mutex::default() }
+        Self { client, api, files, by_runner, known: Mutex::default(), events, last_error: Mutex::default() }
     }
 
     pub(super) fn api(&self) -> Arc<Api> {
@@ -72,19 +72,19 @@ impl Runs {
         self.events.subscribe()
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
-        let trouble = lock(&self.trouble);
-        let (since, why) = trouble.as_ref()?;
+    pub(super) fn last_error(&self) -> Option<String> {
+        let last_error = lock(&self.last_error);
+        let (since, why) = last_error.as_ref()?;
         (since.elapsed() < PROBLEM_TTL).then(|| why.clone())
     }
 
-    fn troubled(&self, why: String) {
+    fn record_error(&self, why: String) {
         tracing::warn!(why, "unexpected platform behaviour");
-        *lock(&self.trouble) = Some((Instant::now(), why));
+        *lock(&self.last_error) = Some((Instant::now(), why));
     }
 
     pub(super) fn deadline(api: &Api) -> Instant {
-        Instant::now() + Duration::from_millis(api.patience.verb_ms)
+        Instant::now() + Duration::from_millis(api.limits.verb_ms)
     }
 
     /// Builds the request for `verb` from `what`, sends it and parses the JSON response.
@@ -141,15 +141,15 @@ impl Runs {
                 Some(other) => return Err(down(format!("`next` returned {other}: expected query parameters or null"))),
             }
             page += 1;
-            if page > api.patience.pages_max {
-                return Err(down(format!("more than {} pages", api.patience.pages_max)));
+            if page > api.limits.pages_max {
+                return Err(down(format!("more than {} pages", api.limits.pages_max)));
             }
         }
     }
 
     /// The platform's jobs with a Causeway tag, grouped by run key and sorted by handle. With a runner, active jobs
     /// come first.
-    async fn said(
+    async fn jobs_by_key(
         &self,
         api: &Api,
         verb: &str,
@@ -167,7 +167,7 @@ impl Runs {
         for same in runs.values_mut() {
             same.sort_by(|a, b| a.handle.cmp(&b.handle));
             if self.by_runner {
-                same.sort_by_key(|run| run.under_way().is_none());
+                same.sort_by_key(|run| run.active_state().is_none());
             }
         }
         Ok(runs)
@@ -187,8 +187,8 @@ impl Runs {
                 let run: ReportedRun = api.read_answer("run", &body)?;
                 if run.tag != tag {
                     let why = format!("status: requested {handle} but received {:?}", super::fault::shown(&run.tag));
-                    self.troubled(why);
-                } else if !self.by_runner || run.under_way().is_some() {
+                    self.record_error(why);
+                } else if !self.by_runner || run.active_state().is_some() {
                     return Ok(Some(run));
                 }
             }
@@ -196,8 +196,8 @@ impl Runs {
         let mut same = self.all(api, key).await?;
         if same.len() > 1 && !self.by_runner {
             let more = same.split_off(1);
-            self.troubled(format!("{} runs had the tag {tag}: cancelling the duplicates", more.len() + 1));
-            for run in more.iter().filter(|run| run.under_way().is_some()) {
+            self.record_error(format!("{} runs had the tag {tag}: cancelling the duplicates", more.len() + 1));
+            for run in more.iter().filter(|run| run.active_state().is_some()) {
                 let what = json!({ "tag": tag, "handle": run.handle, "grace_ms": 0 });
                 self.ask(api, "cancel", &what, Self::deadline(api)).await?;
             }
@@ -209,13 +209,13 @@ impl Runs {
     pub(super) async fn all(&self, api: &Api, key: RunKey) -> Result<Vec<ReportedRun>, AdapterError> {
         let (verb, what) =
             if api.has("lookup") { ("lookup", json!({ "tag": tag_of(key) })) } else { ("list", json!({})) };
-        Ok(self.said(api, verb, &what).await?.remove(&key).unwrap_or_default())
+        Ok(self.jobs_by_key(api, verb, &what).await?.remove(&key).unwrap_or_default())
     }
 
     /// Derives a run's state from the response to a request sent at `asked`, downloading the outputs if the run has
     /// ended. Caches the state and broadcasts it if it changed.
     pub(super) async fn state(&self, api: &Arc<Api>, key: RunKey, run: &ReportedRun, asked: Instant) -> RunState {
-        let state = match run.under_way() {
+        let state = match run.active_state() {
             Some(state) => state,
             None => match self.files.of(api, &self.client, run).await {
                 Some((outputs, missing)) => RunState::Ended(run.end(outputs, &missing)),
@@ -249,7 +249,7 @@ impl Runs {
         let known = lock(&self.known);
         let known = known.get(&key)?;
         let age = known.seen?.elapsed();
-        (age < Duration::from_millis(api.patience.fresh_ms)).then(|| known.state.clone())
+        (age < Duration::from_millis(api.limits.fresh_ms)).then(|| known.state.clone())
     }
 
     /// Invalidates the cached state, so that the next query goes to the platform.
@@ -284,9 +284,9 @@ impl Runs {
     pub(super) async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
         let api = self.api();
         let asked = Instant::now();
-        let said = self.said(&api, "list", &json!({})).await?;
-        let mut runs = Vec::with_capacity(said.len());
-        for (key, same) in said {
+        let jobs = self.jobs_by_key(&api, "list", &json!({})).await?;
+        let mut runs = Vec::with_capacity(jobs.len());
+        for (key, same) in jobs {
             if let Some(run) = same.first() {
                 runs.push(RunStatus { key, state: self.state(&api, key, run, asked).await });
             }
@@ -300,21 +300,21 @@ impl Runs {
         let mut failed = 0_u32;
         loop {
             let api = self.api();
-            let wait = api.patience.poll_ms.saturating_mul(1 << failed.min(5));
+            let wait = api.limits.poll_ms.saturating_mul(1 << failed.min(5));
             tokio::time::sleep(Duration::from_millis(rand::random_range(wait - wait / 10..=wait + wait / 10))).await;
-            let under_way: Vec<RunKey> = lock(&self.known)
+            let active: Vec<RunKey> = lock(&self.known)
                 .iter()
                 .filter(|(_, known)| !matches!(known.state, RunState::Ended(_)))
                 .map(|(key, _)| *key)
                 .collect();
-            if under_way.is_empty() && !first {
+            if active.is_empty() && !first {
                 continue;
             }
             match self.list().await {
                 Ok(listed) => {
                     (first, failed) = (false, 0);
                     // Query a run that is missing from the list before treating it as gone.
-                    for key in under_way {
+                    for key in active {
                         if !listed.iter().any(|run| run.key == key) {
                             let _ = self.status(key).await;
                         }
@@ -322,7 +322,7 @@ impl Runs {
                 }
                 Err(error) => {
                     failed += 1;
-                    self.troubled(format!("cannot list runs: {error}"));
+                    self.record_error(format!("cannot list runs: {error}"));
                 }
             }
         }

@@ -18,7 +18,7 @@ fn example_rule_file_loads() {
 fn all_keys_example_loads_and_matches_the_defaults() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/rules/examples/all-keys.toml");
     let api = Api::read(&path).unwrap();
-    assert_eq!(api.patience, super::file::Limits::default());
+    assert_eq!(api.limits, super::file::Limits::default());
 }
 
 #[test]

@@ -76,14 +76,14 @@ impl SlurmAdapter {
             let jobs = Arc::new(Jobs::new(Arc::clone(&rest), Arc::clone(&converter), &owner, before));
             let nodes = Arc::new(Nodes::new(Arc::clone(&rest), Arc::clone(&converter), config.clone(), pools));
             // Load the existing jobs before submitting any.
-            tokio::try_join!(jobs.look(Duration::ZERO), nodes.cluster(Duration::ZERO))?;
+            tokio::try_join!(jobs.poll(Duration::ZERO), nodes.cluster(Duration::ZERO))?;
             let rule_notes =
                 problems.iter().map(|problem| format!("{}: {}", problem.path.display(), problem.why)).collect();
             let rule_notes = Arc::new(Mutex::new(rule_notes));
             let gatherer = Arc::new(Gatherer::new(Arc::clone(&rest), Arc::clone(&converter), config.array_max));
             let console = Console::new(&config);
             let adapter = Arc::new(Self { config, rest, converter, jobs, nodes, gatherer, console, rule_notes });
-            tokio::spawn(look_on(Arc::downgrade(&adapter)));
+            tokio::spawn(poll_until_dropped(Arc::downgrade(&adapter)));
             if adapter.config.rules_dir.is_some() {
                 tokio::spawn(reload_on(Arc::downgrade(&adapter)));
             }
@@ -246,12 +246,12 @@ fn is_held(jobs: &BTreeMap<i64, Job>, earlier: &BTreeSet<i64>) -> bool {
 }
 
 /// Polls the jobs until the adapter is dropped.
-async fn look_on(adapter: Weak<SlurmAdapter>) {
+async fn poll_until_dropped(adapter: Weak<SlurmAdapter>) {
     loop {
         let Some(this) = adapter.upgrade() else { return };
         let every = this.jobs.unasked_pace(this.poll());
         // Errors are reported in the health notes.
-        let _ = this.jobs.look(every / 2).await;
+        let _ = this.jobs.poll(every / 2).await;
         drop(this);
         tokio::time::sleep(every).await;
     }
@@ -287,9 +287,9 @@ impl Adapter for SlurmAdapter {
     /// Uses the last poll, because a request to Slurm may take longer than a heartbeat allows.
     async fn health(&self) -> AdapterHealth {
         self.rest.keep_token();
-        let trouble = self.jobs.trouble();
-        let ready = trouble.is_none();
-        let mut notes: Vec<String> = trouble.into_iter().collect();
+        let last_error = self.jobs.last_error();
+        let ready = last_error.is_none();
+        let mut notes: Vec<String> = last_error.into_iter().collect();
         if self.config.insecure {
             notes.push("plain HTTP is allowed: insecure = true".to_owned());
         }
@@ -312,7 +312,7 @@ impl Adapter for SlurmAdapter {
         Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why))
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         if request.command.first().is_none_or(String::is_empty) {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
@@ -320,7 +320,7 @@ impl Adapter for SlurmAdapter {
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, "Slurm runs commands, not images"));
         }
         let name = name_of(&request.key);
-        let mut env: BTreeMap<String, String> = desk.variables().into_iter().collect();
+        let mut env: BTreeMap<String, String> = ticket.variables().into_iter().collect();
         env.insert(DIR_VARIABLE.to_owned(), self.config.run_dir.clone());
         env.insert("PATH".to_owned(), PATH.to_owned());
         let mut max_runtime_ms = request.max_runtime_ms;
@@ -337,7 +337,7 @@ impl Adapter for SlurmAdapter {
                 program: &self.program(&request),
                 env,
                 max_runtime_ms,
-                linger_ms: desk.linger_ms,
+                linger_ms: ticket.linger_ms,
                 ranks: request.ranks,
             })
             .await?;
@@ -361,19 +361,19 @@ impl Adapter for SlurmAdapter {
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
-        let mut told = self.jobs.told(&name_of(&key), self.jobs.pace(FRESH_AGE)).await?;
-        self.console.explain(told.as_mut_slice()).await;
-        Ok(told.map(|told| RunStatus { key, state: told.state }))
+        let mut status = self.jobs.run_status(&name_of(&key), self.jobs.pace(FRESH_AGE)).await?;
+        self.console.explain(status.as_mut_slice()).await;
+        Ok(status.map(|status| RunStatus { key, state: status.state }))
     }
 
     async fn waiting(&self, key: RunKey) -> Result<Option<Reason>, AdapterError> {
-        Ok(self.jobs.told(&name_of(&key), self.jobs.pace(self.poll())).await?.and_then(|told| told.pending))
+        Ok(self.jobs.run_status(&name_of(&key), self.jobs.pace(self.poll())).await?.and_then(|status| status.pending))
     }
 
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
         let mut all = self.jobs.list(self.jobs.pace(FRESH_AGE)).await?;
         self.console.explain(&mut all).await;
-        Ok(all.into_iter().map(|told| RunStatus { key: told.key, state: told.state }).collect())
+        Ok(all.into_iter().map(|status| RunStatus { key: status.key, state: status.state }).collect())
     }
 
     fn watch(&self) -> broadcast::Receiver<RunEvent> {

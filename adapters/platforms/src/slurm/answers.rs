@@ -19,8 +19,8 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
 
 /// Parses an optional index, which is absent if null or not `set`.
 fn index<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
-    let said = serde_json::Value::deserialize(deserializer)?;
-    let number = if said["set"] == true { &said["number"] } else { &said };
+    let value = serde_json::Value::deserialize(deserializer)?;
+    let number = if value["set"] == true { &value["number"] } else { &value };
     Ok(number.as_u64().and_then(|number| usize::try_from(number).ok()))
 }
 
@@ -186,7 +186,7 @@ pub(super) struct Node {
 
 impl Node {
     /// The node's lower-case state and its flags.
-    pub fn standing(&self) -> (String, Vec<&str>) {
+    pub fn state_and_flags(&self) -> (String, Vec<&str>) {
         let mut words = self.state.iter().map(String::as_str);
         let state = words.next().unwrap_or_default().to_lowercase();
         (state, words.chain(self.state_flags.iter().map(String::as_str)).collect())
@@ -314,7 +314,7 @@ mod tests {
             json!({ "name": "n", "features": "a,b", "state": "idle", "state_flags": ["DRAIN"], "partitions": ["p"] }),
         );
         let new = node(json!({ "name": "n", "features": ["a", "b"], "state": ["IDLE", "DRAIN"], "partitions": ["p"] }));
-        assert_eq!((&old.features, old.standing()), (&new.features, new.standing()));
+        assert_eq!((&old.features, old.state_and_flags()), (&new.features, new.state_and_flags()));
         let up = |value| serde_json::from_value::<Partition>(value).unwrap().is_up();
         assert!(
             up(json!({ "name": "p", "state": "UP" })) && up(json!({ "name": "p", "partition": { "state": ["UP"] } }))

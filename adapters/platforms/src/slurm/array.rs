@@ -118,8 +118,8 @@ mod tests {
         let program: Vec<String> = serde_json::from_value(array["program"].take()).unwrap();
         let mut command = std::process::Command::new(&program[0]);
         command.args(&program[1..]).env_clear().envs(env).env("SLURM_ARRAY_TASK_ID", "1");
-        let said = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        let mut ours: Vec<&str> = said.lines().filter(|line| line.starts_with("CAUSEWAY")).collect();
+        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        let mut ours: Vec<&str> = stdout.lines().filter(|line| line.starts_with("CAUSEWAY")).collect();
         ours.sort_unstable();
         assert_eq!(ours, ["CAUSEWAY_DESK_TOKEN=secret $(x) 1", "CAUSEWAY_RUN=run1"]);
     }

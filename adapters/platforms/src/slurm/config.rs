@@ -185,14 +185,14 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_field() {
-        let said = |value| SlurmConfig::read(value).unwrap_err().to_string();
-        assert!(said(json!({})).contains("url"));
-        assert!(said(json!({ "url": "unix:/s", "pol_ms": 1 })).contains("pol_ms"));
-        assert!(said(json!({ "url": "unix:/s", "poll_ms": 1 })).contains("expected 100 to 60000"));
-        assert!(said(json!({ "url": "unix:/s", "owner": "Me!" })).contains("owner"));
-        assert!(said(json!({ "url": "unix:/s", "runner": "runner" })).contains("absolute"));
-        assert!(said(json!({ "url": "unix:/s", "array_max": 25 })).contains("expected 1 to 24"));
-        assert!(said(json!({ "url": "unix:/s", "reservations": { "p": "a,b" } })).contains("reservations.p"));
+        let error_of = |value| SlurmConfig::read(value).unwrap_err().to_string();
+        assert!(error_of(json!({})).contains("url"));
+        assert!(error_of(json!({ "url": "unix:/s", "pol_ms": 1 })).contains("pol_ms"));
+        assert!(error_of(json!({ "url": "unix:/s", "poll_ms": 1 })).contains("expected 100 to 60000"));
+        assert!(error_of(json!({ "url": "unix:/s", "owner": "Me!" })).contains("owner"));
+        assert!(error_of(json!({ "url": "unix:/s", "runner": "runner" })).contains("absolute"));
+        assert!(error_of(json!({ "url": "unix:/s", "array_max": 25 })).contains("expected 1 to 24"));
+        assert!(error_of(json!({ "url": "unix:/s", "reservations": { "p": "a,b" } })).contains("reservations.p"));
         let config = SlurmConfig::read(json!({ "url": "unix:/s" })).unwrap();
         assert_eq!(config.poll_ms, SlurmConfig::schema()["properties"]["poll_ms"]["default"].as_u64().unwrap());
     }

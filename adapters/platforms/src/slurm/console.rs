@@ -35,9 +35,9 @@ impl Console {
     /// Appends the tail of each failed job's output to its reason, if the file is readable.
     pub async fn explain(&self, jobs: &mut [JobStatus]) {
         let (mut reasons, mut paths) = (Vec::new(), Vec::new());
-        for told in jobs {
-            if let RunState::Ended(RunEnd { reason: Some(reason), .. }) = &mut told.state
-                && let Some(path) = self.path(told.job_id)
+        for job in jobs {
+            if let RunState::Ended(RunEnd { reason: Some(reason), .. }) = &mut job.state
+                && let Some(path) = self.path(job.job_id)
             {
                 reasons.push(reason);
                 paths.push(path);

@@ -20,7 +20,7 @@ const BUILT_IN: &str = include_str!("../../../../configs/rules/slurm.toml");
 /// Selects and applies the current rules.
 pub(super) struct Converter {
     built_in: Arc<Rules>,
-    book: Option<RuleLibrary>,
+    library: Option<RuleLibrary>,
     /// The Slurm version from the latest response, such as `24.11.5`. Empty before the first response.
     release: Mutex<String>,
 }
@@ -104,16 +104,16 @@ impl Converter {
     pub fn open(folder: Option<&Path>) -> Result<(Self, Vec<RuleProblem>), AdapterError> {
         let built_in = Rules::parse(BUILT_IN)
             .map_err(|error| AdapterError::fatal(ReasonCode::Internal, format!("the built-in rules: {error}")))?;
-        let (book, problems) =
-            folder.map(RuleLibrary::open).map_or((None, Vec::new()), |(book, said)| (Some(book), said));
-        Ok((Self { built_in: Arc::new(built_in), book, release: Mutex::default() }, problems))
+        let (library, problems) =
+            folder.map(RuleLibrary::open).map_or((None, Vec::new()), |(library, problems)| (Some(library), problems));
+        Ok((Self { built_in: Arc::new(built_in), library, release: Mutex::default() }, problems))
     }
 
     /// Reloads changed rule files and returns all current problems.
     pub fn reload(&self) -> Vec<RuleProblem> {
-        let Some(book) = &self.book else { return Vec::new() };
-        book.reload();
-        book.problems()
+        let Some(library) = &self.library else { return Vec::new() };
+        library.reload();
+        library.problems()
     }
 
     /// Records the Slurm version, since an upgrade may need different rules.
@@ -127,7 +127,7 @@ impl Converter {
     /// The rules for `pool` and the current Slurm version. Jobs are read with the rules for the pool `""`.
     pub fn rules(&self, pool: &str) -> Arc<Rules> {
         let release = lock(&self.release).clone();
-        let chosen = self.book.as_ref().and_then(|book| book.choose("slurm", &release, pool));
+        let chosen = self.library.as_ref().and_then(|library| library.choose("slurm", &release, pool));
         chosen.unwrap_or_else(|| Arc::clone(&self.built_in))
     }
 
@@ -138,9 +138,10 @@ impl Converter {
             code: ReasonCode,
         }
         let source = json!({ "number": number, "text": text });
-        let said = self.rules("").convert(Direction::North, "refusal", &source).map_err(|error| rule(&error));
-        let code =
-            said.and_then(|value| words::<Words>("refusal", value)).map_or(ReasonCode::Internal, |words| words.code);
+        let converted = self.rules("").convert(Direction::North, "refusal", &source).map_err(|error| rule(&error));
+        let code = converted
+            .and_then(|value| words::<Words>("refusal", value))
+            .map_or(ReasonCode::Internal, |words| words.code);
         let detail = if number == 0 { format!("Slurm: {text}") } else { format!("Slurm {number}: {text}") };
         AdapterError { retryable: code.is_retryable(), reason: Reason::new(code, detail) }
     }
@@ -155,18 +156,18 @@ impl Converter {
         let source = json!({ "job_id": job.job_id, "name": job.name, "job_state": job.job_state,
             "state_reason": job.state_reason, "exit_code": job.exit_code, "submitted": job.submit_time });
         let value = self.rules("").convert(Direction::North, "state", &source).map_err(|error| rule(&error))?;
-        let said: ConvertedState = words("state", value)?;
-        let Some(key) = key_of(&said.tag) else { return Ok(None) };
+        let converted: ConvertedState = words("state", value)?;
+        let Some(key) = key_of(&converted.tag) else { return Ok(None) };
         let reason = |words: ConvertedReason| Reason::new(words.code, words.detail);
-        let state = match said.state.as_str() {
+        let state = match converted.state.as_str() {
             "starting" => RunState::Starting,
             "running" => RunState::Running,
             "frozen" => RunState::Frozen,
             _ => {
                 let mut end = RunEnd {
-                    exit_code: said.exit_code,
-                    signal: said.signal,
-                    reason: said.reason.map(reason),
+                    exit_code: converted.exit_code,
+                    signal: converted.signal,
+                    reason: converted.reason.map(reason),
                     usage: Usage::default(),
                     outputs: Vec::new(),
                 };
@@ -177,7 +178,7 @@ impl Converter {
                 RunState::Ended(end)
             }
         };
-        Ok(Some(JobStatus { key, state, pending: said.pending.map(reason), job_id: job.job_id }))
+        Ok(Some(JobStatus { key, state, pending: converted.pending.map(reason), job_id: job.job_id }))
     }
 
     /// Converts a node, keeping the first accelerator model that the rules recognize, whole or partitioned. Also
@@ -214,7 +215,7 @@ impl Converter {
     }
 
     fn convert_server(&self, pool: &str, node: &Node, gres: Option<&Gres>) -> Result<Server, AdapterError> {
-        let (state, flags) = node.standing();
+        let (state, flags) = node.state_and_flags();
         let mut source = json!({
             "name": node.name, "cpus": node.cpus, "alloc_cpus": node.alloc_cpus, "real_memory": node.real_memory,
             "alloc_memory": node.alloc_memory, "temporary_disk": node.temporary_disk, "state": state, "state_flags": flags,
@@ -228,21 +229,21 @@ impl Converter {
             }
         }
         let value = self.rules(pool).convert(Direction::North, "server", &source).map_err(|error| rule(&error))?;
-        let said: ConvertedServer = words("server", value)?;
-        let (total, mut free) = (Quantity::from(said.total), Quantity::from(said.free));
+        let converted: ConvertedServer = words("server", value)?;
+        let (total, mut free) = (Quantity::from(converted.total), Quantity::from(converted.free));
         free.storage_bytes = total.storage_bytes;
         Ok(Server {
-            id: said.id,
+            id: converted.id,
             pool: pool.to_owned(),
             class: String::new(),
             total,
             free,
-            chip: said.chip,
-            partitions: said.partition.into_iter().collect(),
+            chip: converted.chip,
+            partitions: converted.partition.into_iter().collect(),
             // No tested API version reports switches. The name identifies a node that is listed once per pool.
             topology: vec![node.name.clone()],
-            schedulable: said.schedulable,
-            note: said.note,
+            schedulable: converted.schedulable,
+            note: converted.note,
         })
     }
 }
@@ -265,12 +266,12 @@ mod tests {
             submit_time: 1,
             ..Job::default()
         };
-        let told = |state: &str, why: &str, code| converter.job(&job(state, why, code)).unwrap().unwrap();
-        let code = |told: JobStatus| match told.state {
+        let status_of = |state: &str, why: &str, code| converter.job(&job(state, why, code)).unwrap().unwrap();
+        let code = |status: JobStatus| match status.state {
             RunState::Ended(end) => (end.exit_code, end.reason.map(|reason| reason.code)),
             state => panic!("{state:?}"),
         };
-        let waits = told("PENDING", "Resources", 0);
+        let waits = status_of("PENDING", "Resources", 0);
         assert_eq!(
             (waits.state, waits.pending.map(|why| why.code)),
             (RunState::Starting, Some(ReasonCode::NoCapacityNow))
@@ -281,12 +282,12 @@ mod tests {
             ("PartitionConfig", ReasonCode::ShapeTooLarge),
             ("JobHeldAdmin", ReasonCode::NotPermitted),
         ] {
-            assert_eq!(told("PENDING", why, 0).pending.map(|why| why.code), Some(wanted), "{why}");
+            assert_eq!(status_of("PENDING", why, 0).pending.map(|why| why.code), Some(wanted), "{why}");
         }
-        assert_eq!(told("RUNNING", "None", 0).state, RunState::Running);
-        assert_eq!(told("SUSPENDED", "None", 0).state, RunState::Frozen);
-        assert_eq!(code(told("COMPLETED", "None", 0)), (Some(0), None));
-        assert_eq!(code(told("FAILED", "NonZeroExitCode", 7 << 8)), (Some(7), Some(ReasonCode::ExitNonzero)));
+        assert_eq!(status_of("RUNNING", "None", 0).state, RunState::Running);
+        assert_eq!(status_of("SUSPENDED", "None", 0).state, RunState::Frozen);
+        assert_eq!(code(status_of("COMPLETED", "None", 0)), (Some(0), None));
+        assert_eq!(code(status_of("FAILED", "NonZeroExitCode", 7 << 8)), (Some(7), Some(ReasonCode::ExitNonzero)));
         for (state, wanted) in [
             ("TIMEOUT", ReasonCode::TimeLimit),
             ("OUT_OF_MEMORY", ReasonCode::Oom),
@@ -294,7 +295,7 @@ mod tests {
             ("NODE_FAIL", ReasonCode::RunLost),
             ("PREEMPTED", ReasonCode::RunLost),
         ] {
-            assert_eq!(code(told(state, "None", 0)).1, Some(wanted), "{state}");
+            assert_eq!(code(status_of(state, "None", 0)).1, Some(wanted), "{state}");
         }
         let mut other = job("RUNNING", "None", 0);
         other.name = "wrap".to_owned();

@@ -42,7 +42,7 @@ impl Gatherer {
         self.rest.keep_token();
         let element = Element::take(&mut source)?;
         let key = (pool.to_owned(), source.to_string());
-        let (caller, answer) = oneshot::channel();
+        let (caller, response) = oneshot::channel();
         {
             let mut waiting = lock(&self.waiting);
             let alike = waiting.entry(key.clone()).or_default();
@@ -52,7 +52,7 @@ impl Gatherer {
             }
             alike.push((element, caller));
         }
-        answer.await.ok()
+        response.await.ok()
     }
 
     async fn gather(self: Arc<Self>, key: (String, String), shape: Value) {

@@ -47,9 +47,9 @@ pub(super) struct Jobs {
     /// The default owner's comment, which other nodes may use too. Each node finds its own such jobs by name.
     shared: Option<String>,
     /// Held during a poll. Other callers that need fresh data wait for its result.
-    looking: tokio::sync::Mutex<()>,
+    poll_lock: tokio::sync::Mutex<()>,
     /// The last poll's result, readable while the next poll runs.
-    look: Mutex<LastPoll>,
+    last_poll: Mutex<LastPoll>,
     /// Jobs that Slurm has accepted since the last poll started.
     recent: Mutex<BTreeMap<String, (Instant, Job)>>,
     cancelled: Mutex<BTreeMap<String, Instant>>,
@@ -59,9 +59,9 @@ pub(super) struct Jobs {
     unanswered: Mutex<BTreeSet<String>>,
     /// For each removed run, its last job ID while Slurm still lists it. A new run may reuse the name.
     removed: Mutex<BTreeMap<String, i64>>,
-    told: Mutex<BTreeMap<RunKey, RunState>>,
+    reported: Mutex<BTreeMap<RunKey, RunState>>,
     known: Mutex<Known>,
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
     pub events: broadcast::Sender<RunEvent>,
 }
 
@@ -85,12 +85,12 @@ pub(super) fn is_live(job: &Job) -> bool {
 }
 
 /// The authoritative job among those with one name: the first live one, otherwise the newest.
-fn that_counts(jobs: &BTreeMap<i64, Job>) -> Option<&Job> {
+fn authoritative_job(jobs: &BTreeMap<i64, Job>) -> Option<&Job> {
     jobs.values().find(|job| is_live(job)).or_else(|| jobs.values().next_back())
 }
 
 /// The interval between background polls if one poll takes `took`.
-fn unasked(poll: Duration, took: Duration) -> Duration {
+fn background_interval(poll: Duration, took: Duration) -> Duration {
     poll.max(took * POLL_SHARE).max((took * BACKGROUND_POLL_SHARE).min(BACKGROUND_INTERVAL_MAX))
 }
 
@@ -102,33 +102,33 @@ impl Jobs {
             converter,
             comment: format!("causeway:{owner}"),
             shared: before.map(|before| format!("causeway:{before}")),
-            looking: tokio::sync::Mutex::default(),
-            look: Mutex::default(),
+            poll_lock: tokio::sync::Mutex::default(),
+            last_poll: Mutex::default(),
             recent: Mutex::default(),
             cancelled: Mutex::default(),
             turns: Mutex::default(),
             unanswered: Mutex::default(),
             removed: Mutex::default(),
-            told: Mutex::default(),
+            reported: Mutex::default(),
             known: Mutex::default(),
-            trouble: Mutex::default(),
+            last_error: Mutex::default(),
             events: broadcast::channel(EVENTS_CAPACITY).0,
         }
     }
 
     /// The last poll's result, if it started at most `age` before `asked`.
-    fn looked(&self, asked: Instant, age: Duration) -> Option<Arc<ByName>> {
-        let look = lock(&self.look);
-        let began = look.began?;
-        (asked.saturating_duration_since(began) <= age).then(|| Arc::clone(&look.jobs))
+    fn cached(&self, asked: Instant, age: Duration) -> Option<Arc<ByName>> {
+        let last_poll = lock(&self.last_poll);
+        let began = last_poll.began?;
+        (asked.saturating_duration_since(began) <= age).then(|| Arc::clone(&last_poll.jobs))
     }
 
     /// The result of a poll that was in flight at `asked`. A success satisfies any non-zero `age`. A failure to reach
     /// Slurm is shared too, because another poll would take as long to fail.
-    fn told_since(&self, asked: Instant, age: Duration) -> Option<Result<Arc<ByName>, AdapterError>> {
-        let look = lock(&self.look);
-        match look.ended.as_ref().filter(|(ended, _)| *ended >= asked)? {
-            (_, Ok(())) => (!age.is_zero()).then(|| Ok(Arc::clone(&look.jobs))),
+    fn shared_poll_result(&self, asked: Instant, age: Duration) -> Option<Result<Arc<ByName>, AdapterError>> {
+        let last_poll = lock(&self.last_poll);
+        match last_poll.ended.as_ref().filter(|(ended, _)| *ended >= asked)? {
+            (_, Ok(())) => (!age.is_zero()).then(|| Ok(Arc::clone(&last_poll.jobs))),
             (_, Err(error)) => (error.reason.code == ReasonCode::AdapterDown).then(|| Err(error.clone())),
         }
     }
@@ -136,25 +136,29 @@ impl Jobs {
     /// The polling interval: `poll`, or longer if polls are slow. This does not delay runs, whose runners report their
     /// own state.
     pub fn pace(&self, poll: Duration) -> Duration {
-        poll.max(lock(&self.look).took * POLL_SHARE)
+        poll.max(lock(&self.last_poll).took * POLL_SHARE)
     }
 
     /// The interval between background polls. While Slurm is failing, it is the same as for callers.
     pub fn unasked_pace(&self, poll: Duration) -> Duration {
-        if self.trouble().is_some() { self.pace(poll) } else { unasked(poll, lock(&self.look).took) }
+        if self.last_error().is_some() {
+            self.pace(poll)
+        } else {
+            background_interval(poll, lock(&self.last_poll).took)
+        }
     }
 
     /// Causeway's jobs by name, from a poll that started at most `age` ago or, unless `age` is zero, one already in
     /// flight. Concurrent callers share one request.
     pub async fn all(&self, age: Duration) -> Result<Arc<ByName>, AdapterError> {
         let asked = Instant::now();
-        let jobs = match self.looked(asked, age) {
+        let jobs = match self.cached(asked, age) {
             Some(jobs) => jobs,
             None => {
-                let _looking = self.looking.lock().await;
+                let _guard = self.poll_lock.lock().await;
                 // Another caller may have polled while this one waited.
-                match self.looked(asked, age).map(Ok).or_else(|| self.told_since(asked, age)) {
-                    Some(told) => told?,
+                match self.cached(asked, age).map(Ok).or_else(|| self.shared_poll_result(asked, age)) {
+                    Some(result) => result?,
                     None => self.ask().await?,
                 }
             }
@@ -176,12 +180,12 @@ impl Jobs {
         let jobs = match self.rest.jobs().await {
             Ok(jobs) => jobs,
             Err(error) => {
-                *lock(&self.trouble) = Some(error.reason.to_string());
-                lock(&self.look).ended = Some((Instant::now(), Err(error.clone())));
+                *lock(&self.last_error) = Some(error.reason.to_string());
+                lock(&self.last_poll).ended = Some((Instant::now(), Err(error.clone())));
                 return Err(error);
             }
         };
-        *lock(&self.trouble) = None;
+        *lock(&self.last_error) = None;
         let mut by_name = ByName::new();
         let may_be_own = |job: &Job| job.comment == self.comment || self.shared.as_ref() == Some(&job.comment);
         for job in jobs.into_iter().flat_map(array::elements).filter(may_be_own) {
@@ -198,7 +202,7 @@ impl Jobs {
         drop(removed);
         let jobs = Arc::new(by_name);
         // Store the result before pruning `recent`, so that every accepted job is always in one of them.
-        *lock(&self.look) = LastPoll {
+        *lock(&self.last_poll) = LastPoll {
             began: Some(began),
             took: began.elapsed(),
             jobs: Arc::clone(&jobs),
@@ -212,10 +216,10 @@ impl Jobs {
     pub async fn named(&self, name: &str, age: Duration) -> Result<BTreeMap<i64, Job>, AdapterError> {
         // Read `recent` first, so that a newly accepted job is found either there or in the poll result.
         let recent = lock(&self.recent).get(name).map(|(_, job)| job.clone());
-        let Some(looked) = self.looked(Instant::now(), age) else {
+        let Some(cached) = self.cached(Instant::now(), age) else {
             return Ok(self.all(age).await?.get(name).cloned().unwrap_or_default());
         };
-        let mut jobs = looked.get(name).cloned().unwrap_or_default();
+        let mut jobs = cached.get(name).cloned().unwrap_or_default();
         if let Some(job) = recent {
             jobs.entry(job.handle().number).or_insert(job);
         }
@@ -225,9 +229,9 @@ impl Jobs {
     }
 
     /// The status of the run whose tag is `name`.
-    pub async fn told(&self, name: &str, age: Duration) -> Result<Option<JobStatus>, AdapterError> {
+    pub async fn run_status(&self, name: &str, age: Duration) -> Result<Option<JobStatus>, AdapterError> {
         let jobs = self.named(name, age).await?;
-        that_counts(&jobs).map_or(Ok(None), |job| self.converter.job(job))
+        authoritative_job(&jobs).map_or(Ok(None), |job| self.converter.job(job))
     }
 
     fn turn(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
@@ -319,14 +323,14 @@ impl Jobs {
     }
 
     /// The error from the last poll, if it failed.
-    pub fn trouble(&self) -> Option<String> {
-        lock(&self.trouble).clone()
+    pub fn last_error(&self) -> Option<String> {
+        lock(&self.last_error).clone()
     }
 
     /// The status of every run known to belong to this node. Jobs that the rules cannot convert are logged and skipped.
     pub async fn list(&self, age: Duration) -> Result<Vec<JobStatus>, AdapterError> {
         let jobs = self.all(age).await?;
-        let own = jobs.values().filter_map(that_counts).filter(|job| job.comment == self.comment);
+        let own = jobs.values().filter_map(authoritative_job).filter(|job| job.comment == self.comment);
         Ok(self.read_all(own))
     }
 
@@ -343,7 +347,7 @@ impl Jobs {
 
     /// Polls once and broadcasts changes. Also cancels jobs that reappeared after a cancellation, and all but the first
     /// of several jobs with one name.
-    pub async fn look(&self, age: Duration) -> Result<(), AdapterError> {
+    pub async fn poll(&self, age: Duration) -> Result<(), AdapterError> {
         let jobs = self.all(age).await?;
         let mut surplus: Vec<Handle> = Vec::new();
         {
@@ -363,16 +367,16 @@ impl Jobs {
                 return Err(error);
             }
         }
-        let read = self.read_all(jobs.values().filter_map(that_counts));
-        let now: BTreeMap<RunKey, RunState> = read.into_iter().map(|told| (told.key, told.state)).collect();
-        let mut told = lock(&self.told);
+        let read = self.read_all(jobs.values().filter_map(authoritative_job));
+        let now: BTreeMap<RunKey, RunState> = read.into_iter().map(|status| (status.key, status.state)).collect();
+        let mut reported = lock(&self.reported);
         for (key, state) in &now {
-            if told.get(key) != Some(state) {
+            if reported.get(key) != Some(state) {
                 // Sending fails only if there are no subscribers.
                 let _ = self.events.send(RunEvent { key: *key, state: state.clone() });
             }
         }
-        *told = now;
+        *reported = now;
         Ok(())
     }
 }
@@ -400,7 +404,7 @@ mod tests {
         let down = one.unwrap_err();
         assert_eq!((down.reason.code, other), (ReasonCode::AdapterDown, Err(down)));
         assert_eq!(server.asked(), 4);
-        assert!(jobs.trouble().is_some());
+        assert!(jobs.last_error().is_some());
     }
 
     #[tokio::test]
@@ -413,7 +417,11 @@ mod tests {
             let jobs = Jobs::new(rest, converter, owner, before);
             let (list, ()) = tokio::join!(jobs.list(Duration::ZERO), server.answer(1, &[MockBehaviour::Answers]));
             assert_eq!(list.unwrap().len(), listed, "{owner} {before:?}");
-            assert_eq!(jobs.told(MOCK_JOB_NAME, Duration::MAX).await.unwrap().is_some(), found, "{owner} {before:?}");
+            assert_eq!(
+                jobs.run_status(MOCK_JOB_NAME, Duration::MAX).await.unwrap().is_some(),
+                found,
+                "{owner} {before:?}"
+            );
         }
     }
 
@@ -426,8 +434,8 @@ mod tests {
             // Three requests: a poll, the submission and a poll for its outcome. The retry polls despite
             // `Duration::MAX`.
             let submitted = jobs.submit("lost", jobs.rest.submit(&document), Duration::MAX);
-            let moods = [MockBehaviour::Answers, MockBehaviour::Refuses, MockBehaviour::Answers];
-            let (submitted, ()) = tokio::join!(submitted, server.answer(0, &moods));
+            let behaviours = [MockBehaviour::Answers, MockBehaviour::Refuses, MockBehaviour::Answers];
+            let (submitted, ()) = tokio::join!(submitted, server.answer(0, &behaviours));
             assert_eq!(submitted.unwrap_err().reason.code, ReasonCode::AdapterDown);
             assert_eq!(server.asked(), asked);
         }
@@ -437,7 +445,11 @@ mod tests {
     fn background_polls_slow_down_as_they_get_more_expensive() {
         let poll = Duration::from_millis(300);
         for (took_ms, between_ms) in [(1, 300), (50, 2000), (500, 20_000), (2000, 30_000), (5000, 50_000)] {
-            assert_eq!(unasked(poll, Duration::from_millis(took_ms)), Duration::from_millis(between_ms), "{took_ms}");
+            assert_eq!(
+                background_interval(poll, Duration::from_millis(took_ms)),
+                Duration::from_millis(between_ms),
+                "{took_ms}"
+            );
         }
     }
 
@@ -455,7 +467,7 @@ mod tests {
         };
         let jobs =
             |list: &[(i64, &str)]| list.iter().map(|(id, state)| (*id, job(*id, state))).collect::<BTreeMap<_, _>>();
-        let counts = |list: &[(i64, &str)]| that_counts(&jobs(list)).map(|job| job.job_id);
+        let counts = |list: &[(i64, &str)]| authoritative_job(&jobs(list)).map(|job| job.job_id);
         assert_eq!(counts(&[(1, "CANCELLED"), (2, "RUNNING"), (3, "COMPLETED")]), Some(2));
         assert_eq!(counts(&[(1, "FAILED"), (3, "COMPLETED")]), Some(3));
         assert_eq!(counts(&[]), None);

@@ -33,7 +33,7 @@ impl Known {
             let same = before.remove(&job.handle()).filter(|(was, _)| was == job);
             self.jobs.insert(job.handle(), same.unwrap_or_else(|| (job.clone(), read(job))));
         }
-        self.jobs.values().filter_map(|(_, told)| told.clone()).collect()
+        self.jobs.values().filter_map(|(_, status)| status.clone()).collect()
     }
 }
 
@@ -64,8 +64,8 @@ mod tests {
                 reads.set(reads.get() + 1);
                 converter.job(job).unwrap()
             };
-            let told = known.take(Arc::clone(rules), jobs.iter(), read);
-            let ended = told.iter().map(|told| matches!(told.state, RunState::Ended(_)));
+            let statuses = known.take(Arc::clone(rules), jobs.iter(), read);
+            let ended = statuses.iter().map(|status| matches!(status.state, RunState::Ended(_)));
             (ended.collect::<Vec<_>>(), reads.get())
         };
         let rules = converter.rules("");

@@ -42,16 +42,16 @@ pub(super) struct Nodes {
     config: SlurmConfig,
     declared: Vec<PoolSpec>,
     /// Held during a refresh. Other callers that need fresh data wait for its result.
-    looking: tokio::sync::Mutex<()>,
+    refresh_lock: tokio::sync::Mutex<()>,
     /// The last snapshot and when its refresh started. Readable while the next refresh runs.
-    look: Mutex<Option<(Instant, Arc<Cluster>)>>,
+    snapshot: Mutex<Option<(Instant, Arc<Cluster>)>>,
     notes: Mutex<Vec<String>>,
 }
 
 impl Nodes {
     pub fn new(rest: Arc<Rest>, converter: Arc<Converter>, config: SlurmConfig, declared: Vec<PoolSpec>) -> Self {
-        let (looking, look, notes) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
-        Self { rest, converter, config, declared, looking, look, notes }
+        let (refresh_lock, snapshot, notes) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
+        Self { rest, converter, config, declared, refresh_lock, snapshot, notes }
     }
 
     /// The partition of a pool.
@@ -60,9 +60,9 @@ impl Nodes {
     }
 
     /// The cached snapshot, if its refresh started at most `age` before `asked`.
-    fn looked(&self, asked: Instant, age: Duration) -> Option<Arc<Cluster>> {
-        let look = lock(&self.look);
-        let (began, cluster) = look.as_ref()?;
+    fn cached(&self, asked: Instant, age: Duration) -> Option<Arc<Cluster>> {
+        let snapshot = lock(&self.snapshot);
+        let (began, cluster) = snapshot.as_ref()?;
         (asked.saturating_duration_since(*began) <= age).then(|| Arc::clone(cluster))
     }
 
@@ -71,8 +71,8 @@ impl Nodes {
     /// [`STALE_MAX`], waits for the refresh.
     pub async fn newest(self: &Arc<Self>, age: Duration) -> Result<Arc<Cluster>, AdapterError> {
         let now = Instant::now();
-        let Some(cluster) = self.looked(now, STALE_MAX.max(age)) else { return self.cluster(age).await };
-        if self.looked(now, age).is_none() && self.looking.try_lock().is_ok() {
+        let Some(cluster) = self.cached(now, STALE_MAX.max(age)) else { return self.cluster(age).await };
+        if self.cached(now, age).is_none() && self.refresh_lock.try_lock().is_ok() {
             let this = Arc::clone(self);
             // Ignore background refresh errors; callers see them once the cache expires.
             tokio::spawn(async move { this.cluster(age).await.map(drop) });
@@ -83,12 +83,12 @@ impl Nodes {
     /// A snapshot that is at most `age` old.
     pub async fn cluster(&self, age: Duration) -> Result<Arc<Cluster>, AdapterError> {
         let asked = Instant::now();
-        if let Some(cluster) = self.looked(asked, age) {
+        if let Some(cluster) = self.cached(asked, age) {
             return Ok(cluster);
         }
-        let _looking = self.looking.lock().await;
+        let _guard = self.refresh_lock.lock().await;
         // Another caller may have refreshed while this one waited.
-        if let Some(cluster) = self.looked(asked, age) {
+        if let Some(cluster) = self.cached(asked, age) {
             return Ok(cluster);
         }
         let began = Instant::now();
@@ -100,7 +100,7 @@ impl Nodes {
             partitions.into_iter().map(|partition| (partition.name.clone(), partition.is_up())).collect();
         let cluster = Arc::new(self.arrange(&nodes, &up, reservations.as_deref())?);
         lock(&self.notes).clone_from(&cluster.notes);
-        *lock(&self.look) = Some((began, Arc::clone(&cluster)));
+        *lock(&self.snapshot) = Some((began, Arc::clone(&cluster)));
         Ok(cluster)
     }
 
@@ -232,12 +232,12 @@ impl Nodes {
 
     /// Streams all servers. With `follow`, keeps streaming changes.
     pub async fn stream(self: &Arc<Self>, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
-        let mut told = self.cluster(Duration::ZERO).await?;
+        let mut cluster = self.cluster(Duration::ZERO).await?;
         let (sender, receiver) = mpsc::channel(QUEUE);
         let this = Arc::clone(self);
         let every = Duration::from_millis(self.config.poll_ms);
         tokio::spawn(async move {
-            for server in told.servers.values() {
+            for server in cluster.servers.values() {
                 if sender.send(InventoryEvent::Server(server.clone())).await.is_err() {
                     return;
                 }
@@ -252,12 +252,12 @@ impl Nodes {
                 }
                 // An unreachable controller does not mean that its nodes are gone.
                 let Ok(now) = this.cluster(every / 2).await else { continue };
-                for event in changes(&told, &now) {
+                for event in changes(&cluster, &now) {
                     if sender.send(event).await.is_err() {
                         return;
                     }
                 }
-                told = now;
+                cluster = now;
             }
         });
         Ok(receiver)
@@ -379,8 +379,8 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(30), renewed).await.expect("it is renewed");
         for _ in 0..2 {
             // A direct request would block for 8 s.
-            let told = tokio::time::timeout(Duration::from_secs(4), nodes.newest(Duration::ZERO)).await;
-            assert_eq!(told.expect("at once").unwrap().servers.len(), 1);
+            let result = tokio::time::timeout(Duration::from_secs(4), nodes.newest(Duration::ZERO)).await;
+            assert_eq!(result.expect("at once").unwrap().servers.len(), 1);
         }
     }
 
@@ -425,8 +425,11 @@ mod tests {
         let mut now = before.clone();
         now.servers.remove("a");
         now.servers.get_mut("b").unwrap().free.cpu_milli = 0;
-        let told = changes(&before, &now);
-        assert!(matches!(&told[..], [InventoryEvent::Gone(id), InventoryEvent::Server(_)] if id == "a"), "{told:?}");
+        let events = changes(&before, &now);
+        assert!(
+            matches!(&events[..], [InventoryEvent::Gone(id), InventoryEvent::Server(_)] if id == "a"),
+            "{events:?}"
+        );
         assert!(changes(&now, &now).is_empty());
     }
 }

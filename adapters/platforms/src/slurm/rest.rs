@@ -162,10 +162,10 @@ impl Rest {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let mut answer = request.send().await.map_err(|error| down(chain(&error)))?;
-        let status = answer.status();
+        let mut response = request.send().await.map_err(|error| down(chain(&error)))?;
+        let status = response.status();
         let mut bytes = Vec::new();
-        while let Some(piece) = answer.chunk().await.map_err(|error| down(chain(&error)))? {
+        while let Some(piece) = response.chunk().await.map_err(|error| down(chain(&error)))? {
             if bytes.len() + piece.len() > RESPONSE_BYTES_MAX {
                 return Err(down(format!("the response has more than {RESPONSE_BYTES_MAX} bytes")));
             }
@@ -188,11 +188,11 @@ impl Rest {
         let path = format!("/slurm/v0.0.{}{path}", self.api);
         let (status, bytes) = self.send(method, &path, body).await?;
         let unread = |error: serde_json::Error| down(format!("{path} returned {status}: {error}"));
-        let beside = serde_json::from_slice::<Errors>(&bytes).map_err(unread)?;
-        if let Some(release) = beside.release() {
+        let envelope = serde_json::from_slice::<Errors>(&bytes).map_err(unread)?;
+        if let Some(release) = envelope.release() {
             self.converter.answered_by(release);
         }
-        let errors = beside.errors;
+        let errors = envelope.errors;
         if errors.is_empty() && status.is_success() {
             return serde_json::from_slice(&bytes).map(Ok).map_err(unread);
         }
@@ -200,15 +200,15 @@ impl Rest {
     }
 
     fn refusal(&self, path: &str, status: reqwest::StatusCode, errors: &[ApiMessage]) -> AdapterError {
-        let code = |said: &ApiMessage| if said.error_code == 0 { said.error_number } else { said.error_code };
-        let said = errors.iter().find(|said| code(said) != 0).or(errors.first());
+        let code = |entry: &ApiMessage| if entry.error_code == 0 { entry.error_number } else { entry.error_code };
+        let entry = errors.iter().find(|entry| code(entry) != 0).or(errors.first());
         let texts: Vec<&str> = errors
             .iter()
-            .flat_map(|said| [said.error.as_str(), said.description.as_str()])
+            .flat_map(|entry| [entry.error.as_str(), entry.description.as_str()])
             .filter(|text| !text.is_empty())
             .collect();
         let text = if texts.is_empty() { format!("{path} returned {status}") } else { texts.join("; ") };
-        self.converter.refusal(said.map_or(0, code), &text)
+        self.converter.refusal(entry.map_or(0, code), &text)
     }
 
     pub async fn jobs(&self) -> Result<Vec<Job>, AdapterError> {

@@ -22,13 +22,13 @@ pub(super) enum MockBehaviour {
 
 pub(super) struct StandIn {
     asked: watch::Receiver<usize>,
-    moods: mpsc::UnboundedSender<MockBehaviour>,
+    behaviours: mpsc::UnboundedSender<MockBehaviour>,
 }
 
 /// State shared by all connections.
 struct Shared {
     asked: watch::Sender<usize>,
-    moods: Mutex<mpsc::UnboundedReceiver<MockBehaviour>>,
+    behaviours: Mutex<mpsc::UnboundedReceiver<MockBehaviour>>,
 }
 
 impl StandIn {
@@ -37,8 +37,8 @@ impl StandIn {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (count, asked) = watch::channel(0);
-        let (moods, next) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared { asked: count, moods: Mutex::new(next) });
+        let (behaviours, next) = mpsc::unbounded_channel();
+        let shared = Arc::new(Shared { asked: count, behaviours: Mutex::new(next) });
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(answer(stream, Arc::clone(&shared)));
@@ -47,7 +47,7 @@ impl StandIn {
         let config = SlurmConfig::read(json!({ "url": url, "insecure": true })).unwrap();
         let converter = Arc::new(Converter::open(None).unwrap().0);
         let rest = Rest::open(&config, Arc::clone(&converter)).await.unwrap();
-        (Self { asked, moods }, Arc::new(rest), converter)
+        (Self { asked, behaviours }, Arc::new(rest), converter)
     }
 
     /// The number of requests so far, excluding those for the OpenAPI document.
@@ -57,11 +57,11 @@ impl StandIn {
 
     /// Waits until `after` requests have arrived in total, then allows one response per entry of `moods`. Other
     /// requests block.
-    pub async fn answer(&self, after: usize, moods: &[MockBehaviour]) {
+    pub async fn answer(&self, after: usize, behaviours: &[MockBehaviour]) {
         let mut asked = self.asked.clone();
         asked.wait_for(|asked| *asked >= after).await.unwrap();
-        for mood in moods {
-            self.moods.send(*mood).unwrap();
+        for behaviour in behaviours {
+            self.behaviours.send(*behaviour).unwrap();
         }
     }
 }
@@ -76,12 +76,12 @@ async fn answer(stream: TcpStream, shared: Arc<Shared>) {
         }
         request.push_str(&line);
     }
-    let mut mood = Some(MockBehaviour::Answers);
+    let mut behaviour = Some(MockBehaviour::Answers);
     if !request.contains("/openapi") {
         shared.asked.send_modify(|asked| *asked += 1);
-        mood = shared.moods.lock().await.recv().await;
+        behaviour = shared.behaviours.lock().await.recv().await;
     }
-    let body = match mood {
+    let body = match behaviour {
         None => return,
         Some(MockBehaviour::Refuses) => {
             json!({ "errors": [{ "error": "Unable to contact slurm controller", "error_number": 1 }] })

@@ -14,14 +14,14 @@ pub(crate) enum BodyProblem {
 }
 
 /// Reads the whole body, or fails if it exceeds `bytes_max`.
-pub(crate) async fn read_bounded(answer: reqwest::Response, bytes_max: usize) -> Result<Vec<u8>, BodyProblem> {
+pub(crate) async fn read_bounded(response: reqwest::Response, bytes_max: usize) -> Result<Vec<u8>, BodyProblem> {
     let too_long = || BodyProblem::TooLong { bytes_max };
-    let told = answer.content_length().unwrap_or(0);
-    if told > bytes_max as u64 {
+    let declared = response.content_length().unwrap_or(0);
+    if declared > bytes_max as u64 {
         return Err(too_long());
     }
-    let mut body = Vec::with_capacity(usize::try_from(told).unwrap_or(0));
-    let mut pieces = answer.bytes_stream();
+    let mut body = Vec::with_capacity(usize::try_from(declared).unwrap_or(0));
+    let mut pieces = response.bytes_stream();
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(BodyProblem::BrokeOff)?;
         if body.len() + piece.len() > bytes_max {

@@ -38,14 +38,14 @@ pub(super) struct VmwareAdapter {
     pub(super) owner: Option<String>,
     pub(super) events: broadcast::Sender<RunEvent>,
     /// The last reported state of each run that has a machine.
-    pub(super) told: Mutex<BTreeMap<RunKey, RunState>>,
+    pub(super) reported: Mutex<BTreeMap<RunKey, RunState>>,
     /// Results of runs whose machines were deleted externally, with the time this was noticed.
     pub(super) deleted: Mutex<BTreeMap<RunKey, (Instant, RunState)>>,
     alone: Mutex<BTreeMap<String, Arc<AsyncMutex<()>>>>,
     /// Machines being provisioned, by tag.
     pub(super) making: Mutex<BTreeMap<String, Provisioning>>,
     /// Whether change notifications from the vCenter are currently working.
-    pub(super) hears: AtomicBool,
+    pub(super) notifications_work: AtomicBool,
     /// A reference for background tasks that outlive a call.
     pub(super) itself: Weak<Self>,
 }
@@ -64,8 +64,8 @@ impl VmwareAdapter {
         itself: Weak<Self>,
     ) -> Self {
         let (events, _) = broadcast::channel(EVENTS_CAPACITY);
-        let (told, alone, making) = (Mutex::default(), Mutex::default(), Mutex::default());
-        let hears = AtomicBool::new(false);
+        let (reported, alone, making) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let notifications_work = AtomicBool::new(false);
         Self {
             soap,
             config,
@@ -73,11 +73,11 @@ impl VmwareAdapter {
             rules,
             owner,
             events,
-            told,
+            reported,
             deleted: Mutex::default(),
             alone,
             making,
-            hears,
+            notifications_work,
             itself,
         }
     }
@@ -239,7 +239,7 @@ impl Adapter for VmwareAdapter {
         Err(AdapterError::unsupported("run tasks without the node's runner gateway"))
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         if request.image.is_some() {
             let why = "image: container images are not supported; machines are cloned from templates";
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
@@ -249,7 +249,7 @@ impl Adapter for VmwareAdapter {
         }
         let tag = tag_of(request.key);
         let _alone = self.hold(&tag).await;
-        let user_data = runner_script(&tag, &self.config.runner, &desk);
+        let user_data = runner_script(&tag, &self.config.runner, &ticket);
         let machine = self
             .make(&MachineSpec {
                 tag: &tag,
@@ -259,7 +259,7 @@ impl Adapter for VmwareAdapter {
                 template: None,
                 user_data: &user_data,
                 volumes: &[],
-                limit_ms: Some(request.max_runtime_ms.saturating_add(desk.linger_ms)),
+                limit_ms: Some(request.max_runtime_ms.saturating_add(ticket.linger_ms)),
             })
             .await?;
         self.settle(request.key, &machine).await
@@ -273,7 +273,7 @@ impl Adapter for VmwareAdapter {
     }
 
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
-        let mut known: Vec<RunKey> = self.told().keys().copied().collect();
+        let mut known: Vec<RunKey> = self.reported().keys().copied().collect();
         let mut runs = BTreeMap::new();
         for machine in self.machines().await? {
             let made = machine.mark(MADE);
@@ -329,7 +329,7 @@ impl Adapter for VmwareAdapter {
         let tag = tag_of(key);
         let _alone = self.hold(&tag).await;
         self.discard(&tag).await?;
-        self.told().remove(&key);
+        self.reported().remove(&key);
         self.deleted().remove(&key);
         Ok(())
     }
@@ -346,7 +346,7 @@ impl Adapter for VmwareAdapter {
     }
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
-        self.tell(follow).await
+        self.stream_inventory(follow).await
     }
 
     async fn provision(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {

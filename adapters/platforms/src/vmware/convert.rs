@@ -26,7 +26,7 @@ const CALCULATED_MAX: u64 = i64::MAX.unsigned_abs();
 /// again.
 pub(super) struct Converter {
     built_in: Arc<Rules>,
-    book: Option<RuleLibrary>,
+    library: Option<RuleLibrary>,
     /// By pool.
     hosts: Mutex<BTreeMap<String, ConversionCache<HostInput, ConvertedHost>>>,
     machines: Mutex<ConversionCache<MachineInput, ConvertedMachine>>,
@@ -130,18 +130,18 @@ impl<K: Ord, T: Clone> ConversionCache<K, T> {
         if self.rules.as_ref().is_none_or(|known| !Arc::ptr_eq(known, rules)) {
             *self = Self { rules: Some(Arc::clone(rules)), ..Self::default() };
         }
-        if let Some(answer) = self.now.get(&asked) {
-            return Ok(answer.clone());
+        if let Some(converted) = self.now.get(&asked) {
+            return Ok(converted.clone());
         }
-        let answer = match self.before.remove(&asked) {
-            Some(answer) => answer,
+        let converted = match self.before.remove(&asked) {
+            Some(converted) => converted,
             None => convert(&asked)?,
         };
         if self.now.len() >= GENERATION_SIZE {
             self.before = std::mem::take(&mut self.now);
         }
-        self.now.insert(asked, answer.clone());
-        Ok(answer)
+        self.now.insert(asked, converted.clone());
+        Ok(converted)
     }
 }
 
@@ -156,7 +156,7 @@ fn convert<T: DeserializeOwned>(
 }
 
 /// Converts data from the vCenter. A failure counts as a retryable outage, because the rules may be fixed later.
-fn heard<T: DeserializeOwned>(rules: &Rules, section: &str, source: &Value) -> Result<T, AdapterError> {
+fn convert_north<T: DeserializeOwned>(rules: &Rules, section: &str, source: &Value) -> Result<T, AdapterError> {
     convert(rules, Direction::North, section, source).map_err(|why| AdapterError::passing(ReasonCode::AdapterDown, why))
 }
 
@@ -164,30 +164,30 @@ impl Converter {
     /// Loads the built-in rules and any rule files in `folder`, which take precedence.
     pub(super) fn open(folder: Option<&Path>) -> Result<Self, String> {
         let built_in = Rules::parse(BUILT_IN).map_err(|error| error.to_string())?;
-        let book = folder.map(|folder| {
-            let (book, problems) = RuleLibrary::open(folder);
-            tell(&problems);
-            book
+        let library = folder.map(|folder| {
+            let (library, problems) = RuleLibrary::open(folder);
+            log_problems(&problems);
+            library
         });
         let (hosts, machines) = (Mutex::default(), Mutex::default());
-        Ok(Self { built_in: Arc::new(built_in), book, hosts, machines })
+        Ok(Self { built_in: Arc::new(built_in), library, hosts, machines })
     }
 
     /// Reloads changed rule files.
     pub(super) fn reload(&self) {
-        if let Some(book) = &self.book {
-            tell(&book.reload());
+        if let Some(library) = &self.library {
+            log_problems(&library.reload());
         }
     }
 
     /// Current problems with the rule files.
     pub(super) fn problems(&self) -> Vec<RuleProblem> {
-        self.book.as_ref().map_or_else(Vec::new, RuleLibrary::problems)
+        self.library.as_ref().map_or_else(Vec::new, RuleLibrary::problems)
     }
 
     /// The rules for `pool`. Faults and machines use the rules for the pool `""`.
     fn rules(&self, pool: &str) -> Arc<Rules> {
-        let chosen = self.book.as_ref().and_then(|book| book.choose("vmware", "", pool));
+        let chosen = self.library.as_ref().and_then(|library| library.choose("vmware", "", pool));
         chosen.unwrap_or_else(|| Arc::clone(&self.built_in))
     }
 
@@ -234,7 +234,7 @@ impl Converter {
         hosts.entry(pool.to_owned()).or_default().answer(&rules, seen, |seen| {
             let source = json!({ "connectionState": seen.connection, "inMaintenanceMode": seen.maintained,
                 "numCpuCores": seen.cores, "memorySize": seen.memory_bytes });
-            heard(&rules, "host", &source)
+            convert_north(&rules, "host", &source)
         })
     }
 
@@ -257,7 +257,7 @@ impl Converter {
         machines.answer(&rules, seen, |seen| {
             let source = json!({ "powerState": seen.power, "ready": seen.ready, "stopping": seen.stopping,
                 "numCPU": seen.cpus, "memoryMB": seen.memory_mb });
-            heard(&rules, "machine", &source)
+            convert_north(&rules, "machine", &source)
         })
     }
 
@@ -265,11 +265,11 @@ impl Converter {
     pub(super) fn store(&self, pool: &str, store: &Object) -> Result<ConvertedStore, AdapterError> {
         let source = json!({ "type": store.text("summary.type"), "capacity": store.number("summary.capacity"),
             "freeSpace": store.number("summary.freeSpace") });
-        heard(&self.rules(pool), "datastore", &source)
+        convert_north(&self.rules(pool), "datastore", &source)
     }
 }
 
-fn tell(problems: &[RuleProblem]) {
+fn log_problems(problems: &[RuleProblem]) {
     for problem in problems {
         tracing::warn!(path = %problem.path.display(), why = %problem.why, "failed to load conversion rules");
     }

@@ -78,8 +78,8 @@ impl Soap {
                 escaped(&content.event_manager)
             )
         });
-        let answer = match tokio::time::timeout(QUERY_TIMEOUT, asked).await {
-            Ok(Ok(answer)) => answer,
+        let response = match tokio::time::timeout(QUERY_TIMEOUT, asked).await {
+            Ok(Ok(response)) => response,
             // A machine deleted in the meantime is not a database failure.
             Ok(Err(error)) if error.is("ManagedObjectNotFound") => return None,
             error => {
@@ -89,7 +89,7 @@ impl Soap {
             }
         };
         meanings.iter().find_map(|(kinds, meaning)| {
-            let events = answer.all("returnval").filter(|event| kinds.contains(&event.kind()) && is_it(event));
+            let events = response.all("returnval").filter(|event| kinds.contains(&event.kind()) && is_it(event));
             let latest = events.max_by_key(|event| event.text_at("key").parse::<i64>().ok())?;
             Some(sentence(meaning, latest))
         })

@@ -67,7 +67,7 @@ impl VmwareAdapter {
     }
 
     /// Servers and volumes by id.
-    async fn look(&self) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
+    async fn poll_inventory(&self) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
         let failed = |error| self.refusal(error);
         let clusters = self.soap.all("ClusterComputeResource", &["name", "host", "datastore"]).await.map_err(failed)?;
         let host = [
@@ -168,7 +168,7 @@ impl VmwareAdapter {
 
     /// The pools, with classes derived from the clusters' hosts.
     pub(super) async fn discovered_pools(&self) -> Result<Vec<PoolSpec>, AdapterError> {
-        let now = self.look().await?;
+        let now = self.poll_inventory().await?;
         let mut pools = self.pools.clone();
         for pool in &mut pools {
             pool.classes.clear();
@@ -198,27 +198,27 @@ impl VmwareAdapter {
         Ok(pools)
     }
 
-    pub(super) async fn tell(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
+    pub(super) async fn stream_inventory(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
         let this =
             self.itself.upgrade().ok_or_else(|| AdapterError::unsupported("list servers while it is shutting down"))?;
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let first = self.look().await?;
+        let first = self.poll_inventory().await?;
         tokio::spawn(async move {
-            let (mut told, mut now, mut synced) = (BTreeMap::new(), first, false);
+            let (mut reported, mut now, mut synced) = (BTreeMap::new(), first, false);
             loop {
-                let gone: Vec<String> = told.keys().filter(|id| !now.contains_key(*id)).cloned().collect();
+                let gone: Vec<String> = reported.keys().filter(|id| !now.contains_key(*id)).cloned().collect();
                 for id in gone {
-                    told.remove(&id);
+                    reported.remove(&id);
                     if sender.send(InventoryEvent::Gone(id)).await.is_err() {
                         return;
                     }
                 }
                 for (id, event) in now {
-                    if told.get(&id) != Some(&event) {
+                    if reported.get(&id) != Some(&event) {
                         if sender.send(event.clone()).await.is_err() {
                             return;
                         }
-                        told.insert(id, event);
+                        reported.insert(id, event);
                     }
                 }
                 if !synced && sender.send(InventoryEvent::Synced).await.is_err() {
@@ -233,7 +233,7 @@ impl VmwareAdapter {
                         () = tokio::time::sleep(Duration::from_millis(this.config.poll_ms)) => {}
                         () = sender.closed() => return,
                     }
-                    match this.look().await {
+                    match this.poll_inventory().await {
                         Ok(now) => break now,
                         Err(error) => tracing::warn!(%error, "failed to list hosts; will retry"),
                     }
@@ -268,7 +268,7 @@ impl VmwareAdapter {
         Ok(self.wanted(&machine_tag(tag)).await?.map(|machine| Self::resource_of(tag, &machine)))
     }
 
-    async fn there(&self, tag: ResourceTag) -> Result<Machine, AdapterError> {
+    async fn existing_machine(&self, tag: ResourceTag) -> Result<Machine, AdapterError> {
         let lost = || AdapterError::fatal(ReasonCode::RunLost, format!("machine {tag} not found on the platform"));
         self.find(&machine_tag(tag)).await?.ok_or_else(lost)
     }
@@ -292,7 +292,7 @@ impl VmwareAdapter {
     }
 
     pub(super) async fn modify_machine(&self, tag: ResourceTag, need: Quantity) -> Result<Resource, AdapterError> {
-        let machine = self.there(tag).await?;
+        let machine = self.existing_machine(tag).await?;
         if need.chip_milli != machine.mark(CHIPS) {
             return Err(AdapterError::unsupported("change the chips of a machine"));
         }
@@ -300,11 +300,11 @@ impl VmwareAdapter {
         let storage = need.storage_bytes.to_string();
         let spec = format!("{size}{}", extra([(STORAGE, storage.as_str())]));
         self.reconfigure(&machine.id, &spec, self.deadline()).await?;
-        Ok(Self::resource_of(tag, &self.there(tag).await?))
+        Ok(Self::resource_of(tag, &self.existing_machine(tag).await?))
     }
 
     pub(super) async fn power_machine(&self, tag: ResourceTag, action: PowerAction) -> Result<Resource, AdapterError> {
-        let machine = self.there(tag).await?;
+        let machine = self.existing_machine(tag).await?;
         let method = match (action, machine.on) {
             (PowerAction::Stop, true) => Some("PowerOffVM_Task"),
             (PowerAction::Restart, true) => Some("ResetVM_Task"),
@@ -317,7 +317,7 @@ impl VmwareAdapter {
                 _ => {}
             }
         }
-        Ok(Self::resource_of(tag, &self.there(tag).await?))
+        Ok(Self::resource_of(tag, &self.existing_machine(tag).await?))
     }
 
     pub(super) async fn release_machine(&self, tag: ResourceTag) -> Result<Resource, AdapterError> {

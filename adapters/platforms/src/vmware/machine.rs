@@ -172,9 +172,9 @@ fn quoted(text: &str) -> String {
 
 /// A run's user data: a script that starts the runner with its runner gateway ticket and holds nothing else about the
 /// run.
-pub(super) fn runner_script(tag: &str, runner: &str, desk: &RunnerTicket) -> String {
+pub(super) fn runner_script(tag: &str, runner: &str, ticket: &RunnerTicket) -> String {
     let mut script = format!("#!/bin/sh\n# Causeway's run {tag}. The machine switches itself off at the end.\n");
-    for (name, value) in desk.variables() {
+    for (name, value) in ticket.variables() {
         let _ = writeln!(script, "export {name}={}", quoted(&value));
     }
     let _ = write!(

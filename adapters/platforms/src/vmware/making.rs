@@ -26,9 +26,9 @@ impl VmwareAdapter {
     pub(super) async fn make(&self, make: &MachineSpec<'_>) -> Result<Machine, AdapterError> {
         let class = self.class(make.pool, make.class)?;
         let deadline = self.deadline();
-        let under_way = Machine::unmade(make.tag, None);
-        if !self.rests(make.tag, deadline).await.map_err(|error| self.refusal(error))? {
-            return Ok(under_way);
+        let pending = Machine::unmade(make.tag, None);
+        if !self.wait_until_idle(make.tag, deadline).await.map_err(|error| self.refusal(error))? {
+            return Ok(pending);
         }
         let there = match self.find(make.tag).await? {
             Some(there) => there,
@@ -41,7 +41,7 @@ impl VmwareAdapter {
                 self.size(class, &make.need, true)?;
                 let cloned = self.clone_of(class, make, deadline).await;
                 match (cloned, self.find(make.tag).await?) {
-                    (Ok(false), _) => return Ok(under_way),
+                    (Ok(false), _) => return Ok(pending),
                     (_, Some(there)) => there,
                     (Err(error), None) => return Err(error),
                     (Ok(true), None) => {
@@ -54,7 +54,7 @@ impl VmwareAdapter {
             }
         };
         if !self.finish(&there, deadline).await.map_err(|error| self.refusal(error))? {
-            return Ok(under_way);
+            return Ok(pending);
         }
         let lost = || AdapterError::passing(ReasonCode::RunLost, "the machine was deleted during provisioning");
         self.find(make.tag).await?.ok_or_else(lost)
@@ -63,28 +63,28 @@ impl VmwareAdapter {
     /// Finds the machine with this tag, and resumes provisioning if an earlier call left it unfinished.
     pub(super) async fn wanted(&self, tag: &str) -> Result<Option<Machine>, AdapterError> {
         let deadline = self.deadline();
-        let under_way = Machine::unmade(tag, None);
+        let pending = Machine::unmade(tag, None);
         let Ok(_alone) = self.gate(tag).try_lock_owned() else {
             // Another call is working on this machine.
-            return Ok(Some(self.find(tag).await?.filter(|there| there.on).unwrap_or(under_way)));
+            return Ok(Some(self.find(tag).await?.filter(|there| there.on).unwrap_or(pending)));
         };
         let left = self.making().contains_key(tag);
         let mut found = self.find(tag).await?;
         if left {
-            match self.rests(tag, Instant::now()).await {
+            match self.wait_until_idle(tag, Instant::now()).await {
                 Ok(true) => found = self.find(tag).await?,
-                Ok(false) => return Ok(Some(under_way)),
-                Err(error) => return self.unmakeable(tag, error).map(Some),
+                Ok(false) => return Ok(Some(pending)),
+                Err(error) => return self.on_provision_error(tag, error).map(Some),
             }
         }
-        let Some(there) = found else { return Ok(self.is_cloned(tag).await?.then_some(under_way)) };
+        let Some(there) = found else { return Ok(self.is_cloned(tag).await?.then_some(pending)) };
         if there.on || there.extra.contains_key(STOP) || (there.ready() && !left) {
             return Ok(Some(there));
         }
         match self.finish(&there, deadline).await {
             Ok(true) => self.find(tag).await,
-            Ok(false) => Ok(Some(under_way)),
-            Err(error) => self.unmakeable(tag, error).map(Some),
+            Ok(false) => Ok(Some(pending)),
+            Err(error) => self.on_provision_error(tag, error).map(Some),
         }
     }
 
@@ -99,7 +99,7 @@ impl VmwareAdapter {
         };
         let mut found = self.find(tag).await?;
         if task.is_some() {
-            match self.rests(tag, Instant::now()).await {
+            match self.wait_until_idle(tag, Instant::now()).await {
                 Ok(false) => {
                     self.sweep(tag, task);
                     return Ok(false);
@@ -130,12 +130,12 @@ impl VmwareAdapter {
     ) -> Result<bool, CallError> {
         let task = self.soap.begin(method, machine, arguments).await?;
         self.making().insert(tag.to_owned(), Provisioning::Step(task));
-        self.rests(tag, deadline).await
+        self.wait_until_idle(tag, deadline).await
     }
 
     /// Waits until no step is running; returns `false` if one still is at `deadline`. Fails if the step failed or the
     /// vCenter is unreachable.
-    async fn rests(&self, tag: &str, deadline: Instant) -> Result<bool, CallError> {
+    async fn wait_until_idle(&self, tag: &str, deadline: Instant) -> Result<bool, CallError> {
         let left = self.making().get(tag).cloned();
         let task = match left {
             Some(Provisioning::Step(task)) => task,
@@ -190,10 +190,10 @@ impl VmwareAdapter {
 
     /// Handles a provisioning error. A transient error fails only this call, and the next call resumes. Any other error
     /// yields a failed machine.
-    fn unmakeable(&self, tag: &str, error: CallError) -> Result<Machine, AdapterError> {
-        let unheard = matches!(error, CallError::Down(_) | CallError::Late(_) | CallError::Forgotten(_));
+    fn on_provision_error(&self, tag: &str, error: CallError) -> Result<Machine, AdapterError> {
+        let outcome_unknown = matches!(error, CallError::Down(_) | CallError::Late(_) | CallError::Forgotten(_));
         let error = self.refusal(error);
-        if unheard || error.reason.code == ReasonCode::Busy {
+        if outcome_unknown || error.reason.code == ReasonCode::Busy {
             self.making().entry(tag.to_owned()).or_insert(Provisioning::Left);
             return Err(error);
         }

@@ -55,9 +55,9 @@ impl VmwareAdapter {
             return state;
         }
         // An event may be written after the change is visible, so keep querying until an explanation has been reported.
-        let told = self.told().get(&key).cloned();
-        match told {
-            Some(told @ RunState::Ended(_)) if told != state => told,
+        let previous = self.reported().get(&key).cloned();
+        match previous {
+            Some(previous @ RunState::Ended(_)) if previous != state => previous,
             _ => self.soap.why_off(&machine.id).await.map_or(state, lost),
         }
     }
@@ -65,11 +65,11 @@ impl VmwareAdapter {
     /// The status of a run without a machine. The run is lost if another user is known to have deleted the machine, and
     /// is otherwise forgotten. If it had already ended, the earlier result is reported instead of the loss.
     pub(super) async fn without_machine(&self, key: RunKey) -> Option<RunStatus> {
-        let was_known = self.told().contains_key(&key);
+        let was_known = self.reported().contains_key(&key);
         let why = if was_known { self.soap.why_gone(&tag_of(key)).await } else { None };
         let mut deleted = self.deleted();
-        let told = self.told().remove(&key);
-        match (told, why.map(lost)) {
+        let previous = self.reported().remove(&key);
+        match (previous, why.map(lost)) {
             (Some(first @ RunState::Ended(_)), Some(_)) => {
                 deleted.insert(key, (Instant::now(), first));
             }
@@ -102,23 +102,23 @@ impl VmwareAdapter {
         } else {
             self.explained(key, machine).await
         };
-        let mut told = self.told();
-        if told.insert(key, state.clone()).as_ref() != Some(&state) {
+        let mut reported = self.reported();
+        if reported.insert(key, state.clone()).as_ref() != Some(&state) {
             let _ = self.events.send(RunEvent { key, state: state.clone() });
         }
         Ok(RunStatus { key, state })
     }
 
-    pub(super) fn told(&self) -> MutexGuard<'_, BTreeMap<RunKey, RunState>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn reported(&self) -> MutexGuard<'_, BTreeMap<RunKey, RunState>> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn has_runs_under_way(&self) -> bool {
-        self.told().values().any(|state| !matches!(state, RunState::Ended(_)))
+    pub(super) fn has_active_runs(&self) -> bool {
+        self.reported().values().any(|state| !matches!(state, RunState::Ended(_)))
     }
 
-    pub(super) fn is_under_way(&self, key: &RunKey) -> bool {
-        self.told().get(key).is_some_and(|state| !matches!(state, RunState::Ended(_)))
+    pub(super) fn is_active(&self, key: &RunKey) -> bool {
+        self.reported().get(key).is_some_and(|state| !matches!(state, RunState::Ended(_)))
     }
 
     /// Polls all runs while any are active. Polls less often while change notifications work, since only time limits
@@ -127,11 +127,11 @@ impl VmwareAdapter {
         let mut spared = 0;
         loop {
             tokio::time::sleep(Duration::from_millis(self.config.poll_ms)).await;
-            if !self.has_runs_under_way() {
+            if !self.has_active_runs() {
                 continue;
             }
-            let told = self.hears.load(Ordering::Relaxed) && self.making().is_empty();
-            if told && spared < POLLS_SKIPPED {
+            let can_skip = self.notifications_work.load(Ordering::Relaxed) && self.making().is_empty();
+            if can_skip && spared < POLLS_SKIPPED {
                 spared += 1;
                 continue;
             }

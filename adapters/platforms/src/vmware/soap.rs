@@ -96,8 +96,8 @@ impl Soap {
 
     async fn sign_in(&self) -> Result<Session, CallError> {
         let asked = r#"<RetrieveServiceContent xmlns="urn:vim25"><_this type="ServiceInstance">ServiceInstance</_this></RetrieveServiceContent>"#;
-        let (answer, _) = self.post(asked, OLDEST, None).await?;
-        let found = answer.child("returnval").ok_or_else(|| CallError::Down("no service content".to_owned()))?;
+        let (response, _) = self.post(asked, OLDEST, None).await?;
+        let found = response.child("returnval").ok_or_else(|| CallError::Down("no service content".to_owned()))?;
         let of = |name: &str| found.text_at(name).to_owned();
         let mut content = Content {
             root_folder: of("rootFolder"),
@@ -136,9 +136,9 @@ impl Soap {
                 let session = self.session(Some(&session.cookie)).await?;
                 self.post(&make(&session.content), session.action, Some(&session.cookie))
                     .await
-                    .map(|(answer, _)| answer)
+                    .map(|(response, _)| response)
             }
-            other => other.map(|(answer, _)| answer),
+            other => other.map(|(response, _)| response),
         }
     }
 
@@ -165,20 +165,20 @@ impl Soap {
             value.set_sensitive(true);
             request = request.header("cookie", value);
         }
-        let answer = request.send().await.map_err(|error| {
+        let response = request.send().await.map_err(|error| {
             let mut cause: &dyn std::error::Error = &error;
             while let Some(source) = cause.source() {
                 cause = source;
             }
             CallError::Down(format!("no response: {cause}"))
         })?;
-        let status = answer.status();
-        let set = answer.headers().get_all("set-cookie").iter().filter_map(|value| value.to_str().ok());
+        let status = response.status();
+        let set = response.headers().get_all("set-cookie").iter().filter_map(|value| value.to_str().ok());
         let cookie = set
             .filter_map(|text| text.split(';').next())
             .find(|pair| pair.starts_with("vmware_soap_session="))
             .map(|pair| Zeroizing::new(pair.to_owned()));
-        let body = read_bounded(answer, self.config.answer_bytes_max).await;
+        let body = read_bounded(response, self.config.answer_bytes_max).await;
         let body = body.map_err(|problem| CallError::Down(problem.to_string()))?;
         let text =
             String::from_utf8(body).map_err(|_| CallError::Down("the response is not valid UTF-8".to_owned()))?;
@@ -188,8 +188,8 @@ impl Soap {
         if let Some(fault) = body.child("Fault") {
             return Err(fault_of(fault));
         }
-        let answer = body.children.first().cloned();
-        Ok((answer.ok_or_else(|| CallError::Down("an empty SOAP body".to_owned()))?, cookie))
+        let response = body.children.first().cloned();
+        Ok((response.ok_or_else(|| CallError::Down("an empty SOAP body".to_owned()))?, cookie))
     }
 }
 

@@ -86,7 +86,7 @@ impl VCenter {
         let envelope = parse(request).unwrap();
         let method = &envelope.child("Body").unwrap().children[0];
         let spec = method.child("spec");
-        let said = match method.name.as_str() {
+        let response = match method.name.as_str() {
             "RetrieveServiceContent" => "<about><fullName>played</fullName></about>".to_owned(),
             "CreateContainerView" => "view".to_owned(),
             "CreateFilter" => "filter".to_owned(),
@@ -121,7 +121,7 @@ impl VCenter {
             "RetrievePropertiesEx" => self.properties(method),
             _ => return String::new(),
         };
-        format!("<returnval>{said}</returnval>")
+        format!("<returnval>{response}</returnval>")
     }
 
     fn properties(&self, method: &Element) -> String {
@@ -172,8 +172,8 @@ async fn serve(listener: TcpListener, vcenter: Arc<Mutex<VCenter>>) {
         if request.is_empty() {
             continue;
         }
-        let said = vcenter.lock().unwrap().answer(&request);
-        let body = format!("<Envelope><Body><Response>{said}</Response></Body></Envelope>");
+        let response = vcenter.lock().unwrap().answer(&request);
+        let body = format!("<Envelope><Body><Response>{response}</Response></Body></Envelope>");
         let head =
             "HTTP/1.1 200 OK\r\nconnection: close\r\nset-cookie: vmware_soap_session=1; Path=/\r\ncontent-length: ";
         stream.write_all(format!("{head}{}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
@@ -285,10 +285,10 @@ async fn run_with_an_externally_deleted_machine_stops_being_polled() {
     vcenter.lock().unwrap().cloned = true;
     assert_eq!(adapter.status(key).await.unwrap().map(|run| run.state), Some(RunState::Running));
     assert_eq!(adapter.list().await.unwrap().len(), 1);
-    assert!(adapter.has_runs_under_way());
+    assert!(adapter.has_active_runs());
     vcenter.lock().unwrap().deleted = true;
     assert_eq!(adapter.list().await.unwrap().len(), 0);
-    assert!(!adapter.has_runs_under_way());
+    assert!(!adapter.has_active_runs());
 }
 
 #[tokio::test]

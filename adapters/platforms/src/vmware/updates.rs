@@ -42,11 +42,11 @@ struct FilterState {
 
 impl FilterState {
     /// Applies a response and returns the runs whose machines changed. A response without changes is empty.
-    fn take(&mut self, answer: &Element) -> Vec<RunKey> {
-        let Some(told) = answer.child("returnval") else { return Vec::new() };
-        told.text_at("version").clone_into(&mut self.version);
+    fn take(&mut self, response: &Element) -> Vec<RunKey> {
+        let Some(update_set) = response.child("returnval") else { return Vec::new() };
+        update_set.text_at("version").clone_into(&mut self.version);
         let mut changed = Vec::new();
-        for update in told.all("filterSet").flat_map(|filter| filter.all("objectSet")) {
+        for update in update_set.all("filterSet").flat_map(|filter| filter.all("objectSet")) {
             let id = update.text_at("obj");
             let name = update.all("changeSet").find(|change| change.text_at("name") == "name");
             if let Some(key) = name.and_then(|name| parse_tag(name.text_at("val"))) {
@@ -64,7 +64,7 @@ impl VmwareAdapter {
     pub(super) async fn follow(self: Arc<Self>) {
         loop {
             tokio::time::sleep(Duration::from_millis(self.config.poll_ms)).await;
-            if self.has_runs_under_way()
+            if self.has_active_runs()
                 && let Err(error) = self.listen().await
             {
                 let error = self.refusal(error);
@@ -75,8 +75,8 @@ impl VmwareAdapter {
 
     async fn listen(&self) -> Result<(), CallError> {
         let made = self.soap.call(filter).await?;
-        let heard = self.hear().await;
-        self.hears.store(false, Ordering::Relaxed);
+        let result = self.receive_updates().await;
+        self.notifications_work.store(false, Ordering::Relaxed);
         // Otherwise the filter would last as long as the session.
         let filter = escaped(made.text_at("returnval"));
         let _ = self
@@ -87,23 +87,23 @@ impl VmwareAdapter {
                 )
             })
             .await;
-        heard
+        result
     }
 
-    async fn hear(&self) -> Result<(), CallError> {
+    async fn receive_updates(&self) -> Result<(), CallError> {
         // Stay well below the request timeout.
         let seconds = (self.config.request_ms / 2000).max(1);
-        let mut heard = FilterState::default();
-        while self.has_runs_under_way() {
-            let answer = self.soap.call(|content| wait(content, &heard.version, seconds)).await?;
-            let changed = heard.take(&answer);
-            if heard.version.is_empty() {
+        let mut state = FilterState::default();
+        while self.has_active_runs() {
+            let response = self.soap.call(|content| wait(content, &state.version, seconds)).await?;
+            let changed = state.take(&response);
+            if state.version.is_empty() {
                 // The session was replaced, and the new one has no filter.
                 return Err(CallError::Down("the update filter returned no machines".to_owned()));
             }
-            self.hears.store(true, Ordering::Relaxed);
+            self.notifications_work.store(true, Ordering::Relaxed);
             for key in changed {
-                if self.is_under_way(&key)
+                if self.is_active(&key)
                     && let Err(error) = self.status(key).await
                 {
                     tracing::debug!(task = %key.task, %error, "failed to refresh a run whose machine changed");
@@ -133,16 +133,16 @@ mod tests {
     fn changes_to_run_machines_are_reported_until_deletion() {
         let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
         let key = RunKey { task: TaskId([9; 16]), fence };
-        let mut heard = FilterState::default();
-        assert!(heard.take(&answer(1, "enter", "vm-1", ("name", "somebody's"))).is_empty());
-        assert_eq!(heard.take(&answer(2, "enter", "vm-2", ("name", tag_of(key).as_str()))), [key]);
+        let mut state = FilterState::default();
+        assert!(state.take(&answer(1, "enter", "vm-1", ("name", "somebody's"))).is_empty());
+        assert_eq!(state.take(&answer(2, "enter", "vm-2", ("name", tag_of(key).as_str()))), [key]);
         let power = ("runtime.powerState", "poweredOff");
-        assert!(heard.take(&answer(3, "modify", "vm-1", power)).is_empty());
-        assert_eq!(heard.take(&answer(4, "modify", "vm-2", power)), [key]);
+        assert!(state.take(&answer(3, "modify", "vm-1", power)).is_empty());
+        assert_eq!(state.take(&answer(4, "modify", "vm-2", power)), [key]);
         // The long poll timed out without changes.
-        assert!(heard.take(&parse("<a/>").unwrap()).is_empty());
-        assert_eq!(heard.version, "4");
-        assert_eq!(heard.take(&answer(5, "leave", "vm-2", power)), [key]);
-        assert!(heard.take(&answer(6, "modify", "vm-2", power)).is_empty());
+        assert!(state.take(&parse("<a/>").unwrap()).is_empty());
+        assert_eq!(state.version, "4");
+        assert_eq!(state.take(&answer(5, "leave", "vm-2", power)), [key]);
+        assert!(state.take(&answer(6, "modify", "vm-2", power)).is_empty());
     }
 }

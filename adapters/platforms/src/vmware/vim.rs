@@ -35,8 +35,8 @@ impl Object {
     }
 }
 
-fn objects_of(answer: &Element) -> (Vec<Object>, Option<String>) {
-    let Some(result) = answer.child("returnval") else { return (Vec::new(), None) };
+fn objects_of(response: &Element) -> (Vec<Object>, Option<String>) {
+    let Some(result) = response.child("returnval") else { return (Vec::new(), None) };
     let object = |element: &Element| Object {
         id: element.text_at("obj").to_owned(),
         properties: element
@@ -90,7 +90,7 @@ impl Soap {
     }
 
     async fn pages<T>(&self, view: &str, paths: &str, keep: fn(Object) -> T) -> Result<Vec<T>, CallError> {
-        let mut answer = self
+        let mut response = self
             .call(|content| {
                 format!(
                     r#"<RetrievePropertiesEx xmlns="urn:vim25"><_this type="PropertyCollector">{}</_this><specSet>{paths}<objectSet><obj type="ContainerView">{view}</obj><skip>true</skip><selectSet xsi:type="TraversalSpec"><name>view</name><type>ContainerView</type><path>view</path><skip>false</skip></selectSet></objectSet></specSet><options><maxObjects>{PAGE}</maxObjects></options></RetrievePropertiesEx>"#,
@@ -100,13 +100,13 @@ impl Soap {
             .await?;
         let mut all = Vec::new();
         loop {
-            let (objects, token) = objects_of(&answer);
+            let (objects, token) = objects_of(&response);
             all.extend(objects.into_iter().map(keep));
             let Some(token) = token else { return Ok(all) };
             if all.len() > OBJECTS_MAX {
                 return Err(CallError::Down(format!("the list has more than {OBJECTS_MAX} objects")));
             }
-            answer = self
+            response = self
                 .call(|content| {
                     format!(
                         r#"<ContinueRetrievePropertiesEx xmlns="urn:vim25"><_this type="PropertyCollector">{}</_this><token>{}</token></ContinueRetrievePropertiesEx>"#,
@@ -121,7 +121,7 @@ impl Soap {
     /// Fetches properties of one object. Returns `None` if it no longer exists.
     pub(super) async fn one(&self, kind: &str, id: &str, properties: &[&str]) -> Result<Option<Object>, CallError> {
         let paths = paths(kind, properties);
-        let answer = self
+        let response = self
             .call(|content| {
                 format!(
                     r#"<RetrievePropertiesEx xmlns="urn:vim25"><_this type="PropertyCollector">{}</_this><specSet>{paths}<objectSet><obj type="{kind}">{}</obj></objectSet></specSet><options/></RetrievePropertiesEx>"#,
@@ -130,8 +130,8 @@ impl Soap {
                 )
             })
             .await;
-        match answer {
-            Ok(answer) => Ok(objects_of(&answer).0.into_iter().next()),
+        match response {
+            Ok(response) => Ok(objects_of(&response).0.into_iter().next()),
             Err(error) if error.is("ManagedObjectNotFound") => Ok(None),
             Err(error) => Err(error),
         }
@@ -139,7 +139,7 @@ impl Soap {
 
     /// The machine with this instance UUID.
     pub(super) async fn by_uuid(&self, uuid: &str) -> Result<Option<String>, CallError> {
-        let answer = self
+        let response = self
             .call(|content| {
                 format!(
                     r#"<FindByUuid xmlns="urn:vim25"><_this type="SearchIndex">{}</_this><uuid>{uuid}</uuid><vmSearch>true</vmSearch><instanceUuid>true</instanceUuid></FindByUuid>"#,
@@ -147,12 +147,12 @@ impl Soap {
                 )
             })
             .await?;
-        Ok(answer.child("returnval").map(|found| found.text.clone()))
+        Ok(response.child("returnval").map(|found| found.text.clone()))
     }
 
     /// The customisation specification with this name.
     pub(super) async fn customization(&self, name: &str) -> Result<Option<Element>, CallError> {
-        let answer = self
+        let response = self
             .call(|content| {
                 format!(
                     r#"<GetCustomizationSpec xmlns="urn:vim25"><_this type="CustomizationSpecManager">{}</_this><name>{}</name></GetCustomizationSpec>"#,
@@ -161,9 +161,9 @@ impl Soap {
                 )
             })
             .await;
-        match answer {
+        match response {
             Err(error) if error.is("NotFound") => Ok(None),
-            answer => Ok(answer?.child("returnval").and_then(|item| item.child("spec")).cloned()),
+            response => Ok(response?.child("returnval").and_then(|item| item.child("spec")).cloned()),
         }
     }
 
@@ -182,12 +182,12 @@ impl Soap {
     /// Calls a machine method that starts a task, and returns the task's ID.
     pub(super) async fn begin(&self, method: &str, machine: &str, arguments: &str) -> Result<String, CallError> {
         let machine = escaped(machine);
-        let answer = self
+        let response = self
             .call(|_| {
                 format!(r#"<{method} xmlns="urn:vim25"><_this type="VirtualMachine">{machine}</_this>{arguments}</{method}>"#)
             })
             .await?;
-        Ok(answer.text_at("returnval").to_owned())
+        Ok(response.text_at("returnval").to_owned())
     }
 
     /// Requests cancellation of a task.
