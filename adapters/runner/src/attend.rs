@@ -38,8 +38,8 @@ pub(super) struct GatewayService(pub Arc<Inner>);
 
 type Sender = mpsc::Sender<Result<proto::DeskSays, Status>>;
 
-fn say(says: ToRunner) -> Result<proto::DeskSays, Status> {
-    Ok(proto::DeskSays { says: Some(says) })
+fn to_message(message: ToRunner) -> Result<proto::DeskSays, Status> {
+    Ok(proto::DeskSays { says: Some(message) })
 }
 
 #[tonic::async_trait]
@@ -53,8 +53,8 @@ impl proto::run_desk_server::RunDesk for GatewayService {
         let given =
             request.metadata().get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let given = given.ok_or_else(|| Status::unauthenticated("expected a bearer token"))?.to_owned();
-        let mut says = request.into_inner();
-        let first = tokio::time::timeout(HELLO_WITHIN, says.message())
+        let mut inbound = request.into_inner();
+        let first = tokio::time::timeout(HELLO_WITHIN, inbound.message())
             .await
             .map_err(|_| Status::deadline_exceeded("expected Hello within 10 s"))??;
         let Some(FromRunner::Hello(hello)) = first.and_then(|first| first.says) else {
@@ -76,22 +76,22 @@ impl proto::run_desk_server::RunDesk for GatewayService {
         let (sender, receiver) = mpsc::channel(QUEUE);
         match self.0.attach(&key, &hello, number) {
             Ok(attendance) => {
-                let connection = Connection { desk: Arc::clone(&self.0), key, number, sender, hello };
-                tokio::spawn(connection.serve(says, attendance));
+                let connection = Connection { gateway: Arc::clone(&self.0), key, number, sender, hello };
+                tokio::spawn(connection.serve(inbound, attendance));
             }
             Err(why) => {
-                let _ = sender.try_send(say(ToRunner::NotWanted(proto::NotWanted { why: why.to_owned() })));
+                let _ = sender.try_send(to_message(ToRunner::NotWanted(proto::NotWanted { why: why.to_owned() })));
             }
         }
-        let answers = futures::stream::unfold(receiver, |mut receiver| async move {
-            receiver.recv().await.map(|answer| (answer, receiver))
+        let outbound = futures::stream::unfold(receiver, |mut receiver| async move {
+            receiver.recv().await.map(|message| (message, receiver))
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(outbound)))
     }
 }
 
 struct Connection {
-    desk: Arc<Inner>,
+    gateway: Arc<Inner>,
     key: RunKey,
     number: u64,
     sender: Sender,
@@ -100,10 +100,10 @@ struct Connection {
 }
 
 impl Connection {
-    async fn serve(self, says: Streaming<proto::RunnerSays>, attendance: Attachment) {
-        let stop = self.desk.stop.clone();
+    async fn serve(self, inbound: Streaming<proto::RunnerSays>, attendance: Attachment) {
+        let stop = self.gateway.stop.clone();
         let why = tokio::select! {
-            ended = self.talk(says, attendance) => ended.err(),
+            ended = self.exchange(inbound, attendance) => ended.err(),
             () = stop.cancelled() => Some(Status::unavailable("the node is shutting down")),
             () = self.sender.closed() => None,
         };
@@ -111,21 +111,25 @@ impl Connection {
             tracing::debug!(run = %self.key.task, status = status.message(), "closing runner connection");
             let _ = self.sender.try_send(Err(status));
         }
-        self.desk.detach(&self.key, self.number);
+        self.gateway.detach(&self.key, self.number);
     }
 
-    async fn tell(&self, says: ToRunner) -> Result<(), Status> {
-        self.sender.send(say(says)).await.map_err(|_| Status::cancelled("the runner is gone"))
+    async fn send(&self, message: ToRunner) -> Result<(), Status> {
+        self.sender.send(to_message(message)).await.map_err(|_| Status::cancelled("the runner is gone"))
     }
 
-    async fn talk(&self, mut says: Streaming<proto::RunnerSays>, mut attendance: Attachment) -> Result<(), Status> {
+    async fn exchange(
+        &self,
+        mut inbound: Streaming<proto::RunnerSays>,
+        mut attendance: Attachment,
+    ) -> Result<(), Status> {
         if !attendance.bound {
             // Persist the binding before sending the order, so that no other runner gets the command after a restart.
-            let (desk, key, hello) = (Arc::clone(&self.desk), self.key, self.hello.clone());
-            let bound = tokio::task::spawn_blocking(move || desk.bind(&key, &hello)).await;
+            let (gateway, key, hello) = (Arc::clone(&self.gateway), self.key, self.hello.clone());
+            let bound = tokio::task::spawn_blocking(move || gateway.bind(&key, &hello)).await;
             bound.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| self.disk(&error))?;
         }
-        let mut record = self.desk.folder(&self.key).record().map_err(|error| self.disk(&error))?;
+        let mut record = self.gateway.folder(&self.key).record().map_err(|error| self.disk(&error))?;
         let ranks = record.request.ranks;
         let lacks = [
             ("volumes", !self.hello.volumes && !record.request.volumes.is_empty()),
@@ -134,18 +138,18 @@ impl Connection {
         if let Some((what, _)) = lacks.iter().find(|(_, lacks)| *lacks) {
             let why = format!("the job's causeway-runner is a release without {what}: install the node's release");
             self.settle(Reason::new(ReasonCode::BackendUnsupported, why.clone())).await?;
-            return self.tell(ToRunner::NotWanted(proto::NotWanted { why })).await;
+            return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
         }
         if ranks > 1 {
             let Some(address) = self.gather(ranks, &mut attendance).await? else {
                 let why = "the run ended before all its ranks connected".to_owned();
-                return self.tell(ToRunner::NotWanted(proto::NotWanted { why })).await;
+                return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
             };
             self.number(&mut record.request, address);
         }
         let folder = self.folder();
         let outputs_kept = (0..record.request.outputs.len()).map(|index| length(&folder.output(index))).collect();
-        self.tell(ToRunner::Welcome(proto::Welcome {
+        self.send(ToRunner::Welcome(proto::Welcome {
             order: Some(self.order(&record)),
             stdout_kept: length(&folder.log(0)),
             stderr_kept: length(&folder.log(1)),
@@ -155,23 +159,23 @@ impl Connection {
         .await?;
         // Deliver any cancellation that arrived before this connection.
         attendance.control.mark_changed();
-        let mut told = Forwarded::default();
+        let mut forwarded = Forwarded::default();
         loop {
             tokio::select! {
                 changed = attendance.control.changed() => {
                     if changed.is_err() {
-                        return self.tell(ToRunner::NotWanted(proto::NotWanted { why: "the run is removed".to_owned() })).await;
+                        return self.send(ToRunner::NotWanted(proto::NotWanted { why: "the run is removed".to_owned() })).await;
                     }
-                    if self.pass_on(&mut told).await? {
+                    if self.forward_controls(&mut forwarded).await? {
                         return Ok(());
                     }
                 }
-                message = says.message() => match message?.and_then(|message| message.says) {
+                message = inbound.message() => match message?.and_then(|message| message.says) {
                     Some(FromRunner::Input(wanted)) => self.give_input(&record, &wanted).await?,
                     // Only rank 0 determines the run's state.
                     Some(FromRunner::Running(_) | FromRunner::Frozen(_)) if self.hello.rank > 0 => {}
-                    Some(FromRunner::Running(_)) => self.desk.set(&self.key, RunState::Running),
-                    Some(FromRunner::Frozen(_)) => self.desk.set(&self.key, RunState::Frozen),
+                    Some(FromRunner::Running(_)) => self.gateway.set(&self.key, RunState::Running),
+                    Some(FromRunner::Frozen(_)) => self.gateway.set(&self.key, RunState::Frozen),
                     Some(FromRunner::Log(piece)) => self.keep_log(&piece)?,
                     Some(FromRunner::Output(piece)) => match self.keep_output(&record, &piece) {
                         Err(status) if status.code() == Code::ResourceExhausted => return self.refuse_outputs().await,
@@ -179,7 +183,7 @@ impl Connection {
                     },
                     Some(FromRunner::End(end)) => {
                         self.keep_end(&record, end).await?;
-                        return self.tell(ToRunner::EndKept(proto::EndKept {})).await;
+                        return self.send(ToRunner::EndKept(proto::EndKept {})).await;
                     }
                     Some(FromRunner::Hello(_)) => return Err(Status::invalid_argument("a second Hello")),
                     None => return Ok(()),
@@ -189,7 +193,7 @@ impl Connection {
     }
 
     fn folder(&self) -> GatewayFolder {
-        self.desk.folder(&self.key).rank(self.hello.rank)
+        self.gateway.folder(&self.key).rank(self.hello.rank)
     }
 
     /// Waits until all ranks have connected. Returns rank 0's address, or `None` if the run has ended.
@@ -197,7 +201,7 @@ impl Connection {
         loop {
             // Mark before checking, so that any later change ends the wait.
             attendance.control.mark_unchanged();
-            match self.desk.gathering(&self.key) {
+            match self.gateway.gathering(&self.key) {
                 None => return Ok(None),
                 Some(Gathering::Begun { address }) => return Ok(Some(address)),
                 Some(Gathering::Waits { come, left }) if left.is_zero() => {
@@ -205,7 +209,7 @@ impl Connection {
                     self.settle(Reason::new(ReasonCode::NoCapacityNow, why)).await?;
                 }
                 Some(Gathering::Waits { left, .. }) => {
-                    self.tell(ToRunner::Wait(proto::Wait {})).await?;
+                    self.send(ToRunner::Wait(proto::Wait {})).await?;
                     // Removing the run closes this channel, and the next iteration finds the run gone.
                     let _ = tokio::time::timeout(left.min(WAIT_INTERVAL), attendance.control.changed()).await;
                 }
@@ -227,31 +231,31 @@ impl Connection {
     }
 
     /// Forwards new cancellations and renewals to the runner. Returns `true` if the run ended without this runner.
-    async fn pass_on(&self, told: &mut Forwarded) -> Result<bool, Status> {
-        let (ended, cancel, renewed) = match lock(&self.desk.runs).get(&self.key) {
+    async fn forward_controls(&self, forwarded: &mut Forwarded) -> Result<bool, Status> {
+        let (ended, cancel, renewed) = match lock(&self.gateway.runs).get(&self.key) {
             Some(run) => (matches!(run.state, RunState::Ended(_)), run.cancel, run.renewed),
             None => (true, None, None),
         };
         if ended {
             let why = "the run has ended without its runner".to_owned();
-            self.tell(ToRunner::NotWanted(proto::NotWanted { why })).await?;
+            self.send(ToRunner::NotWanted(proto::NotWanted { why })).await?;
             return Ok(true);
         }
-        if cancel.is_some() && cancel != told.cancel {
-            told.cancel = cancel;
-            self.tell(ToRunner::Cancel(proto::Cancel { grace_ms: cancel.unwrap_or(0) })).await?;
+        if cancel.is_some() && cancel != forwarded.cancel {
+            forwarded.cancel = cancel;
+            self.send(ToRunner::Cancel(proto::Cancel { grace_ms: cancel.unwrap_or(0) })).await?;
         }
         if let Some((at, ttl_ms)) = renewed
-            && told.renewed != Some(at)
+            && forwarded.renewed != Some(at)
         {
-            told.renewed = Some(at);
-            self.tell(ToRunner::Renew(proto::Renew { ttl_ms })).await?;
+            forwarded.renewed = Some(at);
+            self.send(ToRunner::Renew(proto::Renew { ttl_ms })).await?;
         }
         Ok(false)
     }
 
     fn order(&self, record: &GatewayRecord) -> proto::Order {
-        let (request, config) = (&record.request, &self.desk.config);
+        let (request, config) = (&record.request, &self.gateway.config);
         let mut env: BTreeMap<String, String> = request.env.clone();
         env.insert("CAUSEWAY_TASK".to_owned(), request.key.task.to_string());
         env.insert("CAUSEWAY_FENCE".to_owned(), request.key.fence.to_string());
@@ -289,8 +293,8 @@ impl Connection {
 
     /// Ends the run without a result from its runner.
     async fn settle(&self, reason: Reason) -> Result<(), Status> {
-        let (desk, key) = (Arc::clone(&self.desk), self.key);
-        let written = tokio::task::spawn_blocking(move || desk.end(&key, without_program(reason))).await;
+        let (gateway, key) = (Arc::clone(&self.gateway), self.key);
+        let written = tokio::task::spawn_blocking(move || gateway.end(&key, without_program(reason))).await;
         written.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| unwritable(&error))
     }
 
@@ -305,7 +309,7 @@ impl Connection {
             let read = io::Read::by_ref(&mut file).take(PIECE_BYTES_MAX as u64).read_to_end(&mut bytes);
             let read = read.map_err(|error| self.disk(&error))?;
             let last = read < PIECE_BYTES_MAX;
-            self.tell(ToRunner::Input(proto::InputPiece { index: wanted.index, offset, bytes, last })).await?;
+            self.send(ToRunner::Input(proto::InputPiece { index: wanted.index, offset, bytes, last })).await?;
             offset += read as u64;
             if last {
                 return Ok(());
@@ -319,12 +323,14 @@ impl Connection {
             2 => 1,
             _ => return Err(Status::invalid_argument("log.stream: expected 1 or 2")),
         };
-        let bytes_max = self.desk.config.log_bytes_max + CUT_LINE_BYTES;
+        let bytes_max = self.gateway.config.log_bytes_max + CUT_LINE_BYTES;
         // An ended gang's logs are read as one concatenated stream, so none may grow after the end.
-        let gang =
-            lock(&self.desk.runs).get(&self.key).filter(|run| !run.gang.is_one()).map(|run| Arc::clone(&run.writing));
+        let gang = lock(&self.gateway.runs)
+            .get(&self.key)
+            .filter(|run| !run.gang.is_one())
+            .map(|run| Arc::clone(&run.writing));
         let _not_now = gang.as_ref().map(|writing| lock(writing));
-        if gang.is_some() && self.desk.gathering(&self.key).is_none() {
+        if gang.is_some() && self.gateway.gathering(&self.key).is_none() {
             return Err(Status::cancelled("the run has ended"));
         }
         self.keep(&self.folder().log(which), piece.offset, &piece.bytes, bytes_max).map(drop)
@@ -340,8 +346,8 @@ impl Connection {
             .filter(|other| *other != index)
             .map(|other| length(&folder.output(other)))
             .sum();
-        let room = self.desk.config.output_bytes_max.saturating_sub(others);
-        self.keep(&folder.output(index), piece.offset, &piece.bytes, room).map(drop)
+        let remaining = self.gateway.config.output_bytes_max.saturating_sub(others);
+        self.keep(&folder.output(index), piece.offset, &piece.bytes, remaining).map(drop)
     }
 
     fn keep(&self, path: &Path, offset: u64, bytes: &[u8], bytes_max: u64) -> Result<u64, Status> {
@@ -357,32 +363,32 @@ impl Connection {
 
     /// Ends the run because its outputs exceed the gateway's limit; a retry would not help.
     async fn refuse_outputs(&self) -> Result<(), Status> {
-        let why = format!("outputs: more than {} bytes in all", self.desk.config.output_bytes_max);
+        let why = format!("outputs: more than {} bytes in all", self.gateway.config.output_bytes_max);
         let end = without_program(Reason::new(ReasonCode::OutputMissing, why.clone()));
-        let (desk, key) = (Arc::clone(&self.desk), self.key);
-        let ended = tokio::task::spawn_blocking(move || desk.end(&key, end)).await;
+        let (gateway, key) = (Arc::clone(&self.gateway), self.key);
+        let ended = tokio::task::spawn_blocking(move || gateway.end(&key, end)).await;
         ended.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| self.disk(&error))?;
-        self.tell(ToRunner::NotWanted(proto::NotWanted { why })).await
+        self.send(ToRunner::NotWanted(proto::NotWanted { why })).await
     }
 
     async fn keep_end(&self, record: &GatewayRecord, mut end: proto::End) -> Result<(), Status> {
         name_once(&mut end.outputs);
-        let (desk, key, record) = (Arc::clone(&self.desk), self.key, record.clone());
+        let (gateway, key, record) = (Arc::clone(&self.gateway), self.key, record.clone());
         let (rank, folder) = (self.hello.rank, self.folder());
         let kept = tokio::task::spawn_blocking(move || {
             let mut outputs = Vec::with_capacity(end.outputs.len());
-            for said in &end.outputs {
+            for reported in &end.outputs {
                 let wrong =
                     || Status::invalid_argument("end.outputs: expected outputs of the order, with 32 bytes of digest");
-                let output = record.request.outputs.get(said.index as usize).ok_or_else(wrong)?;
-                let digest = ContentDigest(said.digest.as_slice().try_into().map_err(|_| wrong())?);
-                let source = folder.output(said.index as usize);
-                if said.size_bytes == 0 {
+                let output = record.request.outputs.get(reported.index as usize).ok_or_else(wrong)?;
+                let digest = ContentDigest(reported.digest.as_slice().try_into().map_err(|_| wrong())?);
+                let source = folder.output(reported.index as usize);
+                if reported.size_bytes == 0 {
                     // No piece is sent for an empty output.
                     std::fs::File::create(&source).map_err(|error| unwritable(&error))?;
                 }
                 let (found, size_bytes) = hash(&source).map_err(|error| unwritable(&error))?;
-                if found != digest || size_bytes != said.size_bytes {
+                if found != digest || size_bytes != reported.size_bytes {
                     // The runner resends the output from offset 0.
                     let _ = std::fs::remove_file(&source);
                     return Err(Status::data_loss(format!(
@@ -393,7 +399,7 @@ impl Connection {
                 outputs.push(OutputFound { path: output.path.clone(), source, digest, size_bytes });
             }
             let end = checked_end(&end, &record, outputs)?;
-            desk.end_rank(&key, rank, end).map_err(|error| unwritable(&error))
+            gateway.end_rank(&key, rank, end).map_err(|error| unwritable(&error))
         });
         kept.await.map_err(|error| Status::internal(error.to_string()))?
     }

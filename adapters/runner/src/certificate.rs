@@ -73,21 +73,21 @@ impl Certificate {
 
     /// Polls for renewals until `stop`.
     pub async fn follow(self: Arc<Self>, stop: CancellationToken) {
-        let mut told = String::new();
+        let mut last_logged = String::new();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
-            let trouble = self.renew().await.err().map(|error| error.to_string()).unwrap_or_default();
+            let problem = self.renew().await.err().map(|error| error.to_string()).unwrap_or_default();
             // Log a persistent error once, not on every poll.
-            if !trouble.is_empty() && trouble != told {
+            if !problem.is_empty() && problem != last_logged {
                 tracing::error!(
-                    error = trouble,
+                    error = problem,
                     "failed to reload the runner gateway certificate; keeping the old one"
                 );
             }
-            told = trouble;
+            last_logged = problem;
         }
     }
 
@@ -154,9 +154,9 @@ fn digests(pems: &[Vec<u8>; 3]) -> [ContentDigest; 3] {
 
 /// Accepts connections until the receiver is dropped.
 async fn accept(listener: TcpListener, acceptor: TlsAcceptor, sender: mpsc::Sender<TlsStream<TcpStream>>) {
-    let room = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = sender.closed() => return,

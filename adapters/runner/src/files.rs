@@ -48,7 +48,7 @@ pub(super) fn deleter() -> Sender<PathBuf> {
     sender
 }
 
-pub(super) fn throw_away(folder: &GatewayFolder, deleter: &Sender<PathBuf>) -> io::Result<()> {
+pub(super) fn discard_folder(folder: &GatewayFolder, deleter: &Sender<PathBuf>) -> io::Result<()> {
     if let Some(left) = folder.discard()? {
         // If the deleter has exited, the next start deletes it.
         let _ = deleter.send(left);
@@ -69,9 +69,9 @@ pub(super) fn load(folder: &Path, deleter: &Sender<PathBuf>) -> io::Result<BTree
         match folder.read() {
             Ok(Some(found)) => drop(runs.insert(found.key, Run::from_disk(found))),
             // Partly deleted.
-            Ok(None) => drop(throw_away(&folder, deleter)),
+            Ok(None) => drop(discard_folder(&folder, deleter)),
             // Partly created.
-            Err(error) if is_half(&error) => drop(throw_away(&folder, deleter)),
+            Err(error) if is_half(&error) => drop(discard_folder(&folder, deleter)),
             Err(error) => {
                 tracing::error!(folder = %path.display(), %error, "failed to read a runner gateway record; skipping it")
             }

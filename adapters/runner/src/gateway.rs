@@ -9,7 +9,7 @@
 use crate::attend::GatewayService;
 use crate::certificate::Certificate;
 use crate::config::{GatewayConfig, GatewayError};
-use crate::files::{deleter, load, prepare, throw_away};
+use crate::files::{deleter, discard_folder, load, prepare};
 use crate::gang::Gang;
 use crate::inner::Inner;
 use crate::logs::read_logs;
@@ -193,7 +193,7 @@ impl RunnerGateway {
         }
         // Also clean up if the run was removed meanwhile, unless a new run with this key now owns the folder.
         if is_created && !runs.contains_key(&request.key) {
-            let _ = throw_away(&folder, &self.inner.left);
+            let _ = discard_folder(&folder, &self.inner.left);
         }
         written.map_err(|error| disk(&error))
     }
@@ -322,7 +322,7 @@ impl RunnerGateway {
     /// # Errors
     /// `disk_full`.
     pub fn remove(&self, key: &RunKey) -> Result<(), AdapterError> {
-        let discard = || throw_away(&self.folder(key), &self.inner.left).map_err(|error| disk(&error));
+        let discard = || discard_folder(&self.folder(key), &self.inner.left).map_err(|error| disk(&error));
         let runs = lock(&self.inner.runs);
         if !runs.contains_key(key) {
             // The folder may hold a record that failed to load. Keep the lock so that no new run takes this key
@@ -373,22 +373,22 @@ mod tests {
     #[tokio::test]
     async fn a_second_accept_writes_the_record_if_the_first_fails() {
         let dir = tempfile::tempdir().unwrap();
-        let desk = RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap();
+        let gateway = RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap();
         let request = request_for_test();
         let first = Run::new("a".to_owned(), Gang::of(1));
         let writing = Arc::clone(&first.writing);
         let writes = lock(&writing);
-        lock(&desk.inner.runs).insert(request.key, first);
+        lock(&gateway.inner.runs).insert(request.key, first);
         std::thread::scope(|scope| {
-            let second = scope.spawn(|| desk.accept("a", &request));
+            let second = scope.spawn(|| gateway.accept("a", &request));
             // The three references belong to the run, this test and the waiting thread.
             while Arc::strong_count(&writing) < 3 && !second.is_finished() {
                 std::thread::yield_now();
             }
-            lock(&desk.inner.runs).remove(&request.key);
+            lock(&gateway.inner.runs).remove(&request.key);
             drop(writes);
             second.join().unwrap().unwrap();
         });
-        assert!(desk.folder(&request.key).record().is_ok(), "nobody wrote it down");
+        assert!(gateway.folder(&request.key).record().is_ok(), "nobody wrote it down");
     }
 }

@@ -44,7 +44,7 @@ impl Inner {
             return;
         }
         run.state = state.clone();
-        self.tell(run, *key, state);
+        self.publish(run, *key, state);
     }
 
     /// Persists the run's result unless it already has one. Syncs to disk, blocking only this run.
@@ -61,7 +61,7 @@ impl Inner {
         run.state = RunState::Ended(end);
         run.control.send_modify(|count| *count += 1);
         let state = run.state.clone();
-        self.tell(run, *key, state);
+        self.publish(run, *key, state);
         self.moved.notify_waiters();
         Ok(())
     }
@@ -89,7 +89,7 @@ impl Inner {
         Some(run.gang.gathering(Duration::from_millis(self.config.gather_ms)))
     }
 
-    fn tell(&self, run: &Run, key: RunKey, state: RunState) {
+    fn publish(&self, run: &Run, key: RunKey, state: RunState) {
         // Having no subscribers is not an error.
         let _ = self.events.send((run.adapter.clone(), RunEvent { key, state }));
     }

@@ -41,11 +41,11 @@ struct Pages {
 impl Pages {
     fn add(&mut self, source: &mut (impl Read + Seek), size: u64) -> io::Result<()> {
         let next = self.offset.saturating_add(self.bytes.len() as u64);
-        let room = (self.bytes_max - self.bytes.len()) as u64;
-        if next >= self.at && next < self.at + size && room > 0 {
+        let remaining = (self.bytes_max - self.bytes.len()) as u64;
+        if next >= self.at && next < self.at + size && remaining > 0 {
             let from = next - self.at;
             source.seek(SeekFrom::Start(from))?;
-            source.take(room.min(size - from)).read_to_end(&mut self.bytes)?;
+            source.take(remaining.min(size - from)).read_to_end(&mut self.bytes)?;
         }
         self.at += size;
         Ok(())

@@ -57,8 +57,8 @@ pub(super) struct Found {
 }
 
 impl GatewayFolder {
-    pub fn of(desk: &Path, key: &RunKey) -> Self {
-        Self(desk.join(name_of(key)))
+    pub fn of(gateway_dir: &Path, key: &RunKey) -> Self {
+        Self(gateway_dir.join(name_of(key)))
     }
 
     /// Creates the folder. It does not count as a run until its record is written; see [`is_half`].

@@ -49,13 +49,13 @@ pub(super) enum JobState {
 
 /// A handle to the started command.
 pub(super) struct Job {
-    wishes: mpsc::UnboundedSender<JobControl>,
+    control_tx: mpsc::UnboundedSender<JobControl>,
     pub order: proto::Order,
     pub logs: Vec<Spool>,
     pub work: PathBuf,
     /// Incremented whenever there is something new to report to the gateway.
     pub changed: watch::Receiver<u64>,
-    stand: watch::Receiver<JobState>,
+    state_rx: watch::Receiver<JobState>,
     end: Arc<Mutex<Option<Ended>>>,
     watching: JoinHandle<()>,
 }
@@ -73,15 +73,15 @@ impl Job {
     /// Starts the command in `folder`, whose subfolder `work` holds the inputs. If it cannot be started, the job has
     /// ended.
     pub fn start(folder: &Path, order: proto::Order, lease: Option<Duration>) -> Self {
-        let (wishes, heard) = mpsc::unbounded_channel();
-        let (told, changed) = watch::channel(0_u64);
-        let told = Arc::new(told);
-        let (standing, stand) = watch::channel(JobState::Running);
+        let (control_tx, control_rx) = mpsc::unbounded_channel();
+        let (changes, changed) = watch::channel(0_u64);
+        let changes = Arc::new(changes);
+        let (state_tx, state_rx) = watch::channel(JobState::Running);
         let end = Arc::new(Mutex::new(None));
         let work = folder.join("work");
         let started = Instant::now();
         let mut logs = Vec::new();
-        let watching = match launch(folder, &order, &told) {
+        let watching = match launch(folder, &order, &changes) {
             Ok((child, spools, pumps)) => {
                 logs = spools;
                 let lease = lease.unwrap_or(Duration::from_millis(order.lease_ttl_ms));
@@ -91,9 +91,9 @@ impl Job {
                     order: order.clone(),
                     work: work.clone(),
                     started,
-                    heard,
-                    standing,
-                    told,
+                    control_rx,
+                    state_tx,
+                    changes,
                     end: Arc::clone(&end),
                     lease_until: started.checked_add(lease),
                     kill_at: None,
@@ -105,39 +105,39 @@ impl Job {
             Err(error) => {
                 let program = order.command.first().cloned().unwrap_or_default();
                 let reason = Reason::new(ReasonCode::StartFailed, format!("{program}: {error}"));
-                finish(&end, &standing, &told, end_of(None, Some(reason), started, Vec::new()), false);
+                finish(&end, &state_tx, &changes, end_of(None, Some(reason), started, Vec::new()), false);
                 tokio::spawn(async {})
             }
         };
-        Self { wishes, order, logs, work, changed, stand, end, watching }
+        Self { control_tx, order, logs, work, changed, state_rx, end, watching }
     }
 
     /// A job that ended before its command began.
     pub fn never(order: proto::Order, reason: Reason) -> Self {
-        let (wishes, _) = mpsc::unbounded_channel();
-        let (told, changed) = watch::channel(0_u64);
-        let (standing, stand) = watch::channel(JobState::Running);
+        let (control_tx, _) = mpsc::unbounded_channel();
+        let (changes, changed) = watch::channel(0_u64);
+        let (state_tx, state_rx) = watch::channel(JobState::Running);
         let end = Arc::new(Mutex::new(None));
-        finish(&end, &standing, &told, end_of(None, Some(reason), Instant::now(), Vec::new()), false);
+        finish(&end, &state_tx, &changes, end_of(None, Some(reason), Instant::now(), Vec::new()), false);
         Self {
-            wishes,
+            control_tx,
             order,
             logs: Vec::new(),
             work: PathBuf::new(),
             changed,
-            stand,
+            state_rx,
             end,
             watching: tokio::spawn(async {}),
         }
     }
 
-    pub fn wish(&self, wish: JobControl) {
+    pub fn control(&self, control: JobControl) {
         // The receiver is gone once the job has ended.
-        let _ = self.wishes.send(wish);
+        let _ = self.control_tx.send(control);
     }
 
-    pub fn stand(&self) -> JobState {
-        *self.stand.borrow()
+    pub fn state(&self) -> JobState {
+        *self.state_rx.borrow()
     }
 
     pub fn end(&self) -> Option<Ended> {
@@ -154,7 +154,7 @@ impl Job {
 
     /// Kills the command.
     pub async fn abandon(self) {
-        self.wish(JobControl::Abandon);
+        self.control(JobControl::Abandon);
         let _ = self.watching.await;
     }
 
@@ -171,7 +171,7 @@ impl Job {
 
 type Launched = (Child, Vec<Spool>, Vec<JoinHandle<()>>);
 
-fn launch(folder: &Path, order: &proto::Order, told: &Arc<watch::Sender<u64>>) -> std::io::Result<Launched> {
+fn launch(folder: &Path, order: &proto::Order, changes: &Arc<watch::Sender<u64>>) -> std::io::Result<Launched> {
     let (work, tmp) = (folder.join("work"), folder.join("tmp"));
     std::fs::create_dir_all(&tmp)?;
     let program = order.command.first().filter(|program| !program.is_empty());
@@ -206,8 +206,8 @@ fn launch(folder: &Path, order: &proto::Order, told: &Arc<watch::Sender<u64>>) -
         .spawn()?;
     let missing = || std::io::Error::other("no pipe");
     let (out, err) = (child.stdout.take().ok_or_else(missing)?, child.stderr.take().ok_or_else(missing)?);
-    let (out, out_pump) = Spool::start(folder.join("stdout"), order.log_bytes_max, out, Arc::clone(told));
-    let (err, err_pump) = Spool::start(folder.join("stderr"), order.log_bytes_max, err, Arc::clone(told));
+    let (out, out_pump) = Spool::start(folder.join("stdout"), order.log_bytes_max, out, Arc::clone(changes));
+    let (err, err_pump) = Spool::start(folder.join("stderr"), order.log_bytes_max, err, Arc::clone(changes));
     Ok((child, vec![out, err], vec![out_pump, err_pump]))
 }
 
@@ -217,9 +217,9 @@ struct Watcher {
     order: proto::Order,
     work: PathBuf,
     started: Instant,
-    heard: mpsc::UnboundedReceiver<JobControl>,
-    standing: watch::Sender<JobState>,
-    told: Arc<watch::Sender<u64>>,
+    control_rx: mpsc::UnboundedReceiver<JobControl>,
+    state_tx: watch::Sender<JobState>,
+    changes: Arc<watch::Sender<u64>>,
     end: Arc<Mutex<Option<Ended>>>,
     /// `None` for never.
     lease_until: Option<Instant>,
@@ -253,12 +253,12 @@ impl Watcher {
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let limit = limit.filter(|_| self.kill_at.is_none());
-            let look = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
-            let next = [lease, limit, self.kill_at, look].into_iter().flatten().min();
+            let memory_poll = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
+            let next = [lease, limit, self.kill_at, memory_poll].into_iter().flatten().min();
             let next = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
             tokio::select! {
                 status = self.child.wait() => break status.ok(),
-                wish = self.heard.recv() => self.heed(wish.unwrap_or(JobControl::Abandon)),
+                control = self.control_rx.recv() => self.apply_control(control.unwrap_or(JobControl::Abandon)),
                 () = tokio::time::sleep_until(next.into()) => self.judge(limit),
                 true = asked_to_end(terminate.as_mut()) => {
                     self.by_platform = true;
@@ -277,20 +277,20 @@ impl Watcher {
         let starved = status.is_none_or(|status| !status.success()) && super::memory::oom_kills() > kills_before;
         let starved = starved.then(|| Reason::new(ReasonCode::Oom, "the platform's limit"));
         let reason = self.cause.clone().or(starved).or_else(|| reason_of(status, &missing));
-        finish(&self.end, &self.standing, &self.told, end_of(status, reason, self.started, found), self.by_platform);
+        finish(&self.end, &self.state_tx, &self.changes, end_of(status, reason, self.started, found), self.by_platform);
     }
 
     fn is_frozen(&self) -> bool {
-        *self.standing.borrow() == JobState::Frozen
+        *self.state_tx.borrow() == JobState::Frozen
     }
 
-    fn stand(&self, stand: JobState) {
-        self.standing.send_replace(stand);
-        self.told.send_modify(|count| *count += 1);
+    fn set_state(&self, state: JobState) {
+        self.state_tx.send_replace(state);
+        self.changes.send_modify(|count| *count += 1);
     }
 
-    fn heed(&mut self, wish: JobControl) {
-        match wish {
+    fn apply_control(&mut self, control: JobControl) {
+        match control {
             JobControl::Renew(ttl) => {
                 if self.kill_at.is_none() {
                     self.lease_until = Instant::now().checked_add(ttl);
@@ -316,7 +316,7 @@ impl Watcher {
             // Signal twice, in case a fork was in progress.
             pids().signal(Signal::SIGSTOP);
             pids().signal(Signal::SIGSTOP);
-            self.stand(JobState::Frozen);
+            self.set_state(JobState::Frozen);
         }
         let limit_bytes = self.order.memory_bytes;
         if limit_bytes > 0
@@ -348,7 +348,7 @@ impl Watcher {
     fn thaw(&self) {
         if self.is_frozen() {
             pids().signal(Signal::SIGCONT);
-            self.stand(JobState::Running);
+            self.set_state(JobState::Running);
         }
     }
 }
@@ -359,7 +359,7 @@ async fn collect(work: PathBuf, wanted: Vec<proto::Output>) -> (Vec<proto::Outpu
         // Avoid spawning a blocking thread.
         return (Vec::new(), Vec::new());
     }
-    let look = move || {
+    let collect = move || {
         let wanted: Vec<RunOutput> =
             wanted.into_iter().map(|output| RunOutput { path: output.path, optional: output.optional }).collect();
         let (found, missing) = outputs::collect(&work, &wanted, u64::MAX);
@@ -371,7 +371,7 @@ async fn collect(work: PathBuf, wanted: Vec<proto::Output>) -> (Vec<proto::Outpu
         });
         (found.collect::<Vec<_>>(), missing)
     };
-    tokio::task::spawn_blocking(look).await.unwrap_or_default()
+    tokio::task::spawn_blocking(collect).await.unwrap_or_default()
 }
 
 async fn asked_to_end(terminate: Option<&mut tokio::signal::unix::Signal>) -> bool {
@@ -383,14 +383,14 @@ async fn asked_to_end(terminate: Option<&mut tokio::signal::unix::Signal>) -> bo
 
 fn finish(
     end: &Mutex<Option<Ended>>,
-    standing: &watch::Sender<JobState>,
-    told: &watch::Sender<u64>,
+    state_tx: &watch::Sender<JobState>,
+    changes: &watch::Sender<u64>,
     ended: proto::End,
     by_platform: bool,
 ) {
     *adapter_contract::sync::lock(end) = Some(Ended { end: ended, at: Instant::now(), by_platform });
-    standing.send_replace(JobState::Ended);
-    told.send_modify(|count| *count += 1);
+    state_tx.send_replace(JobState::Ended);
+    changes.send_modify(|count| *count += 1);
 }
 
 fn reason_of(status: Option<ExitStatus>, missing: &[String]) -> Option<Reason> {

@@ -6,8 +6,8 @@ use super::spool::read_piece;
 use crate::{MESSAGE_BYTES_MAX, PIECE_BYTES_MAX, RUN_PROTOCOL, proto};
 use adapter_builtin::local::folder::is_inside;
 use cpi::reason::{Reason, ReasonCode};
-use proto::desk_says::Says as FromDesk;
-use proto::runner_says::Says as ToDesk;
+use proto::desk_says::Says as FromGateway;
+use proto::runner_says::Says as ToGateway;
 use sha2::Digest as _;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -50,22 +50,23 @@ pub(super) async fn attend(setting: &Setting, job: &mut Option<Job>) -> Result<S
     let not_yet = |why: String| Lost { why, spoke: false };
     let opening = open(setting, &sender, receiver);
     let opened = tokio::time::timeout(CONNECT_WITHIN, opening).await;
-    let mut says = match opened.map_err(|_| not_yet("timed out connecting to the gateway".to_owned()))? {
-        Ok(says) => says,
+    let mut inbound = match opened.map_err(|_| not_yet("timed out connecting to the gateway".to_owned()))? {
+        Ok(inbound) => inbound,
         Err(why) => return Err(not_yet(why)),
     };
     let welcome = loop {
-        let said = tokio::time::timeout(CONNECT_WITHIN, hear(&mut says)).await;
-        match said.map_err(|_| not_yet("timed out waiting for Welcome".to_owned()))?.map_err(not_yet)? {
-            FromDesk::Welcome(welcome) => break welcome,
-            FromDesk::NotWanted(said) => return Ok(SessionEnd::NotWanted(said.why)),
+        let received = tokio::time::timeout(CONNECT_WITHIN, receive(&mut inbound)).await;
+        match received.map_err(|_| not_yet("timed out waiting for Welcome".to_owned()))?.map_err(not_yet)? {
+            FromGateway::Welcome(welcome) => break welcome,
+            FromGateway::NotWanted(refusal) => return Ok(SessionEnd::NotWanted(refusal.why)),
             // Other ranks have not connected yet.
-            FromDesk::Wait(_) => {}
+            FromGateway::Wait(_) => {}
             _ => return Err(not_yet("expected Welcome".to_owned())),
         }
     };
-    let mut session = Session { setting, sender, says, sent: [welcome.stdout_kept, welcome.stderr_kept], told: None };
-    session.go_on(welcome, job).await.map_err(|why| Lost { why, spoke: true })
+    let mut session =
+        Session { setting, sender, inbound, sent: [welcome.stdout_kept, welcome.stderr_kept], reported: None };
+    session.resume(welcome, job).await.map_err(|why| Lost { why, spoke: true })
 }
 
 async fn open(
@@ -102,7 +103,7 @@ async fn open(
         rank: setting.rank.unwrap_or(0),
         address,
     };
-    let first = proto::RunnerSays { says: Some(ToDesk::Hello(hello)) };
+    let first = proto::RunnerSays { says: Some(ToGateway::Hello(hello)) };
     sender.send(first).await.map_err(|_| "the stream is closed".to_owned())?;
     let messages = futures::stream::unfold(receiver, |mut receiver| async move {
         receiver.recv().await.map(|message| (message, receiver))
@@ -119,9 +120,9 @@ async fn open(
 }
 
 /// Returns the local address that routes to the gateway. Connecting a UDP socket sends no packet.
-async fn own_address(desk: &Uri) -> Option<String> {
-    let host = desk.host()?.trim_matches(['[', ']']);
-    let there = tokio::net::lookup_host((host, desk.port_u16().unwrap_or(443))).await.ok()?.next()?;
+async fn own_address(gateway: &Uri) -> Option<String> {
+    let host = gateway.host()?.trim_matches(['[', ']']);
+    let there = tokio::net::lookup_host((host, gateway.port_u16().unwrap_or(443))).await.ok()?.next()?;
     let any: IpAddr = if there.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = tokio::net::UdpSocket::bind((any, 0)).await.ok()?;
     socket.connect(there).await.ok()?;
@@ -139,13 +140,13 @@ fn text(status: Status) -> String {
     format!("gateway error: {:?}: {}", status.code(), status.message())
 }
 
-async fn hear(says: &mut Streaming<proto::DeskSays>) -> Result<FromDesk, String> {
+async fn receive(inbound: &mut Streaming<proto::DeskSays>) -> Result<FromGateway, String> {
     loop {
-        match says.message().await.map_err(text)? {
+        match inbound.message().await.map_err(text)? {
             Some(message) => {
                 // Ignore unknown messages from a newer gateway.
-                if let Some(says) = message.says {
-                    return Ok(says);
+                if let Some(payload) = message.says {
+                    return Ok(payload);
                 }
             }
             None => return Err("the gateway closed the stream".to_owned()),
@@ -156,24 +157,24 @@ async fn hear(says: &mut Streaming<proto::DeskSays>) -> Result<FromDesk, String>
 struct Session<'a> {
     setting: &'a Setting,
     sender: mpsc::Sender<proto::RunnerSays>,
-    says: Streaming<proto::DeskSays>,
+    inbound: Streaming<proto::DeskSays>,
     /// Bytes of the two logs that were sent.
     sent: [u64; 2],
-    told: Option<JobState>,
+    reported: Option<JobState>,
 }
 
 impl Session<'_> {
-    async fn tell(&self, says: ToDesk) -> Result<(), String> {
-        let message = proto::RunnerSays { says: Some(says) };
+    async fn send(&self, message: ToGateway) -> Result<(), String> {
+        let message = proto::RunnerSays { says: Some(message) };
         self.sender.send(message).await.map_err(|_| "the stream is closed".to_owned())
     }
 
-    async fn go_on(&mut self, welcome: proto::Welcome, job: &mut Option<Job>) -> Result<SessionEnd, String> {
+    async fn resume(&mut self, welcome: proto::Welcome, job: &mut Option<Job>) -> Result<SessionEnd, String> {
         let lease = (welcome.lease_ttl_ms > 0).then(|| Duration::from_millis(welcome.lease_ttl_ms));
         let job = match job {
             Some(job) => {
                 if let Some(lease) = lease {
-                    job.wish(JobControl::Renew(lease));
+                    job.control(JobControl::Renew(lease));
                 }
                 job
             }
@@ -204,14 +205,14 @@ impl Session<'_> {
                     let kept = welcome.outputs_kept.get(found.index as usize).copied().unwrap_or(0);
                     self.send_output(job, found, kept).await?;
                 }
-                self.tell(ToDesk::End(ended.end.clone())).await?;
+                self.send(ToGateway::End(ended.end.clone())).await?;
                 return self.until_kept().await;
             }
-            if ended.is_none() && self.told != Some(job.stand()) {
-                self.told = Some(job.stand());
-                match job.stand() {
-                    JobState::Running => self.tell(ToDesk::Running(proto::Running {})).await?,
-                    JobState::Frozen => self.tell(ToDesk::Frozen(proto::Frozen {})).await?,
+            if ended.is_none() && self.reported != Some(job.state()) {
+                self.reported = Some(job.state());
+                match job.state() {
+                    JobState::Running => self.send(ToGateway::Running(proto::Running {})).await?,
+                    JobState::Frozen => self.send(ToGateway::Frozen(proto::Frozen {})).await?,
                     JobState::Ended => {}
                 }
             }
@@ -221,11 +222,11 @@ impl Session<'_> {
                         return Err("the command's watcher is gone".to_owned());
                     }
                 }
-                said = hear(&mut self.says) => match said? {
-                    FromDesk::Renew(renew) => job.wish(JobControl::Renew(Duration::from_millis(renew.ttl_ms))),
-                    FromDesk::Cancel(cancel) => job.wish(JobControl::Cancel(Duration::from_millis(cancel.grace_ms))),
-                    FromDesk::NotWanted(said) => return Ok(SessionEnd::NotWanted(said.why)),
-                    FromDesk::Welcome(_) | FromDesk::Input(_) | FromDesk::EndKept(_) | FromDesk::Wait(_) => {}
+                received = receive(&mut self.inbound) => match received? {
+                    FromGateway::Renew(renew) => job.control(JobControl::Renew(Duration::from_millis(renew.ttl_ms))),
+                    FromGateway::Cancel(cancel) => job.control(JobControl::Cancel(Duration::from_millis(cancel.grace_ms))),
+                    FromGateway::NotWanted(received) => return Ok(SessionEnd::NotWanted(received.why)),
+                    FromGateway::Welcome(_) | FromGateway::Input(_) | FromGateway::EndKept(_) | FromGateway::Wait(_) => {}
                 },
             }
         }
@@ -242,7 +243,7 @@ impl Session<'_> {
                 }
                 let (offset, stream) = (self.sent[which], if which == 0 { 1 } else { 2 });
                 self.sent[which] += bytes.len() as u64;
-                self.tell(ToDesk::Log(proto::LogPiece { stream, offset, bytes })).await?;
+                self.send(ToGateway::Log(proto::LogPiece { stream, offset, bytes })).await?;
             }
         }
         Ok(())
@@ -261,16 +262,16 @@ impl Session<'_> {
             }
             let piece = proto::OutputPiece { index: found.index, offset, bytes };
             offset += piece.bytes.len() as u64;
-            self.tell(ToDesk::Output(piece)).await?;
+            self.send(ToGateway::Output(piece)).await?;
         }
         Ok(())
     }
 
     async fn until_kept(&mut self) -> Result<SessionEnd, String> {
         loop {
-            match hear(&mut self.says).await? {
-                FromDesk::EndKept(_) => return Ok(SessionEnd::Reported),
-                FromDesk::NotWanted(said) => return Ok(SessionEnd::NotWanted(said.why)),
+            match receive(&mut self.inbound).await? {
+                FromGateway::EndKept(_) => return Ok(SessionEnd::Reported),
+                FromGateway::NotWanted(refusal) => return Ok(SessionEnd::NotWanted(refusal.why)),
                 _ => {}
             }
         }
@@ -312,17 +313,17 @@ impl Session<'_> {
                 let mut file =
                     std::fs::File::options().create(true).append(true).mode(mode).open(&path).map_err(disk)?;
                 file.set_len(have).map_err(disk)?;
-                self.tell(ToDesk::Input(proto::InputWanted { index, offset: have })).await?;
+                self.send(ToGateway::Input(proto::InputWanted { index, offset: have })).await?;
                 loop {
-                    match hear(&mut self.says).await? {
-                        FromDesk::Input(piece) if piece.index == index => {
+                    match receive(&mut self.inbound).await? {
+                        FromGateway::Input(piece) if piece.index == index => {
                             file.write_all(&piece.bytes).map_err(disk)?;
                             if piece.last {
                                 break;
                             }
                         }
-                        FromDesk::NotWanted(said) => return Ok(Fetched::NotWanted(said.why)),
-                        FromDesk::Cancel(_) => {
+                        FromGateway::NotWanted(refusal) => return Ok(Fetched::NotWanted(refusal.why)),
+                        FromGateway::Cancel(_) => {
                             let why = Reason::new(ReasonCode::Cancelled, "before it began");
                             return Ok(Fetched::Never(why));
                         }

@@ -44,7 +44,7 @@ impl MemoryMonitor {
     }
 
     fn walk(&mut self, pids: &RunPids<'_>) {
-        let found = pids.glance();
+        let found = pids.list_quickly();
         self.walk_every = if found == self.known { (self.walk_every * 2).min(WALK_MAX) } else { WALK_MIN };
         self.known = found;
         self.walk_at = Instant::now() + self.walk_every;

@@ -22,7 +22,7 @@ impl Spool {
         changed: Arc<watch::Sender<u64>>,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         use std::io::Write as _;
-        let (told, length) = watch::channel(0_u64);
+        let (length_tx, length) = watch::channel(0_u64);
         let place = path.clone();
         let pumping = tokio::spawn(async move {
             let mut file = None;
@@ -33,8 +33,8 @@ impl Spool {
                 if cut {
                     continue;
                 }
-                let room = usize::try_from(bytes_max.saturating_sub(written)).unwrap_or(usize::MAX);
-                let mut kept = chunk[..count.min(room)].to_vec();
+                let remaining = usize::try_from(bytes_max.saturating_sub(written)).unwrap_or(usize::MAX);
+                let mut kept = chunk[..count.min(remaining)].to_vec();
                 if kept.len() < count {
                     cut = true;
                     let at = written + kept.len() as u64;
@@ -49,7 +49,7 @@ impl Spool {
                     continue;
                 }
                 written += kept.len() as u64;
-                told.send_replace(written);
+                length_tx.send_replace(written);
                 changed.send_modify(|count| *count += 1);
             }
         });
