@@ -46,7 +46,7 @@ impl KubernetesAdapter {
         config: Config,
         pools: Vec<PoolSpec>,
         built_in: Arc<Rules>,
-        book: Option<RuleLibrary>,
+        library: Option<RuleLibrary>,
     ) -> Result<Self, AdapterError> {
         let token = client::Token::default();
         if let Some(name) = &config.credential {
@@ -62,9 +62,9 @@ impl KubernetesAdapter {
         let about = client::within(client.apiserver_version()).await.map_err(meaning)?;
         let minor = about.minor.trim_end_matches(|c: char| !c.is_ascii_digit()).parse().unwrap_or(0);
         let everywhere = watching::may_see_all_pods(&client).await.map_err(meaning)?;
-        let rules = match &book {
+        let rules = match &library {
             None => Arc::clone(&built_in),
-            Some(book) => book.choose("kubernetes", &platform(minor), "").ok_or_else(|| {
+            Some(library) => library.choose("kubernetes", &platform(minor), "").ok_or_else(|| {
                 let why =
                     format!("config: rules_dir: found no usable rules for kubernetes {} and any pool", platform(minor));
                 AdapterError::fatal(ReasonCode::InvalidTask, why)
@@ -82,7 +82,7 @@ impl KubernetesAdapter {
             token,
             seen,
             problems,
-            book,
+            library,
             minor,
             version: about.git_version,
             everywhere,
@@ -90,7 +90,7 @@ impl KubernetesAdapter {
         });
         let guard = stop.clone().drop_guard();
         inner.synced().await?;
-        tokio::spawn(stop.run_until_cancelled_owned(timeouts::watch_over(Arc::clone(&inner))));
+        tokio::spawn(stop.run_until_cancelled_owned(timeouts::enforce_timeouts(Arc::clone(&inner))));
         Ok(Self { inner, _stop: guard })
     }
 
@@ -123,8 +123,8 @@ impl Adapter for KubernetesAdapter {
         if inner.config.insecure {
             notes.push("plain HTTP is allowed: insecure = true".to_owned());
         }
-        let answers = client::within(inner.client.apiserver_version()).await;
-        if let Err(error) = &answers {
+        let version = client::within(inner.client.apiserver_version()).await;
+        if let Err(error) = &version {
             notes.push(inner.meaning(error).to_string());
         }
         for (kind, why) in lock(&inner.problems).lasting(Instant::now()) {
@@ -137,7 +137,7 @@ impl Adapter for KubernetesAdapter {
             notes.push("gangs are unavailable: this API server has no Indexed Jobs".to_owned());
         }
         notes.extend(inner.inventory().notes.into_iter().take(20));
-        AdapterHealth { ready: answers.is_ok() && inner.blind().is_none(), notes }
+        AdapterHealth { ready: version.is_ok() && inner.blind().is_none(), notes }
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
@@ -153,9 +153,9 @@ impl Adapter for KubernetesAdapter {
         self.inner.submit(request, None).await
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         self.refresh();
-        self.inner.submit(request, Some(&desk)).await
+        self.inner.submit(request, Some(&ticket)).await
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -217,8 +217,8 @@ impl Adapter for KubernetesAdapter {
                     break;
                 }
                 let from = usize::try_from(offset.saturating_sub(at)).unwrap_or(usize::MAX).min(count);
-                let room = bytes_max - bytes.len();
-                let to = from.saturating_add(room).min(count);
+                let remaining = bytes_max - bytes.len();
+                let to = from.saturating_add(remaining).min(count);
                 bytes.extend_from_slice(&buffer[from..to]);
                 more |= to < count;
                 at += count as u64;
@@ -293,7 +293,7 @@ impl Adapter for KubernetesAdapter {
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
         self.refresh();
-        let (tell, told) = mpsc::channel(INVENTORY_CAPACITY);
+        let (sender, receiver) = mpsc::channel(INVENTORY_CAPACITY);
         let inner = Arc::clone(&self.inner);
         let mut drift = lock(&inner.seen).drift.subscribe();
         tokio::spawn(async move {
@@ -303,21 +303,21 @@ impl Adapter for KubernetesAdapter {
                 drift.borrow_and_update();
                 let now = inner.inventory();
                 for event in now.changes(&before) {
-                    if tell.send(event).await.is_err() {
+                    if sender.send(event).await.is_err() {
                         return;
                     }
                 }
-                if std::mem::take(&mut first) && tell.send(InventoryEvent::Synced).await.is_err() || !follow {
+                if std::mem::take(&mut first) && sender.send(InventoryEvent::Synced).await.is_err() || !follow {
                     return;
                 }
                 before = now;
                 tokio::select! {
-                    () = tell.closed() => return,
+                    () = sender.closed() => return,
                     changed = drift.changed() => if changed.is_err() { return },
                 }
                 tokio::time::sleep(INVENTORY_DEBOUNCE).await;
             }
         });
-        Ok(told)
+        Ok(receiver)
     }
 }

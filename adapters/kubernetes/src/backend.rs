@@ -70,14 +70,14 @@ impl Backend for KubernetesBackend {
         let config: Config = serde_json::from_value(config).map_err(wrong)?;
         let pools = if pools.is_empty() { vec![discovered(&config.namespace)] } else { pools };
         let built_in = Arc::new(Rules::parse(RULES).map_err(wrong)?);
-        let book = config.rules_dir.as_ref().map(|folder| {
-            let (book, problems) = RuleLibrary::open(folder);
+        let library = config.rules_dir.as_ref().map(|folder| {
+            let (library, problems) = RuleLibrary::open(folder);
             for problem in problems {
                 tracing::warn!(path = %problem.path.display(), why = problem.why, "failed to load conversion rules");
             }
-            book
+            library
         });
-        Ok(Arc::new(KubernetesAdapter::open(config, pools, built_in, book).await?))
+        Ok(Arc::new(KubernetesAdapter::open(config, pools, built_in, library).await?))
     }
 }
 

@@ -102,9 +102,9 @@ pub(super) struct ClusterCache {
     created: BTreeMap<String, (String, String)>,
     /// UIDs of Jobs without an owner annotation whose status this node has queried.
     claimed: BTreeSet<String>,
-    told: BTreeMap<RunKey, RunState>,
+    reported: BTreeMap<RunKey, RunState>,
     pub rules: Arc<Rules>,
-    said: RefCell<StateRuleCache>,
+    state_rules: RefCell<StateRuleCache>,
     events: broadcast::Sender<RunEvent>,
     /// Incremented when nodes, pods or claims change.
     pub drift: watch::Sender<u64>,
@@ -127,9 +127,9 @@ impl ClusterCache {
             ended: BTreeMap::new(),
             created: BTreeMap::new(),
             claimed: BTreeSet::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             rules,
-            said: RefCell::default(),
+            state_rules: RefCell::default(),
             events: broadcast::channel(EVENTS_CAPACITY).0,
             drift: watch::channel(0).0,
             nodes_revision: 0,
@@ -232,12 +232,12 @@ impl ClusterCache {
             Some(job) => {
                 let (key, uid) = (job.key, job.uid.clone());
                 self.named.insert(key, name.to_owned());
-                self.tell(&uid, name);
+                self.broadcast_if_changed(&uid, name);
             }
             None => {
                 if let Some(key) = self.named.iter().find(|(_, named)| *named == name).map(|(key, _)| *key) {
                     self.named.remove(&key);
-                    self.told.remove(&key);
+                    self.reported.remove(&key);
                 }
                 let there: BTreeSet<&String> = self.jobs.all.values().map(|job| &job.uid).collect();
                 self.ended.retain(|uid, _| there.contains(uid));
@@ -281,7 +281,7 @@ impl ClusterCache {
         for uid in jobs {
             let name = self.jobs.all.iter().find(|(_, job)| job.uid == uid).map(|(name, _)| name.clone());
             if let Some(name) = name {
-                self.tell(&uid, &name);
+                self.broadcast_if_changed(&uid, &name);
             }
         }
         self.drifted();
@@ -290,18 +290,18 @@ impl ClusterCache {
     /// Records why a Job's pods cannot be created.
     pub fn not_created(&mut self, name: &str, uid: &str, why: (String, String)) {
         self.created.insert(uid.to_owned(), why);
-        self.tell(uid, name);
+        self.broadcast_if_changed(uid, name);
     }
 
     /// Broadcasts the run's state if it has changed.
-    fn tell(&mut self, uid: &str, name: &str) {
+    fn broadcast_if_changed(&mut self, uid: &str, name: &str) {
         let Some(run) = self.run_named(name) else { return };
         let RunStatus { key, state } = run.status;
         if let RunState::Ended(end) = &state {
             self.ended.entry(uid.to_owned()).or_insert_with(|| end.clone());
         }
-        if self.told.get(&key) != Some(&state) {
-            self.told.insert(key, state.clone());
+        if self.reported.get(&key) != Some(&state) {
+            self.reported.insert(key, state.clone());
             let _ = self.events.send(RunEvent { key, state });
         }
     }
@@ -337,15 +337,15 @@ impl ClusterCache {
             return Some(Run { status, pending: None });
         }
         let pod = self.pod_of(job);
-        let said = self.said.borrow_mut().state(&self.rules, &source(job, pod, self.created.get(&job.uid)));
-        Some(run_of(job.key, pod, said))
+        let converted = self.state_rules.borrow_mut().state(&self.rules, &source(job, pod, self.created.get(&job.uid)));
+        Some(run_of(job.key, pod, converted))
     }
 }
 
 /// Builds a run from the output of the `state` rule.
-fn run_of(key: RunKey, pod: Option<&PodFacts>, said: Result<Value, ConvertError>) -> Run {
-    let said = match said {
-        Ok(said) => said,
+fn run_of(key: RunKey, pod: Option<&PodFacts>, converted: Result<Value, ConvertError>) -> Run {
+    let converted = match converted {
+        Ok(converted) => converted,
         Err(error) => {
             // Report the run as starting, with an error that names the missing rule.
             let pending = Some(Reason::new(ReasonCode::Internal, error.to_string()));
@@ -357,18 +357,18 @@ fn run_of(key: RunKey, pod: Option<&PodFacts>, said: Result<Value, ConvertError>
         Some(Reason::new(code, of["detail"].as_str().unwrap_or_default()))
     };
     let number = |of: &Value| of.as_i64().and_then(|number| i32::try_from(number).ok());
-    let state = match said["state"].as_str() {
+    let state = match converted["state"].as_str() {
         Some("running") => RunState::Running,
         Some("ended") => RunState::Ended(RunEnd {
-            exit_code: number(&said["exit_code"]),
-            signal: number(&said["signal"]),
-            reason: reason(&said["reason"]),
+            exit_code: number(&converted["exit_code"]),
+            signal: number(&converted["signal"]),
+            reason: reason(&converted["reason"]),
             usage: usage(pod),
             outputs: Vec::new(),
         }),
         _ => RunState::Starting,
     };
-    Run { status: RunStatus { key, state }, pending: reason(&said["pending"]) }
+    Run { status: RunStatus { key, state }, pending: reason(&converted["pending"]) }
 }
 
 /// Kubernetes reports times in whole seconds, and reports neither CPU time nor peak memory.

@@ -105,17 +105,17 @@ pub(super) async fn connect(place: &ClusterAccess, token: Token) -> Result<Clien
 async fn certificates(file: &std::path::Path) -> Result<Vec<Vec<u8>>, String> {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject as _;
-    let said = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-    let text = tokio::fs::read(file).await.map_err(|error| said(&error))?;
+    let file_error = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+    let text = tokio::fs::read(file).await.map_err(|error| file_error(&error))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let found: Vec<Vec<u8>> = found.map_err(|error| said(&error))?.iter().map(|one| one.to_vec()).collect();
-    if found.is_empty() { Err(said(&"expected certificates in PEM")) } else { Ok(found) }
+    let found: Vec<Vec<u8>> = found.map_err(|error| file_error(&error))?.iter().map(|one| one.to_vec()).collect();
+    if found.is_empty() { Err(file_error(&"expected certificates in PEM")) } else { Ok(found) }
 }
 
 /// Applies the request timeout to `call`.
 pub(super) async fn within<T>(call: impl Future<Output = Result<T, kube::Error>>) -> Result<T, kube::Error> {
     match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
-        Ok(answer) => answer,
+        Ok(response) => response,
         Err(_) => Err(kube::Error::Service("no response within 8 s".into())),
     }
 }
@@ -143,13 +143,13 @@ pub(super) fn meaning(rules: &Rules, error: &kube::Error) -> AdapterError {
         return AdapterError::passing(ReasonCode::AdapterDown, format!("the API server: {why}"));
     };
     let source = json!({ "code": refusal.code, "reason": refusal.reason, "message": refusal.message });
-    let said = match rules.convert(Direction::North, "refusal", &source) {
-        Ok(said) => said,
+    let converted = match rules.convert(Direction::North, "refusal", &source) {
+        Ok(converted) => converted,
         Err(error) => return AdapterError::fatal(ReasonCode::Internal, error.to_string()),
     };
-    let code = serde_json::from_value(said["code"].clone()).unwrap_or(ReasonCode::Internal);
+    let code = serde_json::from_value(converted["code"].clone()).unwrap_or(ReasonCode::Internal);
     AdapterError {
-        retryable: said["retryable"].as_bool().unwrap_or(false),
+        retryable: converted["retryable"].as_bool().unwrap_or(false),
         reason: Reason::new(code, format!("{} {}: {}", refusal.code, refusal.reason, refusal.message)),
     }
 }

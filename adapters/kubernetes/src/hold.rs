@@ -31,7 +31,7 @@ enum HoldStatus {
     Waits,
 }
 
-fn standing(pod: &PodFacts) -> HoldStatus {
+fn hold_status(pod: &PodFacts) -> HoldStatus {
     match &pod.unschedulable {
         _ if pod.over() || pod.deleting => HoldStatus::Leftover,
         _ if pod.node.is_some() => HoldStatus::Kept,
@@ -41,7 +41,7 @@ fn standing(pod: &PodFacts) -> HoldStatus {
 }
 
 /// Checks that some server of the class is large enough and has enough free capacity now.
-fn room(inventory: &Inventory, request: &ReserveRequest) -> Result<(), AdapterError> {
+fn check_capacity(inventory: &Inventory, request: &ReserveRequest) -> Result<(), AdapterError> {
     let mut of_class = inventory.servers.values().filter(|one| one.pool == request.pool && one.class == request.class);
     if of_class.clone().next().is_none() {
         let why = format!("class {} of pool {} currently has no nodes", request.class, request.pool);
@@ -83,7 +83,7 @@ impl Inner {
         loop {
             drift.borrow_and_update();
             match self.hold_seen(&request.key) {
-                Some(pod) => match standing(&pod) {
+                Some(pod) => match hold_status(&pod) {
                     HoldStatus::Kept => return Ok(reserved),
                     HoldStatus::Leftover => {
                         self.delete_hold(&request.key, Some(&pod)).await?;
@@ -111,7 +111,7 @@ impl Inner {
 
     async fn make_hold(&self, request: &ReserveRequest) -> Result<(), AdapterError> {
         let inventory = self.inventory();
-        room(&inventory, request)?;
+        check_capacity(&inventory, request)?;
         let rules = self.rules_for(&request.pool);
         let class = inventory.classes.get(&(request.pool.clone(), request.class.clone()));
         let pod = job::hold(request, &self.making(&rules, class, &inventory.with_chips()), &self.config.hold)?;
@@ -204,15 +204,15 @@ mod tests {
     #[test]
     fn hold_is_granted_once_scheduled_and_refused_if_unschedulable() {
         assert!(pod(json!({})).hold);
-        assert_eq!(standing(&pod(json!({}))), HoldStatus::Waits);
-        assert_eq!(standing(&pod(json!({ "spec": { "nodeName": "n" } }))), HoldStatus::Kept);
+        assert_eq!(hold_status(&pod(json!({}))), HoldStatus::Waits);
+        assert_eq!(hold_status(&pod(json!({ "spec": { "nodeName": "n" } }))), HoldStatus::Kept);
         let unschedulable = json!({ "status": { "conditions": [
             { "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/4 nodes" }] } });
-        assert_eq!(standing(&pod(unschedulable)), HoldStatus::Refused("0/4 nodes".to_owned()));
+        assert_eq!(hold_status(&pod(unschedulable)), HoldStatus::Refused("0/4 nodes".to_owned()));
         let lapsed = json!({ "spec": { "nodeName": "n" }, "status": { "phase": "Failed" } });
-        assert_eq!(standing(&pod(lapsed)), HoldStatus::Leftover);
+        assert_eq!(hold_status(&pod(lapsed)), HoldStatus::Leftover);
         let deleting =
             json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" }, "spec": { "nodeName": "n" } });
-        assert_eq!(standing(&pod(deleting)), HoldStatus::Leftover);
+        assert_eq!(hold_status(&pod(deleting)), HoldStatus::Leftover);
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Inner {
     pub token: client::Token,
     pub seen: Arc<Mutex<ClusterCache>>,
     pub problems: Problems,
-    pub book: Option<RuleLibrary>,
+    pub library: Option<RuleLibrary>,
     /// Minor version of the API server, such as `20` for 1.20.
     pub minor: u32,
     pub version: String,
@@ -78,7 +78,8 @@ impl Inner {
 
     /// The rules for creating objects in `pool`.
     pub fn rules_for(&self, pool: &str) -> Arc<Rules> {
-        let chosen = self.book.as_ref().and_then(|book| book.choose("kubernetes", &platform(self.minor), pool));
+        let chosen =
+            self.library.as_ref().and_then(|library| library.choose("kubernetes", &platform(self.minor), pool));
         chosen.unwrap_or_else(|| self.rules())
     }
 
@@ -173,11 +174,11 @@ impl Inner {
 
     /// Reloads changed rule files. An invalid file is logged and its last valid version stays in use.
     pub(super) fn reload_rules(&self) {
-        let Some(book) = &self.book else { return };
-        for problem in book.reload() {
+        let Some(library) = &self.library else { return };
+        for problem in library.reload() {
             tracing::warn!(path = %problem.path.display(), why = problem.why, "failed to load conversion rules");
         }
-        if let Some(rules) = book.choose("kubernetes", &platform(self.minor), "") {
+        if let Some(rules) = library.choose("kubernetes", &platform(self.minor), "") {
             lock(&self.seen).rules = rules;
         }
     }

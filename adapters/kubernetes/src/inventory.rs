@@ -49,24 +49,24 @@ fn devices(rules: &Rules, node: &NodeFacts, taken: &Amounts) -> Devices {
     let mut found = Devices::default();
     for (resource, total) in node.allocatable.iter().filter(|(name, total)| name.contains('/') && **total > 0) {
         let source = json!({ "resource": resource, "labels": node.labels });
-        let said = match rules.convert(Direction::North, "device", &source) {
-            Ok(said) => said,
+        let converted = match rules.convert(Direction::North, "device", &source) {
+            Ok(converted) => converted,
             Err(error) => {
                 found.notes.push(format!("{resource}: {error}"));
                 continue;
             }
         };
-        let chip: Option<ChipModel> = serde_json::from_value(said["chip"].clone()).ok();
+        let chip: Option<ChipModel> = serde_json::from_value(converted["chip"].clone()).ok();
         if chip.is_none() || found.chip.as_ref().is_some_and(|there| Some(there) != chip.as_ref()) {
             found.notes.push(format!("{resource}: ignored; only one chip model per node is supported"));
             continue;
         }
         found.chip = chip;
-        let each = said["chip_milli"].as_u64().unwrap_or(1000);
+        let each = converted["chip_milli"].as_u64().unwrap_or(1000);
         let free = total.saturating_sub(taken.get(resource).copied().unwrap_or(0));
         found.total_milli = found.total_milli.saturating_add(total.saturating_mul(each));
         found.free_milli = found.free_milli.saturating_add(free.saturating_mul(each));
-        if let Some(profile) = said["profile"].as_str() {
+        if let Some(profile) = converted["profile"].as_str() {
             let count = |of: u64| u32::try_from(of).unwrap_or(u32::MAX);
             found.parts.push(Partition {
                 profile: profile.to_owned(),
@@ -88,11 +88,11 @@ fn tolerates(toleration: &Value, taint: &str) -> bool {
     else {
         return false;
     };
-    let said = |field: &str| toleration[field].as_str().filter(|said| !said.is_empty());
-    let exists = said("operator") == Some("Exists");
-    said("effect").is_none_or(|wanted| wanted == effect)
-        && said("key").map_or(exists, |wanted| wanted == key)
-        && (exists || said("value").unwrap_or_default() == value)
+    let text_of = |field: &str| toleration[field].as_str().filter(|text_of| !text_of.is_empty());
+    let exists = text_of("operator") == Some("Exists");
+    text_of("effect").is_none_or(|wanted| wanted == effect)
+        && text_of("key").map_or(exists, |wanted| wanted == key)
+        && (exists || text_of("value").unwrap_or_default() == value)
 }
 
 /// Maps a node to its server, whether its class comes from a label, and its CPU model. Fails with a note for the
@@ -112,13 +112,14 @@ fn server(
     let source = json!({
         "ready": node.ready, "cordoned": node.cordoned, "taints": taints, "allocatable": plain, "labels": node.labels,
     });
-    let said = rules.convert(Direction::North, "node", &source).map_err(|error| format!("node {name}: {error}"))?;
+    let converted =
+        rules.convert(Direction::North, "node", &source).map_err(|error| format!("node {name}: {error}"))?;
     let devices = devices(rules, node, taken);
     let amount = |of: &Value| of.as_u64().unwrap_or(0);
     let total = Quantity {
-        cpu_milli: amount(&said["cpu_milli"]),
-        memory_bytes: amount(&said["memory_bytes"]),
-        storage_bytes: amount(&said["storage_bytes"]),
+        cpu_milli: amount(&converted["cpu_milli"]),
+        memory_bytes: amount(&converted["memory_bytes"]),
+        storage_bytes: amount(&converted["storage_bytes"]),
         chip_milli: devices.total_milli,
     };
     let left = |total: u64, resource: &str| total.saturating_sub(taken.get(resource).copied().unwrap_or(0));
@@ -129,14 +130,14 @@ fn server(
         chip_milli: devices.free_milli,
     };
     let fits = |class: &ServerClass| class.chip == devices.chip && total.fits(&class.per_server);
-    let wanted = said["pool"].as_str();
+    let wanted = converted["pool"].as_str();
     let pool = match wanted {
         Some(wanted) => pools.iter().find(|pool| pool.name == wanted),
         None if pools.len() == 1 => pools.first(),
         None => pools.iter().find(|pool| pool.classes.iter().any(fits)),
     };
     let pool = pool.ok_or_else(|| format!("node {name}: no pool matches (label causeway.network/pool)"))?;
-    let labelled = said["class"].as_str();
+    let labelled = converted["class"].as_str();
     let class = match labelled {
         Some(class) => class.to_owned(),
         None if pool.classes.is_empty() => derived(&devices, &total),
@@ -145,10 +146,10 @@ fn server(
             None => return Err(format!("node {name}: no class of pool {} matches", pool.name)),
         },
     };
-    let note = said["note"].as_str().unwrap_or_default();
-    let mut topology: Vec<String> = serde_json::from_value(said["topology"].clone()).unwrap_or_default();
+    let note = converted["note"].as_str().unwrap_or_default();
+    let mut topology: Vec<String> = serde_json::from_value(converted["topology"].clone()).unwrap_or_default();
     topology.push(name.to_owned());
-    let cpu_model = said["cpu_model"].as_str().unwrap_or_default().to_owned();
+    let cpu_model = converted["cpu_model"].as_str().unwrap_or_default().to_owned();
     let server = Server {
         id: name.to_owned(),
         pool: pool.name.clone(),
@@ -243,15 +244,15 @@ pub(super) fn take(seen: &ClusterCache, pools: &[PoolSpec], tolerations: &[Value
             "name": name, "class": claim.class, "size_bytes": claim.size_bytes, "mounted": mounted.contains(key.as_str()),
         });
         match seen.rules.convert(Direction::North, "volume", &source) {
-            Ok(said) => {
+            Ok(converted) => {
                 let text = |of: &Value| of.as_str().unwrap_or_default().to_owned();
                 let bytes = |of: &Value| of.as_u64().unwrap_or(0);
                 let volume = Volume {
-                    id: text(&said["id"]),
+                    id: text(&converted["id"]),
                     pool: pool.clone(),
-                    class: text(&said["class"]),
-                    size_bytes: bytes(&said["size_bytes"]),
-                    free_bytes: bytes(&said["free_bytes"]),
+                    class: text(&converted["class"]),
+                    size_bytes: bytes(&converted["size_bytes"]),
+                    free_bytes: bytes(&converted["free_bytes"]),
                 };
                 found.volumes.insert(name.to_owned(), volume);
             }

@@ -63,8 +63,8 @@ fn device(making: &JobContext<'_>, pool: &str, class: &str, chip_milli: u64) -> 
 
 /// The nodes that a run must avoid. Otherwise the scheduler would fill nodes that have chips with runs that need none.
 fn avoided<'a>(making: &JobContext<'a>, chip_milli: u64) -> Option<&'a [String]> {
-    let told_apart = making.class.is_some_and(|class| class.labelled || class.chip.is_some());
-    (chip_milli == 0 && !told_apart && !making.with_chips.is_empty()).then_some(making.with_chips)
+    let needs_selector = making.class.is_some_and(|class| class.labelled || class.chip.is_some());
+    (chip_milli == 0 && !needs_selector && !making.with_chips.is_empty()).then_some(making.with_chips)
 }
 
 /// Builds the placeholder pod for a reservation. Fails if the cluster cannot satisfy the request or the rules cannot
@@ -140,8 +140,8 @@ pub(super) fn job(request: &RunRequest, making: &JobContext<'_>) -> Result<Value
     env.insert("CAUSEWAY_CHIPS".to_owned(), chips(request.need.chip_milli));
     let mut command = &request.command;
     let runner;
-    if let Some((desk, program)) = making.runner {
-        env.extend(desk.variables());
+    if let Some((ticket, program)) = making.runner {
+        env.extend(ticket.variables());
         // The runner fetches the real command from the runner gateway.
         runner = vec![program.to_owned()];
         command = &runner;
@@ -230,7 +230,7 @@ fn asked(job: &Value, volumes: &[RunVolume]) -> BTreeMap<String, u64> {
 ///
 /// # Errors
 /// Names the first quota that would be exceeded. Retryable if the Job would fit the quota when nothing else uses it.
-pub(super) fn room(
+pub(super) fn check_quotas(
     job: &Value,
     volumes: &[RunVolume],
     quotas: &BTreeMap<String, QuotaFacts>,
@@ -296,22 +296,22 @@ mod tests {
                 |pairs: &[(&str, &str)]| pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
             BTreeMap::from([("q".to_owned(), QuotaFacts { hard: texts(hard), used: texts(used), scoped: false })])
         };
-        let room = |quotas: &BTreeMap<String, QuotaFacts>| super::room(&job, &[], quotas);
-        room(&quota(&[("requests.cpu", "2"), ("requests.nvidia.com/gpu", "2")], &[("requests.cpu", "500m")])).unwrap();
-        let full = room(&quota(&[("requests.cpu", "2")], &[("requests.cpu", "501m")])).unwrap_err();
+        let check = |quotas: &BTreeMap<String, QuotaFacts>| super::check_quotas(&job, &[], quotas);
+        check(&quota(&[("requests.cpu", "2"), ("requests.nvidia.com/gpu", "2")], &[("requests.cpu", "500m")])).unwrap();
+        let full = check(&quota(&[("requests.cpu", "2")], &[("requests.cpu", "501m")])).unwrap_err();
         assert!(full.retryable && full.reason.code == ReasonCode::QuotaExceeded, "{full:?}");
-        let never = room(&quota(&[("requests.nvidia.com/gpu", "1")], &[])).unwrap_err();
+        let never = check(&quota(&[("requests.nvidia.com/gpu", "1")], &[])).unwrap_err();
         assert!(!never.retryable && never.reason.detail.contains("requests.nvidia.com/gpu: 0 of 1"), "{never:?}");
-        assert!(room(&quota(&[("count/jobs.batch", "5")], &[("count/jobs.batch", "5")])).is_err());
-        room(&quota(&[("services", "0"), ("requests.storage", "0")], &[])).unwrap();
+        assert!(check(&quota(&[("count/jobs.batch", "5")], &[("count/jobs.batch", "5")])).is_err());
+        check(&quota(&[("services", "0"), ("requests.storage", "0")], &[])).unwrap();
         let mut gang = job.clone();
         gang["spec"]["parallelism"] = json!(3);
-        let three = |hard: &str| super::room(&gang, &[], &quota(&[("requests.cpu", hard), ("pods", "3")], &[]));
+        let three = |hard: &str| super::check_quotas(&gang, &[], &quota(&[("requests.cpu", hard), ("pods", "3")], &[]));
         three("4500m").unwrap();
         assert!(three("4").is_err());
         let volume = RunVolume { name: "a".to_owned(), path: "a".to_owned(), size_bytes: 3 << 30 };
         let with = |used: &str| {
-            super::room(
+            super::check_quotas(
                 &job,
                 std::slice::from_ref(&volume),
                 &quota(&[("requests.storage", "5Gi")], &[("requests.storage", used)]),

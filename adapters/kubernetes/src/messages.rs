@@ -24,15 +24,15 @@ impl StateRuleCache {
             self.rules = Some(Arc::clone(rules));
         }
         let asked = source.to_string();
-        if let Some(answer) = self.answers.get(&asked) {
-            return Ok(answer.clone());
+        if let Some(converted) = self.answers.get(&asked) {
+            return Ok(converted.clone());
         }
-        let answer = rules.convert(Direction::North, "state", source)?;
+        let converted = rules.convert(Direction::North, "state", source)?;
         if self.answers.len() >= ENTRIES_MAX {
             self.answers.clear();
         }
-        self.answers.insert(asked, answer.clone());
-        Ok(answer)
+        self.answers.insert(asked, converted.clone());
+        Ok(converted)
     }
 }
 
@@ -50,24 +50,24 @@ mod tests {
     #[test]
     fn caches_each_input_once_and_resets_on_new_rules() {
         let rules = Arc::new(Rules::parse(RULES).unwrap());
-        let mut said = StateRuleCache::default();
+        let mut cache = StateRuleCache::default();
         for _ in 0..2 {
-            let answer = said.state(&rules, &failed("x")).unwrap();
-            assert_eq!(answer["reason"]["detail"], "its pod is gone: x");
+            let converted = cache.state(&rules, &failed("x")).unwrap();
+            assert_eq!(converted["reason"]["detail"], "its pod is gone: x");
         }
-        assert_eq!(said.answers.len(), 1);
+        assert_eq!(cache.answers.len(), 1);
         let other = Arc::new(Rules::parse(&RULES.replace("its pod is gone", "no pod")).unwrap());
-        assert_eq!(said.state(&other, &failed("x")).unwrap()["reason"]["detail"], "no pod: x");
-        assert_eq!(said.answers.len(), 1);
+        assert_eq!(cache.state(&other, &failed("x")).unwrap()["reason"]["detail"], "no pod: x");
+        assert_eq!(cache.answers.len(), 1);
     }
 
     #[test]
     fn cache_size_is_bounded() {
         let rules = Arc::new(Rules::parse(RULES).unwrap());
-        let mut said = StateRuleCache::default();
+        let mut cache = StateRuleCache::default();
         for number in 0..=ENTRIES_MAX {
-            said.state(&rules, &failed(&number.to_string())).unwrap();
+            cache.state(&rules, &failed(&number.to_string())).unwrap();
         }
-        assert_eq!(said.answers.len(), 1);
+        assert_eq!(cache.answers.len(), 1);
     }
 }

@@ -134,25 +134,25 @@ impl Inner {
     }
 
     /// Builds a run's Job and checks it against the quotas.
-    fn job_of(&self, request: &RunRequest, desk: Option<&RunnerTicket>) -> Result<serde_json::Value, AdapterError> {
+    fn job_of(&self, request: &RunRequest, ticket: Option<&RunnerTicket>) -> Result<serde_json::Value, AdapterError> {
         if !self.pools.iter().any(|pool| pool.name == request.pool) {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, format!("pool: unknown pool {:?}", request.pool)));
         }
         let (classes, rules) = (self.classes(), self.rules_for(&request.pool));
         let class = classes.of.get(&(request.pool.clone(), request.class.clone()));
-        let runner = desk.zip(self.config.runner.as_deref());
+        let runner = ticket.zip(self.config.runner.as_deref());
         let making = JobContext { runner, ..self.making(&rules, class, &classes.with_chips) };
         let mut job = job::job(request, &making)?;
         if let Some(owner) = &lock(&self.seen).owner {
             tag::mark(&mut job, owner);
         }
         let claimed = if self.config.volumes.is_some() { request.volumes.as_slice() } else { &[] };
-        job::room(&job, claimed, &lock(&self.seen).quotas.all)?;
+        job::check_quotas(&job, claimed, &lock(&self.seen).quotas.all)?;
         Ok(job)
     }
 
     /// Creates a run's Job, or returns the status of the existing one.
-    pub async fn submit(&self, request: RunRequest, desk: Option<&RunnerTicket>) -> Result<RunStatus, AdapterError> {
+    pub async fn submit(&self, request: RunRequest, ticket: Option<&RunnerTicket>) -> Result<RunStatus, AdapterError> {
         let key = request.key;
         let known = if self.blind().is_some() { self.run(key).await? } else { lock(&self.seen).run(&key) };
         if let Some(Run { status, .. }) = known {
@@ -163,7 +163,7 @@ impl Inner {
             return Ok(status);
         }
         // A Job that the watch has not delivered yet is detected below, by the name conflict.
-        let job = match self.job_of(&request, desk) {
+        let job = match self.job_of(&request, ticket) {
             Ok(job) => job,
             Err(error) => return self.run(key).await?.map(|run| run.status).ok_or(error),
         };

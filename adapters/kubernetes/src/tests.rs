@@ -85,8 +85,8 @@ fn each_state_is_reported_once_and_the_result_is_final() {
     // Garbage collection of the pod does not change the result.
     seen.pod(Change::Gone("n/p".to_owned()));
     assert_eq!(state(&seen), Some(RunState::Ended(end)));
-    let told: Vec<RunState> = std::iter::from_fn(|| events.try_recv().ok()).map(|event| event.state).collect();
-    assert!(matches!(told.as_slice(), [RunState::Starting, RunState::Running, RunState::Ended(_)]), "{told:?}");
+    let states: Vec<RunState> = std::iter::from_fn(|| events.try_recv().ok()).map(|event| event.state).collect();
+    assert!(matches!(states.as_slice(), [RunState::Starting, RunState::Running, RunState::Ended(_)]), "{states:?}");
 }
 
 #[test]

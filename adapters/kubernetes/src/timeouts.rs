@@ -32,7 +32,7 @@ struct WaitingRun {
 }
 
 /// Enforces the timeouts, reloads rules and deletes expired reservations, until cancelled.
-pub(super) async fn watch_over(inner: Arc<Inner>) {
+pub(super) async fn enforce_timeouts(inner: Arc<Inner>) {
     let mut since: BTreeMap<RunKey, (ReasonCode, Instant)> = BTreeMap::new();
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -54,14 +54,14 @@ pub(super) async fn watch_over(inner: Arc<Inner>) {
             }
             let waited = stands.1.elapsed();
             if !run.has_pod && waited >= NO_POD {
-                ask_why(&inner, &run).await;
+                explain_missing_pod(&inner, &run).await;
             }
-            let patience_ms = match reason.code {
+            let timeout_ms = match reason.code {
                 ReasonCode::WaitingForInputs => 0,
                 ReasonCode::NoCapacityNow => inner.config.schedule_patience_ms,
                 _ => inner.config.start_patience_ms,
             };
-            if patience_ms > 0 && waited >= Duration::from_millis(patience_ms) {
+            if timeout_ms > 0 && waited >= Duration::from_millis(timeout_ms) {
                 stop(&inner, run.key, reason.code, &reason.detail).await;
             }
         }
@@ -101,14 +101,14 @@ fn waiting(inner: &Inner) -> Vec<WaitingRun> {
 }
 
 /// Finds out why a Job has no pod. The controller reports this only in a `FailedCreate` event.
-async fn ask_why(inner: &Inner, run: &WaitingRun) {
+async fn explain_missing_pod(inner: &Inner, run: &WaitingRun) {
     let events: Api<Event> = Api::namespaced(inner.client.clone(), &inner.config.namespace);
     let of_it = ListParams::default().fields(&format!("involvedObject.uid={},reason=FailedCreate", run.uid)).limit(5);
     let Ok(events) = client::within(events.list(&of_it)).await else { return };
     let Some(message) = events.items.iter().rev().find_map(|event| event.message.clone()) else { return };
     let source = json!({ "code": 403, "reason": "FailedCreate", "message": message });
-    let Ok(said) = inner.rules().convert(Direction::North, "refusal", &source) else { return };
-    if let Some(code) = said["code"].as_str() {
+    let Ok(converted) = inner.rules().convert(Direction::North, "refusal", &source) else { return };
+    if let Some(code) = converted["code"].as_str() {
         lock(&inner.seen).not_created(&run.name, &run.uid, (code.to_owned(), message));
     }
 }

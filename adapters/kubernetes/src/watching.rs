@@ -27,7 +27,7 @@ pub(super) type Problems = Arc<Mutex<WatchErrors>>;
 pub(super) struct WatchErrors(BTreeMap<&'static str, (String, u32, Option<Instant>)>);
 
 impl WatchErrors {
-    fn well(&mut self, kind: &'static str) {
+    fn clear(&mut self, kind: &'static str) {
         self.0.remove(kind);
     }
 
@@ -69,7 +69,7 @@ async fn follow<K>(
     while let Some(event) = events.next().await {
         match event {
             Ok(event) => {
-                lock(&problems).well(kind);
+                lock(&problems).clear(kind);
                 take(event);
             }
             Err(error) => {
@@ -163,14 +163,14 @@ mod tests {
 
     #[test]
     fn only_repeated_watch_errors_count_as_a_failure() {
-        let (mut trouble, now) = (WatchErrors::default(), Instant::now());
-        trouble.wrong("pods", "the connection was reset".to_owned(), now);
-        assert_eq!(trouble.lasting(now), []);
-        trouble.wrong("pods", "refused".to_owned(), now);
-        assert_eq!(trouble.lasting(now), [("pods", "refused".to_owned())]);
+        let (mut errors, now) = (WatchErrors::default(), Instant::now());
+        errors.wrong("pods", "the connection was reset".to_owned(), now);
+        assert_eq!(errors.lasting(now), []);
+        errors.wrong("pods", "refused".to_owned(), now);
+        assert_eq!(errors.lasting(now), [("pods", "refused".to_owned())]);
         // The watch recovered but has delivered no event since.
-        assert_eq!(trouble.lasting(now + ERROR_WINDOW), []);
-        trouble.well("pods");
-        assert_eq!(trouble.words(), "");
+        assert_eq!(errors.lasting(now + ERROR_WINDOW), []);
+        errors.clear("pods");
+        assert_eq!(errors.words(), "");
     }
 }
