@@ -155,7 +155,7 @@ impl FakeAdapter {
 }
 
 impl Inner {
-    fn tell(&self, key: RunKey, state: RunState, lie: Option<Lie>) {
+    fn broadcast_state(&self, key: RunKey, state: RunState, lie: Option<Lie>) {
         let times = match lie {
             Some(Lie::Silent) => 0,
             Some(Lie::Repeats) => 3,
@@ -181,7 +181,7 @@ impl Inner {
             run.state = state.clone();
             run.script.lie
         };
-        self.tell(key, state, lie);
+        self.broadcast_state(key, state, lie);
     }
 
     fn end_of(&self, request: &RunRequest, script: &FakeScript, reason: Option<Reason>, wall_ms: u64) -> RunEnd {
@@ -219,7 +219,7 @@ impl Inner {
 }
 
 /// Simulates a run with a non-zero duration.
-async fn play(inner: Arc<Inner>, request: RunRequest, script: FakeScript, changed: Arc<Notify>) {
+async fn simulate_run(inner: Arc<Inner>, request: RunRequest, script: FakeScript, changed: Arc<Notify>) {
     let key = request.key;
     let begun = Instant::now();
     let limit = begun + Duration::from_millis(request.max_runtime_ms);
@@ -329,9 +329,9 @@ impl Adapter for FakeAdapter {
         self.inner.submitted.fetch_add(1, Ordering::Relaxed);
         let lie = script.lie;
         if at_once {
-            self.inner.tell(key, state.clone(), lie);
+            self.inner.broadcast_state(key, state.clone(), lie);
         } else {
-            tokio::spawn(play(Arc::clone(&self.inner), request, script, changed));
+            tokio::spawn(simulate_run(Arc::clone(&self.inner), request, script, changed));
         }
         if lie == Some(Lie::SubmitLostAnswer) {
             return Err(AdapterError::passing(ReasonCode::AdapterDown, "the answer was lost, by script"));
@@ -425,7 +425,7 @@ impl Adapter for FakeAdapter {
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
         self.up().await?;
-        Ok(Arc::clone(&self.inner.machines).tell(follow))
+        Ok(Arc::clone(&self.inner.machines).stream_inventory(follow))
     }
 
     async fn reserve(&self, request: ReserveRequest) -> Result<Reservation, AdapterError> {

@@ -60,7 +60,7 @@ impl Machines {
     }
 
     /// The first server of the class with enough free capacity.
-    fn room(&self, given: &Allocations, pool: &str, class: &str, need: Quantity) -> Result<Place, AdapterError> {
+    fn first_fit(&self, given: &Allocations, pool: &str, class: &str, need: Quantity) -> Result<Place, AdapterError> {
         let pools = self.pools();
         let known = pools.iter().find(|known| known.name == pool);
         let classes = known.ok_or_else(|| AdapterError::fatal(ReasonCode::InvalidTask, "pool: no such pool"))?;
@@ -86,7 +86,7 @@ impl Machines {
         if let Some(there) = given.reserved.get_mut(&request.key) {
             there.2 = until;
         } else {
-            let place = self.room(&given, &request.pool, &request.class, request.need)?;
+            let place = self.first_fit(&given, &request.pool, &request.class, request.need)?;
             given.reserved.insert(request.key, (place, request.need, until));
         }
         drop(given);
@@ -105,7 +105,7 @@ impl Machines {
         if let Some((_, there)) = given.machines.get(&request.tag) {
             return Ok(there.clone());
         }
-        let place = self.room(&given, &request.pool, &request.class, request.need)?;
+        let place = self.first_fit(&given, &request.pool, &request.class, request.need)?;
         let made = Resource {
             tag: request.tag,
             state: ResourceState::Ready,
@@ -219,17 +219,17 @@ impl Machines {
     }
 
     /// Streams all servers, then with `follow` each change.
-    pub(super) fn tell(self: Arc<Self>, follow: bool) -> mpsc::Receiver<InventoryEvent> {
+    pub(super) fn stream_inventory(self: Arc<Self>, follow: bool) -> mpsc::Receiver<InventoryEvent> {
         let (sender, receiver) = mpsc::channel(64);
         tokio::spawn(async move {
             let mut changes = self.changes.subscribe();
-            let mut told: BTreeMap<String, Server> = BTreeMap::new();
+            let mut reported: BTreeMap<String, Server> = BTreeMap::new();
             let mut synced = false;
             loop {
                 changes.mark_unchanged();
                 for server in self.servers_now() {
-                    if told.get(&server.id) != Some(&server) {
-                        told.insert(server.id.clone(), server.clone());
+                    if reported.get(&server.id) != Some(&server) {
+                        reported.insert(server.id.clone(), server.clone());
                         if sender.send(InventoryEvent::Server(server)).await.is_err() {
                             return;
                         }

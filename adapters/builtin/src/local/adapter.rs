@@ -99,7 +99,7 @@ impl LocalAdapter {
             };
             let runs_dir = File::open(&config.runs_dir).map_err(folder_error(&given))?;
             let socket = listen(&runs_dir).map_err(folder_error(&given))?;
-            let (notices, heard) = mpsc::unbounded_channel();
+            let (notices, notice_rx) = mpsc::unbounded_channel();
             let (events, _) = broadcast::channel(EVENTS_KEPT);
             let inner = Arc::new(Runs {
                 controllers: Controllers::detect(&config.cgroup_parent),
@@ -117,7 +117,7 @@ impl LocalAdapter {
             let hello = inner.launcher.probe().await.map_err(|error| error.to_string());
             *lock(&inner.hello) = hello;
             let cancelled = tokio_util::sync::CancellationToken::new();
-            tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), heard)));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
             for name in unstarted {
                 if let Err(error) = inner.launcher.launch(&name).await {
                     tracing::warn!(run = name, %error, "failed to launch a submitted run; will retry");

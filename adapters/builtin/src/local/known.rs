@@ -90,11 +90,12 @@ impl Runs {
                     RunState::Starting
                 }
                 Ok(None) => {
-                    self.bury(&name, &record, "its supervisor is gone").map_or(RunState::Running, RunState::Ended)
+                    self.mark_lost(&name, &record, "its supervisor is gone").map_or(RunState::Running, RunState::Ended)
                 }
                 Err(error) => {
                     tracing::warn!(run = name, %error, "failed to read a run's result");
-                    self.bury(&name, &record, "its result cannot be read").map_or(RunState::Running, RunState::Ended)
+                    self.mark_lost(&name, &record, "its result cannot be read")
+                        .map_or(RunState::Running, RunState::Ended)
                 }
             };
             lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid });
@@ -104,7 +105,7 @@ impl Runs {
 
     /// Kills the remains of a run without a supervisor and records it as lost. Returns `None` if a supervisor has
     /// started it meanwhile.
-    pub(super) fn bury(&self, name: &str, record: &RunRecord, why: &str) -> Option<RunEnd> {
+    pub(super) fn mark_lost(&self, name: &str, record: &RunRecord, why: &str) -> Option<RunEnd> {
         // Hold the lock until the result is written, so that a late supervisor starts before this or never.
         let _lock = match self.folder(name).claim() {
             Ok(lock) => lock,
@@ -155,7 +156,7 @@ impl Runs {
                     return;
                 }
             },
-            NoticeState::Gone => return self.look_at(&notice.run),
+            NoticeState::Gone => return self.check_run(&notice.run),
         };
         self.change(&notice.run, state);
     }
@@ -175,7 +176,7 @@ impl Runs {
 
     /// Checks the locks of all active runs. Returns the runs to launch again because the launcher died before starting
     /// them.
-    fn look(&self) -> Vec<String> {
+    fn check_locks(&self) -> Vec<String> {
         let living: Vec<(String, bool)> = lock(&self.runs)
             .iter()
             .filter(|(_, known)| !matches!(known.state, RunState::Ended(_)))
@@ -189,12 +190,12 @@ impl Runs {
                     self.change(&name, RunState::Running);
                 }
             } else if !starting || folder.supervisor().is_some() {
-                self.look_at(&name);
+                self.check_run(&name);
             } else if let Ok(record) = folder.read_record() {
                 // A run without a record is skipped: its folder is still being prepared.
                 let waited_ms = clock::boot_ms().saturating_sub(record.submitted_ms);
                 if !is_fresh(&record) {
-                    if let Some(end) = self.bury(&name, &record, "the run could not be started within its lease") {
+                    if let Some(end) = self.mark_lost(&name, &record, "the run could not be started within its lease") {
                         self.change(&name, RunState::Ended(end));
                     }
                 } else if waited_ms > UNSTARTED_MS {
@@ -205,8 +206,8 @@ impl Runs {
         unstarted
     }
 
-    async fn look_and_start(&self) {
-        for name in self.look() {
+    async fn check_and_relaunch(&self) {
+        for name in self.check_locks() {
             if let Err(error) = self.launcher.launch(&name).await {
                 tracing::warn!(run = name, %error, "failed to launch a submitted run; will retry");
             }
@@ -214,7 +215,7 @@ impl Runs {
     }
 
     /// Checks a run whose supervisor appears to be gone.
-    pub(super) fn look_at(&self, name: &str) {
+    pub(super) fn check_run(&self, name: &str) {
         let folder = self.folder(name);
         match folder.read_end() {
             Ok(Some(end)) => self.change(name, RunState::Ended(end)),
@@ -224,7 +225,7 @@ impl Runs {
                     Ok(Some(end)) => end,
                     _ => {
                         let Ok(record) = folder.read_record() else { return };
-                        let Some(end) = self.bury(name, &record, "its supervisor died") else { return };
+                        let Some(end) = self.mark_lost(name, &record, "its supervisor died") else { return };
                         end
                     }
                 };
@@ -271,19 +272,19 @@ pub(super) fn listen(runs_dir: &File) -> io::Result<UnixDatagram> {
 }
 
 /// Receives notices, and polls for runs whose supervisor has died.
-pub(super) async fn watch(inner: Arc<Runs>, mut heard: mpsc::UnboundedReceiver<Notice>) {
+pub(super) async fn watch(inner: Arc<Runs>, mut notices: mpsc::UnboundedReceiver<Notice>) {
     let socket = match inner.socket.try_clone().and_then(tokio::net::UnixDatagram::from_std) {
         Ok(socket) => socket,
         Err(error) => {
             tracing::error!(%error, "cannot receive run notices; falling back to polling every second");
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                inner.look_and_start().await;
+                inner.check_and_relaunch().await;
             }
         }
     };
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
+    poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut buffer = [0; 1024];
     loop {
         tokio::select! {
@@ -293,8 +294,8 @@ pub(super) async fn watch(inner: Arc<Runs>, mut heard: mpsc::UnboundedReceiver<N
                     inner.note(&notice);
                 }
             }
-            Some(notice) = heard.recv() => inner.note(&notice),
-            _ = looks.tick() => inner.look_and_start().await,
+            Some(notice) = notices.recv() => inner.note(&notice),
+            _ = poll_timer.tick() => inner.check_and_relaunch().await,
         }
     }
 }

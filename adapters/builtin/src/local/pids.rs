@@ -56,13 +56,19 @@ impl RunPids<'_> {
 
     /// A cheaper `list` for monitoring. With a live supervisor it follows child lists instead of scanning all
     /// processes, and may miss a process that starts or exits meanwhile.
-    pub fn glance(&self) -> Vec<i32> {
-        let followed = |of| offspring(of).unwrap_or_else(|| descendants(of));
+    pub fn list_quickly(&self) -> Vec<i32> {
+        let followed = |of| listed_descendants(of).unwrap_or_else(|| descendants(of));
         match (self.group, &self.descent) {
             (None, Descent::Of(supervisor)) if self.uid.is_none() => followed(*supervisor),
             (None, Descent::Except { supervisor, init, helper }) => except(followed, *supervisor, *init, *helper),
             _ => self.list(),
         }
+    }
+
+    /// The name of [`Self::list_quickly`] in release 0.1.0.
+    #[deprecated(note = "renamed to `list_quickly`")]
+    pub fn glance(&self) -> Vec<i32> {
+        self.list_quickly()
     }
 
     /// Sends `signal` to each process once.
@@ -160,7 +166,7 @@ fn descendants(of: i32) -> Vec<i32> {
 /// Lists the descendants of `of` from the kernel's child lists; `None` if the kernel has none.
 ///
 /// Source: `/proc/PID/task/TID/children` in proc(5), which says that a child that ends meanwhile may hide others.
-fn offspring(of: i32) -> Option<Vec<i32>> {
+fn listed_descendants(of: i32) -> Option<Vec<i32>> {
     let mut found = BTreeSet::new();
     let mut next = children(of)?;
     while let Some(pid) = next.pop() {
@@ -203,7 +209,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     #[test]
-    fn glance_and_list_find_the_same_descendants() {
+    fn quick_and_full_list_find_the_same_descendants() {
         // The child starts its own child; both exist by the time the PID is printed.
         let script = "sh -c 'sleep 600 & echo $!; wait' & wait";
         let mut child = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
@@ -212,11 +218,11 @@ mod tests {
         let last: i32 = line.trim().parse().unwrap();
         let top = i32::try_from(child.id()).unwrap();
         let pids = RunPids { group: None, uid: None, descent: Descent::Of(top) };
-        let (glance, walk) = (pids.glance(), pids.list());
+        let (quick, walk) = (pids.list_quickly(), pids.list());
         pids.kill_all();
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(glance.len() == 2 && glance.contains(&last), "{glance:?}, {last}");
-        assert_eq!(glance, walk);
+        assert!(quick.len() == 2 && quick.contains(&last), "{quick:?}, {last}");
+        assert_eq!(quick, walk);
     }
 }

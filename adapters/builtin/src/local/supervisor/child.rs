@@ -1,7 +1,7 @@
 //! The child between fork and exec: applies limits and isolation, and drops privileges step by step.
 
 use super::sandbox::Sandbox;
-use super::scratch::room;
+use super::scratch::allowance;
 use super::sys;
 use crate::local::Network;
 use crate::local::group::RunGroup;
@@ -107,7 +107,7 @@ fn prepare_and_exec(child: Child<'_>) -> Result<std::convert::Infallible, ChildE
 fn limit_resources(child: &Child<'_>) -> Result<(), ChildError> {
     set_limit(Resource::RLIMIT_CORE, 0, "limit of core files")?;
     // No file may be larger than the run's whole scratch storage.
-    set_limit(Resource::RLIMIT_FSIZE, room(child.request), "limit of file sizes")
+    set_limit(Resource::RLIMIT_FSIZE, allowance(child.request), "limit of file sizes")
 }
 
 fn set_limit(resource: Resource, value: u64, what: &str) -> Result<(), ChildError> {

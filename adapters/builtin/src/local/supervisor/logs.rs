@@ -64,8 +64,8 @@ impl LogPump {
         if self.cut {
             return;
         }
-        let room = usize::try_from(self.bytes_max.saturating_sub(self.written)).unwrap_or(usize::MAX);
-        let kept = &bytes[..bytes.len().min(room)];
+        let remaining = usize::try_from(self.bytes_max.saturating_sub(self.written)).unwrap_or(usize::MAX);
+        let kept = &bytes[..bytes.len().min(remaining)];
         if self.file.write_all(kept).is_err() {
             self.cut = true;
             return;

@@ -103,7 +103,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         host_network_gap: sandbox.abstract_sockets_gap(),
         namespaces: sandbox.has_namespaces(),
     };
-    say(&mut socket, &hello)?;
+    write_message(&mut socket, &hello)?;
     let mut launch = Launch { settings, runs_dir: runs_dir.to_owned(), controllers, sandbox };
     let mut living: BTreeMap<Pid, String> = BTreeMap::new();
     socket.set_nonblocking(true)?;
@@ -116,7 +116,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         while let Ok(Some(_)) = signals.read_signal() {}
         for name in reap(&mut living) {
             // The node may already have exited.
-            let _ = say(&mut socket, &Notice { run: name, state: NoticeState::Gone });
+            let _ = write_message(&mut socket, &Notice { run: name, state: NoticeState::Gone });
         }
         let open = lines.fill(&mut socket)?;
         while let Some(name) = lines.next() {
@@ -128,7 +128,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
                     drop((socket, signals, living));
                     run::main(&mut launch, &name);
                 }
-                Err(_) => say(&mut socket, &Notice { run: name, state: NoticeState::Gone })?,
+                Err(_) => write_message(&mut socket, &Notice { run: name, state: NoticeState::Gone })?,
             }
         }
         if !open {
@@ -160,7 +160,7 @@ fn block(which: Signal) -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?)
 }
 
-fn say<T: Serialize>(socket: &mut UnixStream, value: &T) -> io::Result<()> {
+fn write_message<T: Serialize>(socket: &mut UnixStream, value: &T) -> io::Result<()> {
     let mut line = serde_json::to_vec(value).map_err(io::Error::other)?;
     line.push(b'\n');
     let mut rest = &line[..];

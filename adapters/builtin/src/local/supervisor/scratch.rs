@@ -25,7 +25,7 @@ const DEEP_MAX: usize = 10_000;
 const ALLOWANCE_MIN_BYTES: u64 = 16 << 20;
 
 /// The run's disk allowance, in bytes.
-pub(super) fn room(request: &RunRequest) -> u64 {
+pub(super) fn allowance(request: &RunRequest) -> u64 {
     request.need.storage_bytes.max(ALLOWANCE_MIN_BYTES)
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Scratch {
     open: Vec<ReadDir>,
     /// Folders deferred because they are too deep.
     deep: Vec<PathBuf>,
-    /// A folder that could not be counted; `told` records whether one has been reported.
+    /// A folder that could not be counted; `warned` records whether one has been reported.
     unread: Option<PathBuf>,
-    told: bool,
+    warned: bool,
     /// The search for unlinked files, once the folders are done.
     unlinked: Option<Box<dyn Iterator<Item = Option<Unlinked>>>>,
     /// The unlinked files counted in this walk, by `in_memory` and inode.
@@ -68,7 +68,7 @@ impl Scratch {
         let work = run.path(folder::WORK);
         let inputs = request.inputs.iter().filter_map(|input| std::fs::symlink_metadata(work.join(&input.path)).ok());
         let inputs = inputs.fold(0_u64, |sum, meta| sum.saturating_add(on_disk(&meta).max(meta.len())));
-        let asked = room(request).saturating_add(inputs);
+        let asked = allowance(request).saturating_add(inputs);
         // Allow for file system overhead.
         let bytes_max = asked.saturating_add(asked / 16);
         let folders = [work, run.path(folder::TMP)];
@@ -83,7 +83,7 @@ impl Scratch {
             open: Vec::new(),
             deep: Vec::new(),
             unread: None,
-            told: false,
+            warned: false,
             unlinked: None,
             counted: BTreeSet::new(),
             memory_bytes: 0,
@@ -145,12 +145,12 @@ impl Scratch {
     /// Returns a folder that could not be counted (no permission, or its path is too long), at most once per run.
     pub fn unread(&mut self) -> Option<PathBuf> {
         let folder = self.unread.take()?;
-        (!std::mem::replace(&mut self.told, true)).then_some(folder)
+        (!std::mem::replace(&mut self.warned, true)).then_some(folder)
     }
 
     /// Performs one counting step. Returns the usage once two consecutive walks exceed the limit; a single walk may
     /// have counted a moved file twice. `pids` lists the run's processes.
-    pub fn look(&mut self, pids: impl Fn() -> Vec<i32>) -> Option<u64> {
+    pub fn count_step(&mut self, pids: impl Fn() -> Vec<i32>) -> Option<u64> {
         let until = Instant::now() + SCAN_BUDGET;
         while self.bytes <= self.bytes_max {
             let entry = self.open.last_mut().map(Iterator::next);
@@ -202,8 +202,8 @@ mod tests {
     }
 
     /// Performs enough steps for complete walks, even on a slow machine.
-    fn looks(scratch: &mut Scratch) -> Option<u64> {
-        (0..100).find_map(|_| scratch.look(Vec::new))
+    fn finish_walks(scratch: &mut Scratch) -> Option<u64> {
+        (0..100).find_map(|_| scratch.count_step(Vec::new))
     }
 
     #[test]
@@ -217,9 +217,9 @@ mod tests {
         let a = std::fs::File::options().write(true).open(work.join("deep/a")).unwrap();
         let _ = nix::fcntl::fallocate(&a, nix::fcntl::FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, 1200 << 10);
         std::fs::hard_link(work.join("deep/a"), work.join("b")).unwrap();
-        assert_eq!(looks(&mut scratch), None);
+        assert_eq!(finish_walks(&mut scratch), None);
         std::fs::write(work.join("deep/er/c"), vec![1_u8; 600 << 10]).unwrap();
-        assert!(looks(&mut scratch).is_some_and(|bytes| bytes > 1 << 20));
+        assert!(finish_walks(&mut scratch).is_some_and(|bytes| bytes > 1 << 20));
     }
 
     #[test]
@@ -229,12 +229,12 @@ mod tests {
         for number in 0..6000 {
             std::fs::write(work.join(number.to_string()), [1_u8; 4096]).unwrap();
         }
-        assert_eq!(looks(&mut scratch), None);
+        assert_eq!(finish_walks(&mut scratch), None);
         let deep = work.join(["d"; 2 * DEPTH_MAX + 10].join("/"));
         std::fs::create_dir_all(&deep).unwrap();
         // This exceeds the limit only if all the other files are counted too.
         std::fs::write(deep.join("large"), vec![1_u8; 8 << 20]).unwrap();
-        assert!(looks(&mut scratch).is_some_and(|bytes| bytes > 30 << 20));
+        assert!(finish_walks(&mut scratch).is_some_and(|bytes| bytes > 30 << 20));
         assert_eq!(scratch.unread(), None);
     }
 

@@ -34,7 +34,7 @@ fn is_below(path: &Path, folders: &[PathBuf]) -> bool {
     folders.iter().any(|folder| path.starts_with(folder))
 }
 
-fn nameless(meta: &Metadata, in_memory: bool) -> Option<Unlinked> {
+fn as_unlinked(meta: &Metadata, in_memory: bool) -> Option<Unlinked> {
     (meta.is_file() && meta.nlink() == 0).then(|| Unlinked {
         inode: meta.ino(),
         bytes: super::scratch::on_disk(meta),
@@ -49,7 +49,7 @@ fn open(descriptor: &Path, folders: &[PathBuf]) -> Option<Unlinked> {
     if !in_memory && path.is_some_and(|path| !is_below(&path, folders)) {
         return None;
     }
-    nameless(&descriptor.metadata().ok()?, in_memory)
+    as_unlinked(&descriptor.metadata().ok()?, in_memory)
 }
 
 /// Examines a line of `maps`: `START-END PERMISSIONS OFFSET DEVICE INODE PATH`.
@@ -62,7 +62,7 @@ fn mapped(pid: i32, line: &str, folders: &[PathBuf]) -> Option<Unlinked> {
     let (start, end) = range.split_once('-')?;
     let (start, end) = (u64::from_str_radix(start, 16).ok()?, u64::from_str_radix(end, 16).ok()?);
     match std::fs::metadata(format!("/proc/{pid}/map_files/{start:x}-{end:x}")) {
-        Ok(meta) => nameless(&meta, false),
+        Ok(meta) => as_unlinked(&meta, false),
         // Only root may examine a mapped file. Others must go by the length of the mapping.
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             Some(Unlinked { inode: inode.parse().ok()?, bytes: end.saturating_sub(start), in_memory: false })

@@ -1,6 +1,6 @@
 //! Finishes a run: kills leftover processes, collects outputs and writes the result.
 
-use super::{Supervision, tell};
+use super::{Supervision, notify_node};
 use crate::local::folder::NoticeState;
 use crate::local::group::RunGroup;
 use crate::local::supervisor::sys;
@@ -36,7 +36,7 @@ impl Supervision<'_> {
         if let Some(group) = &self.group {
             group.delete();
         }
-        tell(self.name, NoticeState::Ended);
+        notify_node(self.name, NoticeState::Ended);
         written
     }
 

@@ -107,7 +107,7 @@ struct Supervision<'a> {
     kill_at_ms: Option<u64>,
     /// Disk usage accounting; `scratch_look_ms` is the time of the next step.
     scratch: Scratch,
-    scratch_look_ms: u64,
+    scratch_check_ms: u64,
     frozen: bool,
     /// Frozen with SIGSTOP, because no cgroup freezer was available.
     stopped: bool,
@@ -132,7 +132,7 @@ impl<'a> Supervision<'a> {
                 outputs: Vec::new(),
             };
             folder.write_end(&end)?;
-            tell(name, NoticeState::Ended);
+            notify_node(name, NoticeState::Ended);
             Ok(Begun::Over)
         };
         if !launch.sandbox.isolates() {
@@ -201,7 +201,7 @@ impl<'a> Supervision<'a> {
         }
         let time_limit_ms = started_ms.saturating_add(request.max_runtime_ms);
         let lease_until_ms = started_ms.saturating_add(request.lease_ttl_ms);
-        tell(name, NoticeState::Running);
+        notify_node(name, NoticeState::Running);
         Ok(Begun::Running(Box::new(Self {
             launch,
             name,
@@ -221,7 +221,7 @@ impl<'a> Supervision<'a> {
             lease_until_ms,
             kill_at_ms: None,
             scratch,
-            scratch_look_ms: started_ms + SCAN_INTERVAL_MS,
+            scratch_check_ms: started_ms + SCAN_INTERVAL_MS,
             frozen: false,
             stopped: false,
         })))
@@ -237,7 +237,7 @@ fn failure_of(failure: OwnedFd, theirs: OwnedFd) -> Option<String> {
 }
 
 /// Sends a best-effort notice to the node. The folder is authoritative.
-fn tell(name: &str, state: NoticeState) {
+fn notify_node(name: &str, state: NoticeState) {
     let notice = Notice { run: name.to_owned(), state };
     let Ok(bytes) = serde_json::to_vec(&notice) else { return };
     let Ok(socket) = UnixDatagram::unbound() else { return };

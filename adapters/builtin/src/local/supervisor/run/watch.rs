@@ -1,6 +1,6 @@
 //! The supervisor's event loop: logs, time limit, lease, memory and disk limits, and control messages.
 
-use super::{Supervision, tell};
+use super::{Supervision, notify_node};
 use crate::local::folder::{Control, NoticeState};
 use crate::local::memory::{Resident, system_v_bytes};
 use crate::local::pids::RunPids;
@@ -45,7 +45,7 @@ impl Supervision<'_> {
             for log in &mut self.logs {
                 log.pump();
             }
-            self.hear();
+            self.handle_control();
             self.reap();
             if self.status.is_none() {
                 self.judge_time();
@@ -58,9 +58,9 @@ impl Supervision<'_> {
         let lease = (self.record.request.freeze_on_lapse && !self.frozen).then_some(self.lease_until_ms);
         // The time limit no longer matters once a kill is scheduled.
         let limit = self.kill_at_ms.is_none().then_some(self.time_limit_ms);
-        let look = (!self.limits_memory()).then(|| clock::boot_ms() + MEMORY_POLL_MS);
-        let scratch = self.kill_at_ms.is_none().then_some(self.scratch_look_ms);
-        let next = [lease, limit, self.kill_at_ms, look, scratch].into_iter().flatten().min();
+        let memory_poll = (!self.limits_memory()).then(|| clock::boot_ms() + MEMORY_POLL_MS);
+        let scratch = self.kill_at_ms.is_none().then_some(self.scratch_check_ms);
+        let next = [lease, limit, self.kill_at_ms, memory_poll, scratch].into_iter().flatten().min();
         match next {
             Some(at) => {
                 let at = TimeSpec::milliseconds(i64::try_from(at.max(1)).unwrap_or(i64::MAX / 2_000_000));
@@ -76,7 +76,7 @@ impl Supervision<'_> {
     }
 
     fn memory_held(&mut self) -> u64 {
-        let Resident { private, shared } = Resident::of(&self.pids().glance());
+        let Resident { private, shared } = Resident::of(&self.pids().list_quickly());
         // Without an IPC namespace, the segments would be those of the whole machine.
         let segments = if self.launch.sandbox.has_namespaces() { system_v_bytes() } else { 0 };
         // Segments and memory files may be mapped as well, and must not count twice.
@@ -104,10 +104,10 @@ impl Supervision<'_> {
                 self.pids().kill_all();
             }
         }
-        if self.kill_at_ms.is_none() && now >= self.scratch_look_ms {
-            self.scratch_look_ms = now + SCAN_INTERVAL_MS;
+        if self.kill_at_ms.is_none() && now >= self.scratch_check_ms {
+            self.scratch_check_ms = now + SCAN_INTERVAL_MS;
             let pids = RunPids { group: self.group.as_ref(), uid: self.record.uid, descent: self.namespaces.descent() };
-            let found = self.scratch.look(|| pids.glance());
+            let found = self.scratch.count_step(|| pids.list_quickly());
             if let Some(folder) = self.scratch.unread() {
                 let folder = folder.display();
                 eprintln!(
@@ -124,7 +124,7 @@ impl Supervision<'_> {
     }
 
     /// Handles pending control messages from the node.
-    fn hear(&mut self) {
+    fn handle_control(&mut self) {
         let mut buffer = [0; 256];
         while let Ok(count) = self.control.recv(&mut buffer) {
             match serde_json::from_slice(&buffer[..count]) {
@@ -152,10 +152,10 @@ impl Supervision<'_> {
             self.pids().signal(Signal::SIGSTOP);
         }
         self.frozen = true;
-        tell(self.name, NoticeState::Frozen);
+        notify_node(self.name, NoticeState::Frozen);
     }
 
-    fn thaw(&mut self, say: bool) {
+    fn thaw(&mut self, notify: bool) {
         if !self.frozen {
             return;
         }
@@ -166,8 +166,8 @@ impl Supervision<'_> {
         }
         self.frozen = false;
         self.stopped = false;
-        if say {
-            tell(self.name, NoticeState::Running);
+        if notify {
+            notify_node(self.name, NoticeState::Running);
         }
     }
 
