@@ -52,10 +52,10 @@ pub(super) fn judge(view: &GatewayView, platform: Option<&RunState>, lost_after:
 /// Derives the result of a run whose job ended without a report from its runner.
 fn ended_by_platform(view: &GatewayView, end: &RunEnd) -> RunEnd {
     let mut end = end.clone();
-    let said = end.reason.clone();
-    let detail = said.as_ref().map(|reason| reason.detail.clone()).unwrap_or_default();
+    let reported = end.reason.clone();
+    let detail = reported.as_ref().map(|reason| reason.detail.clone()).unwrap_or_default();
     end.outputs.clear();
-    end.reason = Some(match said.map(|reason| reason.code) {
+    end.reason = Some(match reported.map(|reason| reason.code) {
         _ if view.cancelled => Reason::new(ReasonCode::Cancelled, detail),
         // Only the platform can know these reasons.
         Some(
@@ -79,7 +79,7 @@ fn ended_by_platform(view: &GatewayView, end: &RunEnd) -> RunEnd {
 
 /// Whether the platform shows a live job for an ended or removed run. A controller that lost its state may restart a
 /// job.
-pub(super) fn is_revenant(view: Option<&GatewayView>, platform: &RunState) -> bool {
+pub(super) fn is_orphaned_job(view: Option<&GatewayView>, platform: &RunState) -> bool {
     if matches!(platform, RunState::Ended(_)) {
         return false;
     }
@@ -87,13 +87,13 @@ pub(super) fn is_revenant(view: Option<&GatewayView>, platform: &RunState) -> bo
 }
 
 /// Waits until no runner is connected for the run, or until a timeout.
-pub(super) async fn until_parted(desk: &RunnerGateway, adapter: &str, key: &RunKey) {
+pub(super) async fn until_parted(gateway: &RunnerGateway, adapter: &str, key: &RunKey) {
     let deadline = tokio::time::Instant::now() + FINAL_REPORT_TIMEOUT;
     loop {
-        let moved = desk.moved();
+        let moved = gateway.moved();
         tokio::pin!(moved);
         moved.as_mut().enable();
-        let attended = desk.view(adapter, key).is_some_and(|view| view.attended);
+        let attended = gateway.view(adapter, key).is_some_and(|view| view.attended);
         if !attended || tokio::time::timeout_at(deadline, moved).await.is_err() {
             return;
         }
@@ -101,43 +101,47 @@ pub(super) async fn until_parted(desk: &RunnerGateway, adapter: &str, key: &RunK
 }
 
 /// Records a new run. Uses a blocking thread, because it syncs to disk.
-pub(super) async fn accept(desk: &Arc<RunnerGateway>, adapter: &str, request: &RunRequest) -> Result<(), AdapterError> {
+pub(super) async fn accept(
+    gateway: &Arc<RunnerGateway>,
+    adapter: &str,
+    request: &RunRequest,
+) -> Result<(), AdapterError> {
     let (adapter, request) = (adapter.to_owned(), request.clone());
-    blocking(desk, move |desk| desk.accept(&adapter, &request)).await
+    blocking(gateway, move |gateway| gateway.accept(&adapter, &request)).await
 }
 
 /// Marks a run as submitted, on a blocking thread.
-pub(super) async fn submitted(desk: &Arc<RunnerGateway>, key: RunKey) -> Result<(), AdapterError> {
-    blocking(desk, move |desk| desk.submitted(&key)).await
+pub(super) async fn submitted(gateway: &Arc<RunnerGateway>, key: RunKey) -> Result<(), AdapterError> {
+    blocking(gateway, move |gateway| gateway.submitted(&key)).await
 }
 
 /// Removes a run, on a blocking thread.
-pub(super) async fn remove(desk: &Arc<RunnerGateway>, key: RunKey) -> Result<(), AdapterError> {
-    blocking(desk, move |desk| desk.remove(&key)).await
+pub(super) async fn remove(gateway: &Arc<RunnerGateway>, key: RunKey) -> Result<(), AdapterError> {
+    blocking(gateway, move |gateway| gateway.remove(&key)).await
 }
 
 /// Records a run's result, on a blocking thread.
-pub(super) async fn write(desk: &Arc<RunnerGateway>, key: RunKey, end: RunEnd) -> Result<(), AdapterError> {
-    blocking(desk, move |desk| desk.settle(&key, end)).await
+pub(super) async fn write(gateway: &Arc<RunnerGateway>, key: RunKey, end: RunEnd) -> Result<(), AdapterError> {
+    blocking(gateway, move |gateway| gateway.settle(&key, end)).await
 }
 
 async fn blocking(
-    desk: &Arc<RunnerGateway>,
+    gateway: &Arc<RunnerGateway>,
     work: impl FnOnce(&RunnerGateway) -> Result<(), AdapterError> + Send + 'static,
 ) -> Result<(), AdapterError> {
-    let desk = Arc::clone(desk);
-    let done = tokio::task::spawn_blocking(move || work(&desk)).await;
+    let gateway = Arc::clone(gateway);
+    let done = tokio::task::spawn_blocking(move || work(&gateway)).await;
     done.unwrap_or_else(|error| Err(AdapterError::passing(ReasonCode::Internal, error.to_string())))
 }
 
 /// Waits until the run has ended or been removed, for at most `within`.
-pub(super) async fn until_ended(desk: &RunnerGateway, adapter: &str, key: &RunKey, within: Duration) {
+pub(super) async fn until_ended(gateway: &RunnerGateway, adapter: &str, key: &RunKey, within: Duration) {
     let deadline = tokio::time::Instant::now() + within;
     loop {
-        let moved = desk.moved();
+        let moved = gateway.moved();
         tokio::pin!(moved);
         moved.as_mut().enable();
-        let over = desk.view(adapter, key).is_none_or(|view| matches!(view.state, RunState::Ended(_)));
+        let over = gateway.view(adapter, key).is_none_or(|view| matches!(view.state, RunState::Ended(_)));
         if over || tokio::time::timeout_at(deadline, moved).await.is_err() {
             return;
         }
@@ -176,9 +180,9 @@ mod tests {
 
     #[test]
     fn the_runners_report_takes_precedence() {
-        let told = view(ended(Some(7), Some(ReasonCode::ExitNonzero)));
+        let reported = view(ended(Some(7), Some(ReasonCode::ExitNonzero)));
         for platform in [None, Some(RunState::Running), Some(ended(Some(0), None))] {
-            assert_eq!(judge(&told, platform.as_ref(), LOST), Verdict::Stands(told.state.clone()));
+            assert_eq!(judge(&reported, platform.as_ref(), LOST), Verdict::Stands(reported.state.clone()));
         }
         let speaks = GatewayView { attended: true, ..view(RunState::Frozen) };
         assert_eq!(judge(&speaks, Some(&ended(Some(0), None)), LOST), Verdict::Stands(RunState::Frozen));
@@ -212,12 +216,12 @@ mod tests {
     #[test]
     fn a_live_job_of_an_ended_run_is_detected() {
         let mut over = view(ended(None, Some(ReasonCode::Cancelled)));
-        assert!(!is_revenant(Some(&over), &RunState::Running));
+        assert!(!is_orphaned_job(Some(&over), &RunState::Running));
         over.silent_for = JOB_EXIT_GRACE * 2;
-        assert!(is_revenant(Some(&over), &RunState::Starting) && is_revenant(None, &RunState::Running));
+        assert!(is_orphaned_job(Some(&over), &RunState::Starting) && is_orphaned_job(None, &RunState::Running));
         assert!(
-            !is_revenant(Some(&over), &ended(None, None))
-                && !is_revenant(Some(&view(RunState::Running)), &RunState::Running)
+            !is_orphaned_job(Some(&over), &ended(None, None))
+                && !is_orphaned_job(Some(&view(RunState::Running)), &RunState::Running)
         );
     }
 }

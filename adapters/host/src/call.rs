@@ -38,9 +38,9 @@ impl PluginAdapter {
                 () = instance.gone() => Ok(Err(Status::unavailable("its process is gone"))),
             };
             let why = match sent {
-                Ok(Ok(answer)) => {
+                Ok(Ok(response)) => {
                     instance.answered();
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Ok(Err(status)) => {
                     if let Some(refusal) = fault_of(&status) {
@@ -49,7 +49,7 @@ impl PluginAdapter {
                     }
                     if breaks_protocol(&status) {
                         let why = format!("{verb}: the response violates the protocol: {}", status_text(&status));
-                        instance.strike(&why);
+                        instance.record_violation(&why);
                         return Err(unit.down(&why));
                     }
                     format!("{verb}: {}", status_text(&status))

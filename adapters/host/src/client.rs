@@ -34,8 +34,8 @@ pub(super) fn is_lost(status: &Status) -> bool {
 
 /// Formats a status for display, truncated and without control characters.
 pub(super) fn status_text(status: &Status) -> String {
-    let said: String = status.message().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
-    format!("{:?}: {said}", status.code())
+    let message: String = status.message().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
+    format!("{:?}: {message}", status.code())
 }
 
 /// Builds a closure that calls one client method and unwraps the response.

@@ -51,7 +51,7 @@ impl Containers {
     async fn connect(&self) -> Result<Docker, StartFailed> {
         let socket = self.config.socket.display().to_string();
         let failed = |error: Error| {
-            StartFailed::passing(format!("the container engine at {socket} does not answer: {}", said(&error)))
+            StartFailed::passing(format!("the container engine at {socket} does not answer: {}", error_line(&error)))
         };
         let docker = Docker::connect_with_socket(&socket, ANSWER_S, API_DEFAULT_VERSION).map_err(failed)?;
         let docker = docker.negotiate_version().await.map_err(failed)?;
@@ -82,23 +82,24 @@ pub(super) async fn start(
     number: u64,
 ) -> Result<(String, PathBuf, Arc<Lifecycle>), StartFailed> {
     let engine = setting.containers.as_ref().ok_or_else(|| {
-        StartFailed::for_good("no container engine is configured: set adapters.containers.socket".to_owned())
+        StartFailed::permanent("no container engine is configured: set adapters.containers.socket".to_owned())
     })?;
     let docker = engine.connect().await?;
     let name = &image.image;
     let found = docker.inspect_image(name).await.map_err(|error| match error {
         Error::DockerResponseServerError { status_code: 404, .. } => {
-            StartFailed::for_good(format!("the container engine has no image {name}: pull or load it there"))
+            StartFailed::permanent(format!("the container engine has no image {name}: pull or load it there"))
         }
-        error => StartFailed::passing(format!("image {name}: {}", said(&error))),
+        error => StartFailed::passing(format!("image {name}: {}", error_line(&error))),
     })?;
-    let id = identity(&found, image).map_err(StartFailed::for_good)?;
+    let id = identity(&found, image).map_err(StartFailed::permanent)?;
     let folder = setting.sockets_dir.join(format!("{}-{number}.d", setting.spec.name));
     std::fs::create_dir(&folder)
         .map_err(|error| StartFailed::passing(format!("failed to create {}: {error}", folder.display())))?;
     let info = docker.info().await.unwrap_or_default();
     let body = body(setting, engine, image, id, &folder, &info);
-    let failed = |what: &'static str| move |error: Error| StartFailed::passing(format!("{what}: {}", said(&error)));
+    let failed =
+        |what: &'static str| move |error: Error| StartFailed::passing(format!("{what}: {}", error_line(&error)));
     let options = CreateContainerOptions {
         // Unique in the engine, and recognizable to operators.
         name: Some(format!("causeway-{}-{number}-{:08x}", setting.spec.name, rand::random::<u32>())),
@@ -133,10 +134,10 @@ pub(super) async fn start(
     tokio::spawn(Arc::clone(&setting.output).follow(format!("#{number} stdout"), stdout));
     tokio::spawn(Arc::clone(&setting.output).follow(format!("#{number} stderr"), stderr));
     tokio::spawn(part(output, out, err));
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let container = Container { docker, id: made.id.clone(), limits: setting.spec.limits, folder: folder.clone() };
-    tokio::spawn(container.reap(Arc::clone(&life), input));
-    Ok((short(&made.id).to_owned(), folder.join("plugin"), life))
+    tokio::spawn(container.reap(Arc::clone(&lifecycle), input));
+    Ok((short(&made.id).to_owned(), folder.join("plugin"), lifecycle))
 }
 
 /// Returns the image's id if the id or a registry digest matches the configured `sha256`.
@@ -237,29 +238,29 @@ struct Container {
 
 impl Container {
     /// Waits for the container to exit, or stops it on request, then removes it.
-    async fn reap(self, life: Arc<Lifecycle>, mut lifeline: Pin<Box<dyn AsyncWrite + Send>>) {
+    async fn reap(self, lifecycle: Arc<Lifecycle>, mut lifeline: Pin<Box<dyn AsyncWrite + Send>>) {
         let ended = tokio::select! {
             biased;
             ended = self.over(false) => ended,
-            () = life.kill.cancelled() => {
+            () = lifecycle.kill.cancelled() => {
                 let kill = KillContainerOptions { signal: "SIGKILL".to_owned() };
                 let _ = self.docker.kill_container(&self.id, Some(kill)).await;
-                self.over_soon().await
+                self.await_exit_reason().await
             }
-            () = life.stop.cancelled() => {
+            () = lifecycle.stop.cancelled() => {
                 let _ = lifeline.shutdown().await;
                 let politely = StopContainerOptions { t: Some(STOP_GRACE_S), ..Default::default() };
                 let _ = self.docker.stop_container(&self.id, Some(politely)).await;
-                self.over_soon().await
+                self.await_exit_reason().await
             }
         };
-        let _ = life.why.set(ended);
+        let _ = lifecycle.why.set(ended);
         remove(&self.docker, &self.id).await;
         let _ = std::fs::remove_dir_all(&self.folder);
-        life.gone.cancel();
+        lifecycle.gone.cancel();
     }
 
-    async fn over_soon(&self) -> String {
+    async fn await_exit_reason(&self) -> String {
         tokio::time::timeout(CLEANUP_TIMEOUT, self.over(true)).await.unwrap_or_else(|_| {
             tracing::warn!(container = %short(&self.id), "timed out waiting for a plugin container to exit");
             format!("container {} did not exit: the container engine may be hung", short(&self.id))
@@ -297,11 +298,14 @@ impl Container {
 
 /// Describes an exit that the engine did not flag as an OOM kill. Some engines never set that flag.
 fn ended(code: i64, asked: bool, limits: Limits) -> String {
-    let told = format!("its process ended: exit status: {code}");
+    let expected = format!("its process ended: exit status: {code}");
     if code != KILLED || asked || limits.memory_bytes == 0 {
-        return told;
+        return expected;
     }
-    format!("{told}: killed, by hand or for its memory: limits.memory_bytes allows {} MiB", limits.memory_bytes >> 20)
+    format!(
+        "{expected}: killed, by hand or for its memory: limits.memory_bytes allows {} MiB",
+        limits.memory_bytes >> 20
+    )
 }
 
 /// Describes an OOM kill.
@@ -324,7 +328,7 @@ fn short(id: &str) -> &str {
 }
 
 /// Formats an engine error as one line.
-fn said(error: &Error) -> String {
+fn error_line(error: &Error) -> String {
     let text = match error {
         Error::DockerResponseServerError { message, .. } => message.clone(),
         error => error.to_string(),

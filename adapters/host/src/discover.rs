@@ -96,10 +96,10 @@ mod tests {
         let (found, wrong) = discover(dir.path());
         assert_eq!(found.len(), 1);
         assert_eq!((found[0].name.as_str(), found[0].sha256), ("good", ContentDigest::of(b"#!/bin/sh\n")));
-        let said: Vec<&str> = wrong.iter().map(|(_, why)| why.as_str()).collect();
-        assert_eq!(said.len(), 4);
-        assert!(said[2].contains("inside the plugin's folder"), "{said:?}");
-        assert!(said[3].contains("programm"), "{said:?}");
+        let reasons: Vec<&str> = wrong.iter().map(|(_, why)| why.as_str()).collect();
+        assert_eq!(reasons.len(), 4);
+        assert!(reasons[2].contains("inside the plugin's folder"), "{reasons:?}");
+        assert!(reasons[3].contains("programm"), "{reasons:?}");
         assert_eq!(discover(Path::new("/nonexistent")), (Vec::new(), Vec::new()));
     }
 }

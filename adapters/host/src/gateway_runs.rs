@@ -1,7 +1,7 @@
 //! Adapter calls for `by_runner` plugins. Each call goes to the runner gateway, the platform, or both.
 
 use crate::by_runner;
-use crate::by_runner::{Verdict, is_revenant, judge};
+use crate::by_runner::{Verdict, is_orphaned_job, judge};
 use crate::client::send;
 use crate::remote::PluginAdapter;
 use crate::setting::Hint;
@@ -22,9 +22,9 @@ const RUNNER_ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 impl PluginAdapter {
     /// The gateway's view of a run, if it has the run.
-    pub(super) fn at_desk(&self, key: &RunKey) -> Option<(Arc<RunnerGateway>, GatewayView)> {
-        let desk = &self.unit.setting.desk.as_ref()?.desk;
-        desk.view(&self.unit.spec().name, key).map(|view| (Arc::clone(desk), view))
+    pub(super) fn gateway_view(&self, key: &RunKey) -> Option<(Arc<RunnerGateway>, GatewayView)> {
+        let gateway = &self.unit.setting.gateway.as_ref()?.gateway;
+        gateway.view(&self.unit.spec().name, key).map(|view| (Arc::clone(gateway), view))
     }
 
     pub(super) async fn platform_status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -38,27 +38,27 @@ impl PluginAdapter {
     }
 
     /// Forwards gateway events to subscribers, and reconciles changes reported by the platform.
-    pub(super) async fn attend_desk(self, desk: Arc<RunnerGateway>, mut hints: mpsc::Receiver<Hint>) {
-        let forwarding = forward(Arc::clone(&self.unit), Arc::clone(&desk));
-        let looking = async {
+    pub(super) async fn watch_gateway(self, gateway: Arc<RunnerGateway>, mut hints: mpsc::Receiver<Hint>) {
+        let forwarding = forward(Arc::clone(&self.unit), Arc::clone(&gateway));
+        let reconciling = async {
             while let Some(hint) = hints.recv().await {
-                tokio::spawn(self.clone().look_into(Arc::clone(&desk), hint));
+                tokio::spawn(self.clone().reconcile_hint(Arc::clone(&gateway), hint));
             }
         };
-        tokio::join!(forwarding, looking);
+        tokio::join!(forwarding, reconciling);
     }
 
-    async fn look_into(self, desk: Arc<RunnerGateway>, hint: Hint) {
+    async fn reconcile_hint(self, gateway: Arc<RunnerGateway>, hint: Hint) {
         let adapter = &self.unit.spec().name;
         let done = match hint {
-            Hint::Revenant(key) => {
+            Hint::OrphanedJob(key) => {
                 tracing::warn!(%adapter, task = %key.task, "job of an ended run is still alive; cancelling it again");
                 self.platform_cancel(key, 0).await
             }
             Hint::Gone(key) => {
-                by_runner::until_parted(&desk, adapter, &key).await;
-                match self.at_desk(&key) {
-                    Some((desk, view)) => self.status_by_desk(key, &desk, view).await.map(drop),
+                by_runner::until_parted(&gateway, adapter, &key).await;
+                match self.gateway_view(&key) {
+                    Some((gateway, view)) => self.status_via_gateway(key, &gateway, view).await.map(drop),
                     None => Ok(()),
                 }
             }
@@ -73,33 +73,33 @@ impl PluginAdapter {
         self.call("cancel", request, send!(cancel)).await.map(drop)
     }
 
-    pub(super) async fn submit_by_desk(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+    pub(super) async fn submit_via_gateway(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
         let key = request.key;
-        let Some(desk) = self.unit.setting.desk.as_ref().map(|link| Arc::clone(&link.desk)) else {
+        let Some(gateway) = self.unit.setting.gateway.as_ref().map(|link| Arc::clone(&link.gateway)) else {
             let why = "this adapter needs a runner gateway, and the node has none: configure [adapters.desk]";
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
         };
-        by_runner::accept(&desk, &self.unit.spec().name, &request).await?;
+        by_runner::accept(&gateway, &self.unit.spec().name, &request).await?;
         let (_, view) =
-            self.at_desk(&key).ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))?;
+            self.gateway_view(&key).ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))?;
         if matches!(view.state, RunState::Ended(_)) || view.known_runner {
             return Ok(RunStatus { key, state: view.state });
         }
         let mut wire = proto::SubmitRequest::from(request);
-        wire.desk = Some(desk.ticket(&key).into());
-        let said = self.call("submit", wire, send!(submit)).await;
-        if let Err(refused) = &said
+        wire.desk = Some(gateway.ticket(&key).into());
+        let response = self.call("submit", wire, send!(submit)).await;
+        if let Err(refused) = &response
             && !refused.retryable
-            && self.at_desk(&key).is_some_and(|(_, view)| !view.known_runner && !view.submitted)
+            && self.gateway_view(&key).is_some_and(|(_, view)| !view.known_runner && !view.submitted)
         {
-            by_runner::remove(&desk, key).await?;
+            by_runner::remove(&gateway, key).await?;
         }
-        let status: RunStatus = self.checked("submit", said?)?;
+        let status: RunStatus = self.checked("submit", response?)?;
         if status.key != key {
             return Err(self.broken("submit", &WireError { field: "key", expected: "the key of the request" }));
         }
-        by_runner::submitted(&desk, key).await?;
-        let now = self.at_desk(&key).map(|(_, view)| view);
+        by_runner::submitted(&gateway, key).await?;
+        let now = self.gateway_view(&key).map(|(_, view)| view);
         // The run was cancelled meanwhile, so the job is an orphan.
         if now.as_ref().is_none_or(|view| matches!(view.state, RunState::Ended(_)) && !view.known_runner) {
             self.platform_cancel(key, 0).await?;
@@ -107,79 +107,79 @@ impl PluginAdapter {
         Ok(RunStatus { key, state: now.map_or(RunState::Starting, |view| view.state) })
     }
 
-    pub(super) async fn status_by_desk(
+    pub(super) async fn status_via_gateway(
         &self,
         key: RunKey,
-        desk: &Arc<RunnerGateway>,
+        gateway: &Arc<RunnerGateway>,
         view: GatewayView,
     ) -> Result<Option<RunStatus>, AdapterError> {
-        let told = matches!(view.state, RunState::Ended(_)) || view.attended;
-        let platform = if told { None } else { self.platform_status(key).await?.map(|status| status.state) };
+        let gateway_knows = matches!(view.state, RunState::Ended(_)) || view.attended;
+        let platform = if gateway_knows { None } else { self.platform_status(key).await?.map(|status| status.state) };
         // The run may have ended during the platform call.
-        let view = if told { Some(view) } else { desk.view(&self.unit.spec().name, &key) };
+        let view = if gateway_knows { Some(view) } else { gateway.view(&self.unit.spec().name, &key) };
         let Some(view) = view else { return Ok(None) };
-        Ok(match judge(&view, platform.as_ref(), desk.lost_after()) {
+        Ok(match judge(&view, platform.as_ref(), gateway.lost_after()) {
             Verdict::Stands(state) => Some(RunStatus { key, state }),
             Verdict::Unknown => None,
             Verdict::Over(end) => {
-                by_runner::write(desk, key, end).await?;
-                desk.view(&self.unit.spec().name, &key).map(|view| RunStatus { key, state: view.state })
+                by_runner::write(gateway, key, end).await?;
+                gateway.view(&self.unit.spec().name, &key).map(|view| RunStatus { key, state: view.state })
             }
         })
     }
 
-    pub(super) async fn list_by_desk(
+    pub(super) async fn list_via_gateway(
         &self,
-        desk: &Arc<RunnerGateway>,
+        gateway: &Arc<RunnerGateway>,
         platform: Vec<RunStatus>,
     ) -> Result<Vec<RunStatus>, AdapterError> {
         let name = &self.unit.spec().name;
         let platform: BTreeMap<RunKey, RunState> = platform.into_iter().map(|run| (run.key, run.state)).collect();
-        let at_desk: BTreeMap<RunKey, GatewayView> = desk.list(name).into_iter().collect();
+        let views: BTreeMap<RunKey, GatewayView> = gateway.list(name).into_iter().collect();
         for (key, state) in &platform {
-            if is_revenant(at_desk.get(key), state) {
+            if is_orphaned_job(views.get(key), state) {
                 tracing::warn!(adapter = %name, task = %key.task, "job of an ended run is still alive; cancelling it again");
                 self.platform_cancel(*key, 0).await?;
             }
         }
-        let mut runs = Vec::with_capacity(at_desk.len());
-        for (key, view) in at_desk {
-            match judge(&view, platform.get(&key), desk.lost_after()) {
+        let mut runs = Vec::with_capacity(views.len());
+        for (key, view) in views {
+            match judge(&view, platform.get(&key), gateway.lost_after()) {
                 Verdict::Stands(state) => runs.push(RunStatus { key, state }),
                 Verdict::Unknown => {}
                 // A platform may omit jobs that it is still creating from the list, so query this one directly.
                 Verdict::Over(_) if !platform.contains_key(&key) => {
-                    runs.extend(self.status_by_desk(key, desk, view).await?);
+                    runs.extend(self.status_via_gateway(key, gateway, view).await?);
                 }
                 Verdict::Over(end) => {
-                    by_runner::write(desk, key, end).await?;
-                    runs.extend(desk.view(name, &key).map(|view| RunStatus { key, state: view.state }));
+                    by_runner::write(gateway, key, end).await?;
+                    runs.extend(gateway.view(name, &key).map(|view| RunStatus { key, state: view.state }));
                 }
             }
         }
         Ok(runs)
     }
 
-    pub(super) async fn cancel_by_desk(
+    pub(super) async fn cancel_via_gateway(
         &self,
         key: RunKey,
         grace_ms: u64,
-        desk: &Arc<RunnerGateway>,
+        gateway: &Arc<RunnerGateway>,
         view: &GatewayView,
     ) -> Result<(), AdapterError> {
         if matches!(view.state, RunState::Ended(_)) && view.known_runner {
             return Ok(());
         }
-        desk.cancel(&key, grace_ms)?;
+        gateway.cancel(&key, grace_ms)?;
         if !view.attended {
             return self.platform_cancel(key, grace_ms).await;
         }
         // The runner stops the command and reports the result. Fall back to the platform if it does not.
-        let (this, desk) = (self.clone(), Arc::clone(desk));
+        let (this, gateway) = (self.clone(), Arc::clone(gateway));
         tokio::spawn(async move {
             let within = Duration::from_millis(grace_ms).saturating_add(RUNNER_ENDS_WITHIN);
-            by_runner::until_ended(&desk, &this.unit.spec().name, &key, within).await;
-            let over = this.at_desk(&key).is_none_or(|(_, view)| matches!(view.state, RunState::Ended(_)));
+            by_runner::until_ended(&gateway, &this.unit.spec().name, &key, within).await;
+            let over = this.gateway_view(&key).is_none_or(|(_, view)| matches!(view.state, RunState::Ended(_)));
             if !over && let Err(error) = this.platform_cancel(key, 0).await {
                 tracing::warn!(adapter = %this.unit.spec().name, %error, "failed to cancel a job on the platform");
             }
@@ -189,8 +189,8 @@ impl PluginAdapter {
 }
 
 /// Forwards gateway events to the subscribers of the plugin's runs.
-async fn forward(unit: Arc<Unit>, desk: Arc<RunnerGateway>) {
-    let mut events = desk.watch();
+async fn forward(unit: Arc<Unit>, gateway: Arc<RunnerGateway>) {
+    let mut events = gateway.watch();
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
@@ -200,7 +200,7 @@ async fn forward(unit: Arc<Unit>, desk: Arc<RunnerGateway>) {
             Ok((adapter, event)) if adapter == unit.spec().name => drop(unit.events.send(event)),
             Ok(_) => {}
             Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {
-                for (key, view) in desk.list(&unit.spec().name) {
+                for (key, view) in gateway.list(&unit.spec().name) {
                     let _ = unit.events.send(RunEvent { key, state: view.state });
                 }
             }

@@ -84,36 +84,36 @@ pub(super) struct Instance {
     unready: AtomicU32,
     strikes: AtomicU32,
     answers: AtomicU64,
-    life: Arc<Lifecycle>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 impl Drop for Instance {
     fn drop(&mut self) {
-        self.life.stop.cancel();
+        self.lifecycle.stop.cancel();
     }
 }
 
 impl Instance {
     /// Starts the process and agrees on a protocol. The backend is not open yet.
     pub(super) async fn start(setting: &Setting, launch: &Launch, number: u64) -> Result<Arc<Self>, StartFailed> {
-        let (place, socket, life) = match launch {
+        let (place, socket, lifecycle) = match launch {
             Launch::Program(program) => {
-                let (pid, socket, life) = process::start(setting, program, number).await?;
-                (Place::Process(pid), socket, life)
+                let (pid, socket, lifecycle) = process::start(setting, program, number).await?;
+                (Place::Process(pid), socket, lifecycle)
             }
             Launch::Container(image) => {
-                let (id, socket, life) = container::start(setting, image, number).await?;
-                (Place::Container(id), socket, life)
+                let (id, socket, lifecycle) = container::start(setting, image, number).await?;
+                (Place::Container(id), socket, lifecycle)
             }
-            Launch::Dialled => return Err(StartFailed::for_good("a remote plugin cannot be started by the node")),
+            Launch::Dialled => return Err(StartFailed::permanent("a remote plugin cannot be started by the node")),
         };
         // The deadline excludes the time to hash the program or create the container.
         let deadline = tokio::time::Instant::now() + setting.timing.start();
         let connected = {
-            let (life, output) = (Arc::clone(&life), Arc::clone(&setting.output));
-            async move { process::connect(&socket, &life, &output).await }
+            let (lifecycle, output) = (Arc::clone(&lifecycle), Arc::clone(&setting.output));
+            async move { process::connect(&socket, &lifecycle, &output).await }
         };
-        Self::greet(setting, number, place, life, deadline, connected).await
+        Self::greet(setting, number, place, lifecycle, deadline, connected).await
     }
 
     /// Agrees on a protocol with a plugin that dialled in.
@@ -121,20 +121,20 @@ impl Instance {
         let deadline = tokio::time::Instant::now() + setting.timing.start();
         let place = Place::Peer(link.peer);
         let opened = tokio::time::timeout_at(deadline, link::open(link)).await;
-        let (client, life) = opened.map_err(|_| StartFailed::passing("its connection does not answer"))??;
-        Self::greet(setting, number, place, life, deadline, async { Ok(client) }).await
+        let (client, lifecycle) = opened.map_err(|_| StartFailed::passing("its connection does not answer"))??;
+        Self::greet(setting, number, place, lifecycle, deadline, async { Ok(client) }).await
     }
 
     async fn greet(
         setting: &Setting,
         number: u64,
         place: Place,
-        life: Arc<Lifecycle>,
+        lifecycle: Arc<Lifecycle>,
         deadline: tokio::time::Instant,
         connected: impl Future<Output = Result<Client, StartFailed>>,
     ) -> Result<Arc<Self>, StartFailed> {
         // Stops the process if the start fails or is cancelled.
-        let guard = life.stop.clone().drop_guard();
+        let guard = lifecycle.stop.clone().drop_guard();
         let greeted = async {
             let client = connected.await?;
             let hello = handshake(client.clone(), setting, number).await?;
@@ -144,13 +144,13 @@ impl Instance {
             greeted = tokio::time::timeout_at(deadline, greeted) => greeted.map_err(|_| {
                 StartFailed::passing(format!("the handshake timed out after {} ms", setting.timing.start_ms))
             })??,
-            () = life.gone.cancelled() => return Err(StartFailed::passing(life.last_words(&setting.output))),
+            () = lifecycle.gone.cancelled() => return Err(StartFailed::passing(lifecycle.exit_reason(&setting.output))),
         };
         let _ = guard.disarm();
         if let Place::Process(pid) = place
             && !hello.starts_processes
         {
-            process::confine(setting, number, pid, &life).await;
+            process::confine(setting, number, pid, &lifecycle).await;
         }
         Ok(Arc::new(Self {
             number,
@@ -166,7 +166,7 @@ impl Instance {
             unready: AtomicU32::new(0),
             strikes: AtomicU32::new(0),
             answers: AtomicU64::new(0),
-            life,
+            lifecycle,
         }))
     }
 
@@ -178,15 +178,15 @@ impl Instance {
                 let within = self.setting.timing.start_ms;
                 Err(StartFailed::passing(format!("it was not healthy within {within} ms")))
             }),
-            () = self.gone() => Err(StartFailed::passing(self.life.last_words(&self.setting.output))),
+            () = self.gone() => Err(StartFailed::passing(self.lifecycle.exit_reason(&self.setting.output))),
         }
     }
 
     async fn configure(&self) -> Result<(), StartFailed> {
-        let said = |verb: &'static str| {
+        let call_error = |verb: &'static str| {
             move |status: Status| match fault_of(&status) {
                 Some(error) if error.retryable => StartFailed::passing(format!("{verb}: {error}")),
-                Some(error) => StartFailed::for_good(format!("{verb}: {error}")),
+                Some(error) => StartFailed::permanent(format!("{verb}: {error}")),
                 None => StartFailed::passing(format!("{verb}: {}", status_text(&status))),
             }
         };
@@ -199,9 +199,9 @@ impl Instance {
         };
         let request =
             self.setting.credentials.attach(request).map_err(|why| StartFailed::passing(why.reason.detail))?;
-        client.configure(request).await.map_err(said("configure"))?;
-        let about = client.describe(proto::DescribeRequest {}).await.map_err(said("describe"))?.into_inner();
-        let wrong = |error: adapter_protocol::wire::WireError| StartFailed::for_good(format!("describe: {error}"));
+        client.configure(request).await.map_err(call_error("configure"))?;
+        let about = client.describe(proto::DescribeRequest {}).await.map_err(call_error("describe"))?.into_inner();
+        let wrong = |error: adapter_protocol::wire::WireError| StartFailed::permanent(format!("describe: {error}"));
         let machines = self.hello.protocol >= PROTOCOL_MACHINES;
         let can = Capabilities {
             reserves: machines && about.reserves,
@@ -217,7 +217,7 @@ impl Instance {
         about.backend.clone_from(&self.setting.spec.name);
         let _ = self.about.set((about, can));
         loop {
-            let health = self.ask_health().await.map_err(said("health"))?;
+            let health = self.ask_health().await.map_err(call_error("health"))?;
             if health.ready {
                 return Ok(());
             }
@@ -248,29 +248,29 @@ impl Instance {
     }
 
     pub(super) fn is_gone(&self) -> bool {
-        self.life.gone.is_cancelled()
+        self.lifecycle.gone.is_cancelled()
     }
 
     /// Returns once the process is gone.
     pub(super) async fn gone(&self) {
-        self.life.gone.cancelled().await;
+        self.lifecycle.gone.cancelled().await;
     }
 
     /// Why the process exited.
     pub(super) fn why(&self) -> String {
-        self.life.last_words(&self.setting.output)
+        self.lifecycle.exit_reason(&self.setting.output)
     }
 
     /// Stops the process gracefully.
     pub(super) fn stop(&self, why: &str) {
-        let _ = self.life.why.set(why.to_owned());
-        self.life.stop.cancel();
+        let _ = self.lifecycle.why.set(why.to_owned());
+        self.lifecycle.stop.cancel();
     }
 
     /// Kills the process because of a failure.
     pub(super) fn fail(&self, why: String) {
-        let _ = self.life.why.set(why);
-        self.life.kill.cancel();
+        let _ = self.lifecycle.why.set(why);
+        self.lifecycle.kill.cancel();
     }
 
     /// Records a valid response, which resets the strike count.
@@ -285,7 +285,7 @@ impl Instance {
     }
 
     /// Records a protocol violation.
-    pub(super) fn strike(&self, what: &str) {
+    pub(super) fn record_violation(&self, what: &str) {
         if self.strikes.fetch_add(1, Ordering::Relaxed) + 1 >= STRIKES_MAX {
             self.fail(format!("it broke the protocol {STRIKES_MAX} times in a row: {what}"));
         }
@@ -308,7 +308,7 @@ impl Instance {
     fn over_limits(&self, used: &mut VecDeque<(Instant, u64)>) -> Option<String> {
         let Place::Process(pid) = self.place else { return None };
         let mut limits = self.setting.spec.limits;
-        if self.life.group.get().is_some_and(|Confined { cpu, .. }| *cpu) {
+        if self.lifecycle.group.get().is_some_and(|Confined { cpu, .. }| *cpu) {
             // The kernel throttles the process, so running at the limit is not a failure.
             limits.cpu_milli = 0;
         }
@@ -316,7 +316,7 @@ impl Instance {
     }
 
     /// Sends heartbeats and checks limits until the process exits.
-    pub(super) async fn care(&self) {
+    pub(super) async fn monitor(&self) {
         let timing = &self.setting.timing;
         let mut beats = tokio::time::interval(timing.heartbeat());
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -329,7 +329,7 @@ impl Instance {
             match tokio::time::timeout(timing.heartbeat(), self.ask_health()).await {
                 Ok(Ok(_)) => self.missed.store(0, Ordering::Relaxed),
                 Ok(Err(status)) if breaks_protocol(&status) => {
-                    self.strike(&format!("health: {}", status_text(&status)));
+                    self.record_violation(&format!("health: {}", status_text(&status)));
                 }
                 _ => {
                     let missed = self.missed.fetch_add(1, Ordering::Relaxed) + 1;
@@ -360,14 +360,14 @@ async fn handshake(mut client: Client, setting: &Setting, number: u64) -> Result
     let ours = (PROTOCOL_MIN, PROTOCOL_MAX);
     let common = agree(ours, (reply.protocol_min, reply.protocol_max));
     let Some(protocol) = common.filter(|protocol| *protocol == reply.protocol) else {
-        return Err(StartFailed::for_good(format!(
+        return Err(StartFailed::permanent(format!(
             "it speaks plugin protocol {} to {} (and chose {}), this node {PROTOCOL_MIN} to {PROTOCOL_MAX}: install a \
              plugin of this release",
             reply.protocol_min, reply.protocol_max, reply.protocol
         )));
     };
     let config_schema = serde_json::from_str(&reply.config_schema_json)
-        .map_err(|error| StartFailed::for_good(format!("handshake: config_schema_json is not JSON: {error}")))?;
+        .map_err(|error| StartFailed::permanent(format!("handshake: config_schema_json is not JSON: {error}")))?;
     let short = |text: String| text.chars().filter(|c| !c.is_control()).take(64).collect();
     Ok(Hello {
         protocol,

@@ -26,7 +26,7 @@ impl Lifecycle {
     }
 
     /// Returns the exit reason, adding the last output line if the process exited by itself.
-    pub(super) fn last_words(&self, output: &Output) -> String {
+    pub(super) fn exit_reason(&self, output: &Output) -> String {
         let why = self.why.get().cloned().unwrap_or_else(|| "its process ended".to_owned());
         match output.tail(1).pop() {
             Some(line) if why.starts_with("its process ended") => format!("{why}; its last line: {line}"),
@@ -47,7 +47,7 @@ impl StartFailed {
         Self { why: why.into(), for_good: false }
     }
 
-    pub(super) fn for_good(why: impl Into<String>) -> Self {
+    pub(super) fn permanent(why: impl Into<String>) -> Self {
         Self { why: why.into(), for_good: true }
     }
 }

@@ -48,8 +48,8 @@ impl Links {
 
 /// Starts an HTTP/2 client on the connection.
 pub(super) async fn open(link: Link) -> Result<(Client, Arc<Lifecycle>), StartFailed> {
-    let life = Lifecycle::new();
-    tokio::spawn(watch(link.end.clone(), link.peer, Arc::clone(&life)));
+    let lifecycle = Lifecycle::new();
+    tokio::spawn(watch(link.end.clone(), link.peer, Arc::clone(&lifecycle)));
     let once = Arc::new(Mutex::new(Some(link.stream)));
     let connector = tower::service_fn(move |_| {
         let stream = adapter_contract::sync::lock(&once).take();
@@ -65,19 +65,19 @@ pub(super) async fn open(link: Link) -> Result<(Client, Arc<Lifecycle>), StartFa
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(connector).await;
     channel
-        .map(|channel| (client_of(channel), life))
+        .map(|channel| (client_of(channel), lifecycle))
         .map_err(|error| StartFailed::passing(format!("its connection cannot be used: {error}")))
 }
 
 /// Waits for the connection to close, or closes it on request.
-async fn watch(end: TetherEnd, peer: SocketAddr, life: Arc<Lifecycle>) {
+async fn watch(end: TetherEnd, peer: SocketAddr, lifecycle: Arc<Lifecycle>) {
     tokio::select! {
         () = end.gone.cancelled() => {}
-        () = life.kill.cancelled() => end.cut.cancel(),
+        () = lifecycle.kill.cancelled() => end.cut.cancel(),
         // Calls have drained by now. The plugin sees the close and dials again.
-        () = life.stop.cancelled() => end.cut.cancel(),
+        () = lifecycle.stop.cancelled() => end.cut.cancel(),
     }
     end.gone.cancelled().await;
-    let _ = life.why.set(format!("the connection from {peer} was lost: {}", end.why()));
-    life.gone.cancel();
+    let _ = lifecycle.why.set(format!("the connection from {peer} was lost: {}", end.why()));
+    lifecycle.gone.cancel();
 }

@@ -87,8 +87,8 @@ struct Inner {
 #[derive(Default)]
 struct ListenerStats {
     view: ListenerView,
-    said: Option<Instant>,
-    unsaid: u64,
+    logged_at: Option<Instant>,
+    suppressed: u64,
 }
 
 struct Refused {
@@ -186,7 +186,7 @@ impl Inner {
         let unit = unit.filter(|unit| matches!(unit.spec().launch, Launch::Dialled));
         let unit = unit
             .ok_or_else(|| refused("no_such_plugin", format!("no plugin {plugin} with remote = true is configured")))?;
-        let Ok(room) = Arc::clone(&self.connections).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else {
             return Err(refused("full", format!("plugins have {CONNECTIONS_MAX} connections")));
         };
         let (stream, end) = Tether::new(stream, QUIET_MAX);
@@ -208,7 +208,7 @@ impl Inner {
                 end.cut.cancel();
             }
         }
-        drop(room);
+        drop(permit);
         Ok(())
     }
 
@@ -216,13 +216,13 @@ impl Inner {
         let mut seen = lock(&self.seen);
         *seen.view.refused.entry(refused.reason).or_default() += 1;
         // Rate-limit the log; the counter records every rejection.
-        if seen.said.is_some_and(|said| said.elapsed() < LOG_INTERVAL) {
-            seen.unsaid += 1;
+        if seen.logged_at.is_some_and(|logged_at| logged_at.elapsed() < LOG_INTERVAL) {
+            seen.suppressed += 1;
             return;
         }
-        seen.said = Some(Instant::now());
-        let unsaid = std::mem::take(&mut seen.unsaid);
-        tracing::warn!(%peer, reason = refused.reason, detail = %refused.detail, unsaid, "rejected a plugin connection");
+        seen.logged_at = Some(Instant::now());
+        let suppressed = std::mem::take(&mut seen.suppressed);
+        tracing::warn!(%peer, reason = refused.reason, detail = %refused.detail, unsaid = suppressed, "rejected a plugin connection");
     }
 }
 

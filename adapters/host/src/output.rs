@@ -150,8 +150,8 @@ mod tests {
         vault.put("token", Secret::new(b"canary-77".to_vec())).unwrap();
         let path = dir.path().join("p.log");
         let output = Arc::new(Output::new(path.clone(), Some((Arc::new(vault), vec!["token".to_owned()]))));
-        let said: &[u8] = b"hello \xff\x1b[2J\nbearer canary-77 sent\nno end";
-        Arc::clone(&output).follow("#1 stdout".to_owned(), said).await;
+        let input: &[u8] = b"hello \xff\x1b[2J\nbearer canary-77 sent\nno end";
+        Arc::clone(&output).follow("#1 stdout".to_owned(), input).await;
         let tail = output.tail(10);
         assert_eq!(tail.len(), 3);
         assert_eq!(tail[0], "#1 stdout: hello \u{fffd}\u{fffd}[2J");

@@ -93,9 +93,9 @@ pub struct PluginHost {
     /// A private temporary folder for sockets, whose paths must be short.
     sockets: tempfile::TempDir,
     units: Units,
-    door: Option<PluginListener>,
+    listener: Option<PluginListener>,
     stop: CancellationToken,
-    desk: Option<Arc<RunnerGateway>>,
+    gateway: Option<Arc<RunnerGateway>>,
     containers: Option<Arc<Containers>>,
     groups: Option<Arc<Groups>>,
     owner: String,
@@ -126,9 +126,9 @@ impl PluginHost {
             config,
             sockets,
             units: Units::default(),
-            door: None,
+            listener: None,
             stop: CancellationToken::new(),
-            desk: None,
+            gateway: None,
             containers: None,
             groups: None,
             owner: String::new(),
@@ -159,8 +159,8 @@ impl PluginHost {
 
     /// Sets the runner gateway. Without one, `by_runner` plugins cannot run anything.
     #[must_use]
-    pub fn with_desk(mut self, desk: Arc<RunnerGateway>) -> Self {
-        self.desk = Some(desk);
+    pub fn with_desk(mut self, gateway: Arc<RunnerGateway>) -> Self {
+        self.gateway = Some(gateway);
         self
     }
 
@@ -171,21 +171,33 @@ impl PluginHost {
         authority: Arc<Authority>,
     ) -> BoxFuture<'static, Result<Self, OpenListenerError>> {
         Box::pin(async move {
-            let door =
+            let listener =
                 PluginListener::open(listen, authority, Arc::clone(&self.units), self.stop.child_token()).await?;
-            self.door = Some(door);
+            self.listener = Some(listener);
             Ok(self)
         })
     }
 
     /// The plugin listener's bound address.
+    pub fn listener_address(&self) -> Option<SocketAddr> {
+        self.listener.as_ref().map(PluginListener::address)
+    }
+
+    /// The name of [`Self::listener_address`] in release 0.1.0.
+    #[deprecated(note = "renamed to `listener_address`")]
     pub fn door_address(&self) -> Option<SocketAddr> {
-        self.door.as_ref().map(PluginListener::address)
+        self.listener_address()
     }
 
     /// The plugin listener's connection statistics.
+    pub fn listener_stats(&self) -> Option<ListenerView> {
+        self.listener.as_ref().map(PluginListener::view)
+    }
+
+    /// The name of [`Self::listener_stats`] in release 0.1.0.
+    #[deprecated(note = "renamed to `listener_stats`")]
     pub fn door(&self) -> Option<ListenerView> {
-        self.door.as_ref().map(PluginListener::view)
+        self.listener_stats()
     }
 
     /// Adds a plugin, at any time. Its processes start on the first call or with [`Self::start`].
@@ -217,21 +229,21 @@ impl PluginHost {
             output: Arc::new(output),
             node_version: self.config.node_version.clone(),
             owner: self.owner.clone(),
-            desk: None,
+            gateway: None,
             containers: self.containers.clone(),
             groups: self.groups.clone(),
         };
         let mut hints = None;
-        if let Some(desk) = &self.desk {
+        if let Some(gateway) = &self.gateway {
             let (sender, receiver) = mpsc::channel(HINTS_MAX);
-            setting.desk = Some(GatewayLink { desk: Arc::clone(desk), hints: sender });
-            hints = Some((Arc::clone(desk), receiver));
+            setting.gateway = Some(GatewayLink { gateway: Arc::clone(gateway), hints: sender });
+            hints = Some((Arc::clone(gateway), receiver));
         }
         let unit = Unit::new(setting, self.stop.child_token());
         units.insert(name.clone(), Arc::clone(&unit));
         let adapter = PluginAdapter::new(unit, Arc::clone(&self.config.knows_chip));
-        if let Some((desk, receiver)) = hints {
-            tokio::spawn(adapter.clone().attend_desk(desk, receiver));
+        if let Some((gateway, receiver)) = hints {
+            tokio::spawn(adapter.clone().watch_gateway(gateway, receiver));
         }
         Ok(adapter)
     }

@@ -37,13 +37,13 @@ pub(super) async fn start(
     let copy = tokio::task::spawn_blocking(move || program::secure(&from, &folder))
         .await
         .map_err(|error| StartFailed::passing(error.to_string()))?
-        .map_err(StartFailed::for_good)?;
+        .map_err(StartFailed::permanent)?;
     let socket = setting.sockets_dir.join(format!("{}-{number}", setting.spec.name));
-    let (child, life) = spawn(setting, program, &copy, &socket, number).await?;
+    let (child, lifecycle) = spawn(setting, program, &copy, &socket, number).await?;
     let pid = child.id().unwrap_or_default();
     limit_files(pid, setting.spec.limits);
-    tokio::spawn(reap(child, Arc::clone(&life), socket.clone(), setting.spec.limits));
-    Ok((pid, socket, life))
+    tokio::spawn(reap(child, Arc::clone(&lifecycle), socket.clone(), setting.spec.limits));
+    Ok((pid, socket, lifecycle))
 }
 
 async fn spawn(
@@ -109,17 +109,17 @@ fn limit_files(pid: u32, limits: Limits) {
 }
 
 /// Waits for the process to exit, or stops it on request.
-async fn reap(mut child: Child, life: Arc<Lifecycle>, socket: PathBuf, limits: Limits) {
+async fn reap(mut child: Child, lifecycle: Arc<Lifecycle>, socket: PathBuf, limits: Limits) {
     // `wait` closes the child's stdin, which the plugin would take as the node's exit.
     let lifeline = child.stdin.take();
     let status = tokio::select! {
         biased;
         status = child.wait() => status,
-        () = life.kill.cancelled() => {
+        () = lifecycle.kill.cancelled() => {
             let _ = child.start_kill();
             child.wait().await
         }
-        () = life.stop.cancelled() => {
+        () = lifecycle.stop.cancelled() => {
             drop(lifeline);
             if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
                 let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM);
@@ -133,20 +133,20 @@ async fn reap(mut child: Child, life: Arc<Lifecycle>, socket: PathBuf, limits: L
             }
         }
     };
-    let starved = life.group.get().is_some_and(Confined::ran_out_of_memory);
+    let starved = lifecycle.group.get().is_some_and(Confined::ran_out_of_memory);
     let ended = match status {
         Ok(status) if starved && !status.success() => out_of_memory(limits),
         Ok(status) => format!("its process ended: {status}"),
         Err(error) => format!("failed to wait for the process: {error}"),
     };
-    let _ = life.why.set(ended);
-    life.gone.cancel();
-    tokio::task::spawn_blocking(move || life.group.get().map(Confined::remove));
+    let _ = lifecycle.why.set(ended);
+    lifecycle.gone.cancel();
+    tokio::task::spawn_blocking(move || lifecycle.group.get().map(Confined::remove));
     let _ = std::fs::remove_file(socket);
 }
 
 /// Waits for the socket and connects to it with HTTP/2.
-pub(super) async fn connect(socket: &Path, life: &Lifecycle, output: &Output) -> Result<Client, StartFailed> {
+pub(super) async fn connect(socket: &Path, lifecycle: &Lifecycle, output: &Output) -> Result<Client, StartFailed> {
     let endpoint = Endpoint::from_static("http://plugin.invalid");
     loop {
         let path = socket.to_owned();
@@ -159,19 +159,19 @@ pub(super) async fn connect(socket: &Path, life: &Lifecycle, output: &Output) ->
         {
             return Ok(client_of(channel));
         }
-        if life.gone.is_cancelled() {
-            return Err(StartFailed::passing(life.last_words(output)));
+        if lifecycle.gone.is_cancelled() {
+            return Err(StartFailed::passing(lifecycle.exit_reason(output)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Moves a process into its own cgroup, if available. Children that it has already started stay outside.
-pub(super) async fn confine(setting: &Setting, number: u64, pid: u32, life: &Lifecycle) {
+pub(super) async fn confine(setting: &Setting, number: u64, pid: u32, lifecycle: &Lifecycle) {
     let Some(groups) = setting.groups.clone() else { return };
     let (name, limits) = (setting.spec.name.clone(), setting.spec.limits);
     match tokio::task::spawn_blocking(move || groups.confine(&name, number, pid, limits)).await {
-        Ok(Ok(confined)) => drop(life.group.set(confined)),
+        Ok(Ok(confined)) => drop(lifecycle.group.set(confined)),
         Ok(Err(error)) => tracing::warn!(adapter = %setting.spec.name, %error, "failed to move a plugin into a cgroup"),
         Err(error) => tracing::error!(%error, "failed to move a plugin into a cgroup"),
     }

@@ -13,7 +13,7 @@ const PROGRAM_BYTES_MAX: u64 = 1 << 30;
 
 /// Returns the file's SHA-256.
 pub(super) fn hash(path: &Path) -> io::Result<ContentDigest> {
-    pour(&mut File::open(path)?, &mut io::sink())
+    copy_and_hash(&mut File::open(path)?, &mut io::sink())
 }
 
 /// Copies the program of `spec` into `folder` and returns the copy's path. An existing copy is hashed again, and
@@ -23,11 +23,11 @@ pub(super) fn secure(spec: &ProgramSpec, folder: &Path) -> Result<PathBuf, Strin
     if hash(&copy).is_ok_and(|found| found == spec.sha256) {
         return Ok(copy);
     }
-    let said = |error: io::Error| format!("the program {} cannot be read: {error}", spec.path.display());
-    let mut from = File::open(&spec.path).map_err(said)?;
+    let unreadable = |error: io::Error| format!("the program {} cannot be read: {error}", spec.path.display());
+    let mut from = File::open(&spec.path).map_err(unreadable)?;
     let draft = folder.join(format!(".{}-{:016x}", spec.sha256.hex(), rand::random::<u64>()));
-    let mut to = File::options().write(true).create_new(true).mode(0o700).open(&draft).map_err(said)?;
-    let found = pour(&mut from, &mut to).and_then(|found| to.sync_all().map(|()| found));
+    let mut to = File::options().write(true).create_new(true).mode(0o700).open(&draft).map_err(unreadable)?;
+    let found = copy_and_hash(&mut from, &mut to).and_then(|found| to.sync_all().map(|()| found));
     drop(to);
     let place = || std::fs::rename(&draft, &copy).and_then(|()| File::open(folder)?.sync_all());
     let kept = match found {
@@ -39,7 +39,7 @@ pub(super) fn secure(spec: &ProgramSpec, folder: &Path) -> Result<PathBuf, Strin
             spec.path.display(),
             spec.sha256
         )),
-        Err(error) => Err(said(error)),
+        Err(error) => Err(unreadable(error)),
     };
     if kept.is_err() {
         let _ = std::fs::remove_file(&draft);
@@ -47,7 +47,7 @@ pub(super) fn secure(spec: &ProgramSpec, folder: &Path) -> Result<PathBuf, Strin
     kept.map(|()| copy)
 }
 
-fn pour(from: &mut File, to: &mut dyn io::Write) -> io::Result<ContentDigest> {
+fn copy_and_hash(from: &mut File, to: &mut dyn io::Write) -> io::Result<ContentDigest> {
     let mut hasher = sha2::Sha256::new();
     let (mut buffer, mut total) = (vec![0; 1 << 16], 0_u64);
     loop {

@@ -38,8 +38,8 @@ impl PluginAdapter {
         Self { unit, knows_chip }
     }
 
-    fn machine(&self, verb: &str, tag: ResourceTag, answer: proto::Resource) -> Result<Resource, AdapterError> {
-        resource_of(tag, answer).map_err(|error| self.broken(verb, &error))
+    fn machine(&self, verb: &str, tag: ResourceTag, response: proto::Resource) -> Result<Resource, AdapterError> {
+        resource_of(tag, response).map_err(|error| self.broken(verb, &error))
     }
 
     /// Drops classes whose chip is not in the dictionary, and returns a note for each.
@@ -98,7 +98,7 @@ impl Adapter for PluginAdapter {
             notes.extend(health.notes);
         }
         if live.is_empty() {
-            notes.push(self.unit.trouble().unwrap_or_else(|| "it is not started".to_owned()));
+            notes.push(self.unit.last_failure().unwrap_or_else(|| "it is not started".to_owned()));
         } else if let Ok(reply) = self.call("list_pools", proto::ListPoolsRequest {}, send!(list_pools)).await {
             let pools: Result<Vec<PoolSpec>, _> = reply.pools.into_iter().map(TryInto::try_into).collect();
             match pools {
@@ -138,7 +138,7 @@ impl Adapter for PluginAdapter {
             on_one_server(&request)?;
         }
         if can.by_runner {
-            return self.submit_by_desk(request).await;
+            return self.submit_via_gateway(request).await;
         }
         let status = self.call("submit", proto::SubmitRequest::from(request), send!(submit)).await?;
         let status: RunStatus = self.checked("submit", status)?;
@@ -149,8 +149,8 @@ impl Adapter for PluginAdapter {
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
-        if let Some((desk, view)) = self.at_desk(&key) {
-            return self.status_by_desk(key, &desk, view).await;
+        if let Some((gateway, view)) = self.gateway_view(&key) {
+            return self.status_via_gateway(key, &gateway, view).await;
         }
         let status = self.platform_status(key).await?;
         // A platform keeps showing the jobs of removed runs for a while.
@@ -182,7 +182,7 @@ impl Adapter for PluginAdapter {
         let runs = self.call("list_runs", proto::ListRunsRequest {}, list).await?;
         let runs: Result<Vec<RunStatus>, _> = runs.into_iter().map(|run| self.checked("list_runs", run)).collect();
         match self.unit.runners() {
-            Some(link) => self.list_by_desk(&link.desk, runs?).await,
+            Some(link) => self.list_via_gateway(&link.gateway, runs?).await,
             None => runs,
         }
     }
@@ -198,8 +198,8 @@ impl Adapter for PluginAdapter {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
-        if let Some((desk, _)) = self.at_desk(&key) {
-            return desk.logs(&key, stream, offset, bytes_max.min(LOG_CHUNK_BYTES_MAX));
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return gateway.logs(&key, stream, offset, bytes_max.min(LOG_CHUNK_BYTES_MAX));
         }
         let bytes_max = u32::try_from(bytes_max.min(LOG_CHUNK_BYTES_MAX)).unwrap_or(u32::MAX);
         let stream = proto::LogStream::from(stream).into();
@@ -213,8 +213,8 @@ impl Adapter for PluginAdapter {
     }
 
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {
-        if let Some((desk, _)) = self.at_desk(&key) {
-            desk.renew(&key, ttl_ms);
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            gateway.renew(&key, ttl_ms);
             return Ok(());
         }
         let request = proto::RenewRequest { key: Some(key.into()), ttl_ms };
@@ -222,27 +222,27 @@ impl Adapter for PluginAdapter {
     }
 
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
-        if let Some((desk, view)) = self.at_desk(&key) {
-            return self.cancel_by_desk(key, grace_ms, &desk, &view).await;
+        if let Some((gateway, view)) = self.gateway_view(&key) {
+            return self.cancel_via_gateway(key, grace_ms, &gateway, &view).await;
         }
         self.platform_cancel(key, grace_ms).await
     }
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
-        if let Some((desk, view)) = self.at_desk(&key) {
+        if let Some((gateway, view)) = self.gateway_view(&key) {
             if !view.submitted && !view.known_runner {
                 // The platform never confirmed the job and may be down for a long time. A job that appears later is an
                 // orphan.
-                by_runner::remove(&desk, key).await?;
+                by_runner::remove(&gateway, key).await?;
                 return self.call("remove", proto::RunKey::from(key), send!(remove)).await.map(drop);
             }
-            if let Some(RunStatus { state, .. }) = self.status_by_desk(key, &desk, view).await?
+            if let Some(RunStatus { state, .. }) = self.status_via_gateway(key, &gateway, view).await?
                 && !matches!(state, RunState::Ended(_))
             {
                 return Err(AdapterError::fatal(ReasonCode::InvalidTask, "the run has not ended: cancel it first"));
             }
             self.call("remove", proto::RunKey::from(key), send!(remove)).await?;
-            return by_runner::remove(&desk, key).await;
+            return by_runner::remove(&gateway, key).await;
         }
         self.call("remove", proto::RunKey::from(key), send!(remove)).await.map(drop)
     }
@@ -260,7 +260,7 @@ impl Adapter for PluginAdapter {
         let name = self.unit.spec().name.clone();
         let knows_chip = Arc::clone(&self.knows_chip);
         tokio::spawn(async move {
-            let mut told = 0;
+            let mut count = 0;
             let why = loop {
                 let event = tokio::select! {
                     event = stream.message() => event,
@@ -271,7 +271,7 @@ impl Adapter for PluginAdapter {
                     Ok(None) => return,
                     Err(status) => break status_text(&status),
                 };
-                told += 1;
+                count += 1;
                 match event {
                     Ok(InventoryEvent::Server(server))
                         if server.chip.as_ref().is_some_and(|chip| !knows_chip(chip)) =>
@@ -279,7 +279,7 @@ impl Adapter for PluginAdapter {
                         tracing::warn!(adapter = %name, server = server.id, chip = ?server.chip, "a server with a chip \
                             that is not in the dictionary is left out");
                     }
-                    Ok(_) if !follow && told > INVENTORY_MAX => break "too many inventory items".to_owned(),
+                    Ok(_) if !follow && count > INVENTORY_MAX => break "too many inventory items".to_owned(),
                     Ok(event) => {
                         if sender.send(event).await.is_err() {
                             return;

@@ -26,7 +26,7 @@ pub(super) struct Setting {
     pub(super) owner: String,
     pub(super) credentials: Credentials,
     /// The runner gateway, if the node has one.
-    pub(super) desk: Option<GatewayLink>,
+    pub(super) gateway: Option<GatewayLink>,
     /// The engine for plugins in containers.
     pub(super) containers: Option<Arc<Containers>>,
     /// The parent of the processes' cgroups.
@@ -36,7 +36,7 @@ pub(super) struct Setting {
 /// A plugin's connection to the runner gateway.
 #[derive(Clone)]
 pub(super) struct GatewayLink {
-    pub(super) desk: Arc<RunnerGateway>,
+    pub(super) gateway: Arc<RunnerGateway>,
     /// Queue of platform changes to reconcile.
     pub(super) hints: mpsc::Sender<Hint>,
 }
@@ -46,7 +46,7 @@ pub(super) struct GatewayLink {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hint {
     /// The job is alive, but its run has ended.
-    Revenant(RunKey),
+    OrphanedJob(RunKey),
     /// The job has ended, but its run has not.
     Gone(RunKey),
 }

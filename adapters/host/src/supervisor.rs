@@ -1,6 +1,6 @@
 //! Supervises one replica of a plugin: starts its process, restarts it on failure, and hands over during a swap.
 
-use crate::by_runner::is_revenant;
+use crate::by_runner::is_orphaned_job;
 use crate::client::{breaks_protocol, is_lost, status_text};
 use crate::config::Launch;
 use crate::instance::Instance;
@@ -82,7 +82,7 @@ async fn bring_up(unit: &Unit, version: &Launch) -> Result<Arc<Instance>, StartF
     }
     let instance = Instance::start(&unit.setting, version, unit.next_number()).await?;
     if instance.hello.exclusive && unit.setting.spec.replicas > 1 {
-        return Err(StartFailed::for_good("its backend allows one process at a time: set replicas to 1"));
+        return Err(StartFailed::permanent("its backend allows one process at a time: set replicas to 1"));
     }
     instance.open().await?;
     Ok(instance)
@@ -122,7 +122,7 @@ async fn serve(
         let caring = tokio::spawn({
             let (unit, instance) = (Arc::clone(unit), Arc::clone(&instance));
             async move {
-                tokio::join!(instance.care(), watch(&unit, &instance), probation(&unit, &instance));
+                tokio::join!(instance.monitor(), watch(&unit, &instance), probation(&unit, &instance));
             }
         });
         let next = tokio::select! {
@@ -157,10 +157,10 @@ async fn serve(
 
 /// During probation after a swap, fails a process that is not ready for `heartbeats_missed_max` heartbeats.
 async fn probation(unit: &Unit, instance: &Instance) {
-    let mut looks = tokio::time::interval(unit.timing.heartbeat());
+    let mut heartbeats = tokio::time::interval(unit.timing.heartbeat());
     loop {
         tokio::select! {
-            _ = looks.tick() => {}
+            _ = heartbeats.tick() => {}
             () = instance.gone() => return,
         }
         if !unit.on_probation() {
@@ -182,7 +182,7 @@ async fn watch(unit: &Unit, instance: &Instance) {
             Err(status) => {
                 tracing::debug!(adapter = %unit.setting.spec.name, status = %status_text(&status), "run event stream ended");
                 if breaks_protocol(&status) {
-                    instance.strike(&format!("watch: {}", status_text(&status)));
+                    instance.record_violation(&format!("watch: {}", status_text(&status)));
                 }
             }
         }
@@ -206,27 +206,27 @@ async fn subscribe(unit: &Unit, instance: &Instance) -> Result<(), Status> {
         if count > RUNS_MAX {
             return Err(Status::internal(format!("it lists more than {RUNS_MAX} runs")));
         }
-        tell(unit, run)?;
+        forward_run_event(unit, run)?;
     }
-    let (mut second, mut heard) = (Instant::now(), 0_u32);
+    let (mut second, mut event_count) = (Instant::now(), 0_u32);
     while let Some(change) = changes.message().await? {
         if second.elapsed() >= Duration::from_secs(1) {
-            (second, heard) = (Instant::now(), 0);
+            (second, event_count) = (Instant::now(), 0);
         }
-        heard += 1;
-        if heard > unit.timing.events_per_second_max {
-            instance.fail(format!("it floods the node: more than {heard} run events in a second"));
+        event_count += 1;
+        if event_count > unit.timing.events_per_second_max {
+            instance.fail(format!("it floods the node: more than {event_count} run events in a second"));
             return Ok(());
         }
-        tell(unit, change)?;
+        forward_run_event(unit, change)?;
     }
     Ok(())
 }
 
-fn tell(unit: &Unit, run: proto::RunStatus) -> Result<(), Status> {
+fn forward_run_event(unit: &Unit, run: proto::RunStatus) -> Result<(), Status> {
     let run = RunStatus::try_from(run).map_err(|error| Status::internal(error.to_string()))?;
     if let Some(link) = unit.runners() {
-        hear(unit, link, run);
+        handle_runner_job_event(unit, link, run);
         return Ok(());
     }
     // Having no subscribers is not an error.
@@ -238,12 +238,12 @@ fn tell(unit: &Unit, run: proto::RunStatus) -> Result<(), Status> {
 ///
 /// The event is not forwarded, because the gateway is authoritative. Platforms keep showing ended jobs for a while,
 /// even after their runs are removed.
-fn hear(unit: &Unit, link: &GatewayLink, run: RunStatus) {
+fn handle_runner_job_event(unit: &Unit, link: &GatewayLink, run: RunStatus) {
     let name = unit.spec().name.clone();
-    let view = link.desk.view(&name, &run.key);
-    if is_revenant(view.as_ref(), &run.state) {
+    let view = link.gateway.view(&name, &run.key);
+    if is_orphaned_job(view.as_ref(), &run.state) {
         // If the queue is full, a later `list` or `status` call catches this.
-        let _ = link.hints.try_send(Hint::Revenant(run.key));
+        let _ = link.hints.try_send(Hint::OrphanedJob(run.key));
         return;
     }
     if let (RunState::Ended(_), Some(view)) = (run.state, view)

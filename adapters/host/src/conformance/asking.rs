@@ -18,7 +18,7 @@ impl Suite<'_> {
     }
 
     /// Retries while `passes` accepts the error, until the suite's timeout.
-    pub(super) async fn again_while<T, F>(
+    pub(super) async fn retry_while<T, F>(
         &self,
         passes: fn(&AdapterError) -> bool,
         ask: impl Fn() -> F,
@@ -30,7 +30,7 @@ impl Suite<'_> {
         let mut pause = FIRST_PAUSE;
         loop {
             match ask().await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) if passes(&error) && Instant::now() < deadline => {}
                 Err(error) => return Err(error.to_string()),
             }
@@ -40,11 +40,11 @@ impl Suite<'_> {
     }
 
     /// Retries on every retryable error.
-    pub(super) async fn patiently<T, F>(&self, ask: impl Fn() -> F) -> Result<T, String>
+    pub(super) async fn with_retries<T, F>(&self, ask: impl Fn() -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, AdapterError>>,
     {
-        self.again_while(|error| error.retryable, ask).await
+        self.retry_while(|error| error.retryable, ask).await
     }
 
     /// Retries while the platform is busy, as the node does. Does not wait for a platform that is down, since every
@@ -53,7 +53,7 @@ impl Suite<'_> {
     where
         F: Future<Output = Result<T, AdapterError>>,
     {
-        self.again_while(|error| error.retryable && error.reason.code != ReasonCode::AdapterDown, ask).await
+        self.retry_while(|error| error.retryable && error.reason.code != ReasonCode::AdapterDown, ask).await
     }
 
     pub(super) async fn submit(&self, request: RunRequest) -> Result<RunKey, String> {
@@ -82,7 +82,7 @@ impl Suite<'_> {
                 return Err(format!("still {state:?} after {:?}", self.options.patience));
             }
             // An event ends the wait at once; polling covers backends whose events are late.
-            let told = async {
+            let next_event = async {
                 loop {
                     match events.recv().await {
                         Ok(event) if event.key != key => {}
@@ -91,7 +91,7 @@ impl Suite<'_> {
                     }
                 }
             };
-            let _ = tokio::time::timeout(pause, told).await;
+            let _ = tokio::time::timeout(pause, next_event).await;
             pause = self.longer(pause);
         }
     }

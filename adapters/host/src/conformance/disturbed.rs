@@ -20,9 +20,9 @@ impl Suite<'_> {
         let key = self.submit(request.clone()).await?;
         self.is(key, RunState::Running).await?;
         kill();
-        let again = self.patiently(|| self.adapter.submit(request.clone())).await?;
+        let again = self.with_retries(|| self.adapter.submit(request.clone())).await?;
         ensure(again.key == key, || format!("{again:?}"))?;
-        let listed: Vec<RunStatus> = self.patiently(|| self.adapter.list()).await?;
+        let listed: Vec<RunStatus> = self.with_retries(|| self.adapter.list()).await?;
         let count = listed.iter().filter(|run| run.key == key).count();
         ensure(count == 1, || format!("{count} runs have the key"))?;
         let end = self.end(key).await?;
@@ -79,8 +79,8 @@ impl Suite<'_> {
             }
             pause = self.longer(pause);
         };
-        let told = end.as_ref().is_none_or(|end| end.reason.is_some() && end.exit_code != Some(0));
-        ensure(told, || format!("the run was lost, but its result is {end:?}"))?;
+        let has_failure = end.as_ref().is_none_or(|end| end.reason.is_some() && end.exit_code != Some(0));
+        ensure(has_failure, || format!("the run was lost, but its result is {end:?}"))?;
         self.remove(key).await
     }
 
@@ -88,7 +88,7 @@ impl Suite<'_> {
     /// large request instead.
     pub(super) async fn a_refusal_by_quota_leaves_nothing_behind(&self) -> Outcome {
         let Some(quota) = &self.disturbances.quota else {
-            self.instead("no quota was used up; a request for 1 EiB of memory is refused");
+            self.note_substitute("no quota was used up; a request for 1 EiB of memory is refused");
             let mut request = self.request(&Behaviour::Exit(0));
             request.need.memory_bytes = 1 << 60;
             let refused = self.adapter.submit(request.clone()).await;
@@ -105,7 +105,7 @@ impl Suite<'_> {
         let request = refused?;
         // A quota change may take a moment to apply.
         let full: fn(&AdapterError) -> bool = |error| error.retryable || error.reason.code == ReasonCode::QuotaExceeded;
-        self.again_while(full, || self.adapter.submit(request.clone())).await?;
+        self.retry_while(full, || self.adapter.submit(request.clone())).await?;
         let end = self.end(request.key).await?;
         ensure(end.exit_code == Some(0), || format!("{end:?}"))?;
         self.remove(request.key).await
@@ -149,18 +149,18 @@ impl Suite<'_> {
         for code in 0..6 {
             keys.push(self.submit(self.request(&Behaviour::Exit(code))).await?);
         }
-        let mut told: BTreeMap<RunKey, RunState> = BTreeMap::new();
+        let mut first_ends: BTreeMap<RunKey, RunState> = BTreeMap::new();
         let deadline = Instant::now() + self.options.patience;
-        while keys.iter().any(|key| !matches!(told.get(key), Some(RunState::Ended(_)))) {
+        while keys.iter().any(|key| !matches!(first_ends.get(key), Some(RunState::Ended(_)))) {
             match tokio::time::timeout_at(deadline, events.recv()).await {
                 // The event belongs to another case, which may reuse its keys.
                 Ok(Ok(event)) if !keys.contains(&event.key) => {}
-                Ok(Ok(RunEvent { key, state })) => match told.get(&key) {
+                Ok(Ok(RunEvent { key, state })) => match first_ends.get(&key) {
                     Some(RunState::Ended(end)) => {
                         let same = !matches!(&state, RunState::Ended(other) if other != end);
                         ensure(same, || format!("events reported two results: {end:?} and {state:?}"))?;
                     }
-                    _ => drop(told.insert(key, state)),
+                    _ => drop(first_ends.insert(key, state)),
                 },
                 other => return Err(format!("not every run had an end event: {other:?}")),
             }
@@ -168,8 +168,8 @@ impl Suite<'_> {
         for key in keys {
             let status = self.adapter.status(key).await.map_err(text)?;
             let state = status.map(|status| status.state);
-            ensure(state.as_ref() == told.get(&key), || {
-                format!("events reported {:?}, but status is {state:?}", told.get(&key))
+            ensure(state.as_ref() == first_ends.get(&key), || {
+                format!("events reported {:?}, but status is {state:?}", first_ends.get(&key))
             })?;
             self.remove(key).await?;
         }

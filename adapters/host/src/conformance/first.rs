@@ -23,7 +23,7 @@ impl Suite<'_> {
         let key = self.submit(self.request(&Behaviour::Exit(0))).await?;
         let end = self.end(key).await?;
         ensure(end.exit_code == Some(0) && end.reason.is_none(), || format!("{end:?}"))?;
-        let heard = tokio::time::timeout(self.options.patience, async {
+        let end_event = tokio::time::timeout(self.options.patience, async {
             loop {
                 match events.recv().await {
                     Ok(event) if event.key == key && event.state == RunState::Ended(end.clone()) => return true,
@@ -32,7 +32,7 @@ impl Suite<'_> {
                 }
             }
         });
-        ensure(heard.await == Ok(true), || "no event reported the run's end".to_owned())?;
+        ensure(end_event.await == Ok(true), || "no event reported the run's end".to_owned())?;
         self.remove(key).await
     }
 
@@ -57,8 +57,8 @@ impl Suite<'_> {
     }
 
     pub(super) async fn logs_are_read_in_pieces(&self) -> Outcome {
-        let said = "一二三 four five\n".to_owned();
-        let key = self.submit(self.request(&Behaviour::Print(said.clone()))).await?;
+        let expected = "一二三 four five\n".to_owned();
+        let key = self.submit(self.request(&Behaviour::Print(expected.clone()))).await?;
         self.end(key).await?;
         let mut read = Vec::new();
         loop {
@@ -72,7 +72,7 @@ impl Suite<'_> {
                 break;
             }
         }
-        ensure(read == said.as_bytes(), || format!("read {:?}", String::from_utf8_lossy(&read)))?;
+        ensure(read == expected.as_bytes(), || format!("read {:?}", String::from_utf8_lossy(&read)))?;
         let other = self.adapter.logs(key, LogStream::Stderr, 0, 100).await.map_err(text)?;
         ensure(other.bytes.is_empty() && other.end, || format!("standard error: {other:?}"))?;
         let beyond = self.adapter.logs(key, LogStream::Stdout, 10_000, 100).await.map_err(text)?;

@@ -50,7 +50,7 @@ impl Suite<'_> {
     /// Unsupported calls must fail with `backend_unsupported`, not be ignored.
     pub(super) async fn what_it_cannot_is_refused_as_unsupported(&self) -> Outcome {
         let can = self.adapter.capabilities();
-        let refused = |said: Result<(), AdapterError>, verb: &str| match said {
+        let refused = |result: Result<(), AdapterError>, verb: &str| match result {
             Err(error) if error.reason.code == ReasonCode::BackendUnsupported && !error.retryable => Ok(()),
             other => Err(format!("{verb}: {other:?}")),
         };
@@ -104,7 +104,7 @@ impl Suite<'_> {
         }
         // Earlier changes may arrive first.
         let deadline = tokio::time::Instant::now() + self.options.patience;
-        let told = loop {
+        let outcome = loop {
             match tokio::time::timeout_at(deadline, events.recv()).await {
                 Ok(Some(InventoryEvent::Server(server))) if server.free.cpu_milli < server.total.cpu_milli => {
                     break Ok(());
@@ -116,9 +116,9 @@ impl Suite<'_> {
         if can.reserves {
             self.adapter.unreserve(asked.key).await.map_err(text)?;
         } else {
-            self.give_back(machine.tag).await?;
+            self.release_and_wait(machine.tag).await?;
         }
-        told
+        outcome
     }
 
     fn reservation(&self) -> ReserveRequest {
@@ -226,7 +226,7 @@ impl Suite<'_> {
         ensure(one.handle == two.handle, || format!("{one:?} and {two:?}"))?;
         let there = self.adapter.resource(asked.tag).await.map_err(text)?;
         ensure(there.is_some_and(|there| there.has == SMALL), || "the machine has the wrong size".to_owned())?;
-        self.give_back(asked.tag).await
+        self.release_and_wait(asked.tag).await
     }
 
     pub(super) async fn a_machine_is_changed_and_switched(&self) -> Outcome {
@@ -248,7 +248,7 @@ impl Suite<'_> {
         }
         let there = self.adapter.resource(asked.tag).await.map_err(text)?;
         ensure(there.is_some_and(|there| there.has == larger), || "the machine was not resized".to_owned())?;
-        self.give_back(asked.tag).await
+        self.release_and_wait(asked.tag).await
     }
 
     async fn until_machine(&self, tag: ResourceTag, wanted: &ResourceState) -> Outcome {
@@ -268,7 +268,7 @@ impl Suite<'_> {
     }
 
     /// Releases a machine and waits until it is gone, because another case may measure free capacity.
-    async fn give_back(&self, tag: ResourceTag) -> Outcome {
+    async fn release_and_wait(&self, tag: ResourceTag) -> Outcome {
         self.when_free(|| self.adapter.release(tag)).await?;
         let deadline = tokio::time::Instant::now() + self.options.patience;
         let mut pause = FIRST_PAUSE;
@@ -308,7 +308,7 @@ impl Suite<'_> {
         self.when_free(|| self.adapter.provision(asked.clone())).await?;
         ensure(self.free_cpu().await? < before, || "the machine consumes no capacity".to_owned())?;
         for _ in 0..2 {
-            self.give_back(asked.tag).await?;
+            self.release_and_wait(asked.tag).await?;
         }
         ensure(self.free_cpu().await? == before, || "the machine's capacity was not released".to_owned())
     }

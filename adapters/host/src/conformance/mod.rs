@@ -5,6 +5,7 @@
 
 mod asking;
 mod chips;
+mod descriptions;
 mod disturbed;
 mod first;
 mod machines;
@@ -290,7 +291,7 @@ impl<'a> Suite<'a> {
     }
 
     /// Records that the substitute check `what` runs in place of the real case.
-    fn instead(&self, what: &'static str) {
+    fn note_substitute(&self, what: &'static str) {
         self.tried.get_or_init(|| Tried::Instead(what));
     }
 

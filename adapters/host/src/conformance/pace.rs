@@ -54,7 +54,7 @@ type Lane<'a> = Vec<(usize, Case<'a>)>;
 
 /// Runs the cases and returns their results in order, including those of unfinished cases.
 pub(super) async fn run(cases: Vec<Case<'_>>, pace: &Pace) -> Vec<CaseResult> {
-    let board = Scheduler {
+    let scheduler = Scheduler {
         pace,
         names: cases.iter().map(|case| (case.name, case.chip)).collect(),
         begun: Instant::now(),
@@ -73,18 +73,18 @@ pub(super) async fn run(cases: Vec<Case<'_>>, pace: &Pace) -> Vec<CaseResult> {
     // Start the longest lanes first, to shorten the tail.
     let mut lanes: Vec<BoxFuture<'_, ()>> = Vec::new();
     for lane in of_chips.into_values().chain(single) {
-        lanes.push(Box::pin(board.follow(lane)));
+        lanes.push(Box::pin(scheduler.follow(lane)));
     }
     let all = async {
         let mut lanes = futures::stream::iter(lanes).buffer_unordered(pace.at_once.max(1));
         while lanes.next().await.is_some() {}
-        board.follow(alone).await;
+        scheduler.follow(alone).await;
     };
     match pace.limit {
         Some(limit) => drop(tokio::time::timeout(limit, all).await),
         None => all.await,
     }
-    board.results()
+    scheduler.results()
 }
 
 /// Progress and results of the cases, by index.
@@ -97,7 +97,7 @@ struct Scheduler<'p> {
 
 #[derive(Default)]
 struct Progress {
-    under_way: BTreeSet<usize>,
+    in_flight: BTreeSet<usize>,
     over: BTreeMap<usize, CaseResult>,
 }
 
@@ -118,7 +118,7 @@ impl Scheduler<'_> {
             let (outcome, tried) = match untried {
                 Some(exception) => (Err(format!("not tried: {}", exception.reason.trim())), Tried::InFull),
                 None => {
-                    self.known().under_way.insert(place);
+                    self.known().in_flight.insert(place);
                     case.trial.await
                 }
             };
@@ -133,7 +133,7 @@ impl Scheduler<'_> {
             };
             let over = {
                 let mut known = self.known();
-                known.under_way.remove(&place);
+                known.in_flight.remove(&place);
                 known.over.insert(place, result);
                 known.over.len()
             };
@@ -153,7 +153,7 @@ impl Scheduler<'_> {
                 results.push(result);
                 continue;
             }
-            let (names, what) = if known.under_way.contains(&place) {
+            let (names, what) = if known.in_flight.contains(&place) {
                 (&mut endless, "it did not end")
             } else {
                 (&mut waiting, "it did not begin")
@@ -182,17 +182,17 @@ mod tests {
     }
 
     /// Captures the progress lines.
-    fn heard(pace: &mut Pace) -> Arc<Mutex<Vec<String>>> {
+    fn capture_progress(pace: &mut Pace) -> Arc<Mutex<Vec<String>>> {
         let lines = Arc::new(Mutex::new(Vec::new()));
-        let told = Arc::clone(&lines);
-        pace.told = Box::new(move |line| told.lock().unwrap().push(line.to_owned()));
+        let captured = Arc::clone(&lines);
+        pace.told = Box::new(move |line| captured.lock().unwrap().push(line.to_owned()));
         lines
     }
 
     #[tokio::test]
     async fn unfinished_cases_fail_by_name_and_the_others_keep_their_results() {
         let mut pace = Pace { at_once: 2, limit: Some(Duration::ZERO), ..Pace::default() };
-        let lines = heard(&mut pace);
+        let lines = capture_progress(&mut pace);
         let cases = vec![
             case("good", async { Ok(()) }),
             case("endless", std::future::pending()),
@@ -201,7 +201,7 @@ mod tests {
             case("late", async { Ok(()) }),
         ];
         let results = run(cases, &pace).await;
-        let told: Vec<_> = results.iter().map(|result| (result.case, result.failure.as_deref())).collect();
+        let outcomes: Vec<_> = results.iter().map(|result| (result.case, result.failure.as_deref())).collect();
         let did_not = |what| Some(format!("it did not {what} within the 0 s that all cases have together"));
         let (end, begin) = (did_not("end"), did_not("begin"));
         let expected = [
@@ -211,7 +211,7 @@ mod tests {
             ("stuck", end.as_deref()),
             ("late", begin.as_deref()),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(outcomes, expected);
         let lines = lines.lock().unwrap();
         assert_eq!(lines.last().unwrap(), "the 0 s are over. Did not end: endless, stuck. Did not begin: late");
         assert!(lines[0].starts_with("1 of 5: good: held ("), "{lines:?}");
@@ -239,22 +239,22 @@ mod tests {
 
     #[tokio::test]
     async fn only_compatible_cases_run_concurrently() {
-        let under_way: Mutex<Vec<&str>> = Mutex::default();
+        let in_flight: Mutex<Vec<&str>> = Mutex::default();
         let met: Mutex<BTreeSet<(&str, usize)>> = Mutex::default();
         let trial = |kind: &'static str| {
-            let (under_way, met) = (&under_way, &met);
+            let (in_flight, met) = (&in_flight, &met);
             async move {
-                under_way.lock().unwrap().push(kind);
+                in_flight.lock().unwrap().push(kind);
                 for _ in 0..10 {
                     tokio::task::yield_now().await;
-                    let now = under_way.lock().unwrap().clone();
+                    let now = in_flight.lock().unwrap().clone();
                     let alike = now.iter().filter(|other| **other == kind).count();
                     met.lock().unwrap().extend([(kind, alike), ("all", now.len())]);
                     if kind == "alone" {
                         met.lock().unwrap().insert(("beside alone", now.len()));
                     }
                 }
-                let mut now = under_way.lock().unwrap();
+                let mut now = in_flight.lock().unwrap();
                 let own = now.iter().position(|other| *other == kind).unwrap();
                 now.swap_remove(own);
                 Ok(())

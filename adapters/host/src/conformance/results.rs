@@ -11,6 +11,7 @@
 //! ```
 
 use super::CaseResult;
+use super::descriptions::describe;
 use cpi::resource::ChipKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -240,7 +241,7 @@ fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
     };
     text.push_str("| case | outcome |\n|---|---|\n");
     for case in cases.iter().filter(|case| case.chip.is_none()) {
-        let _ = writeln!(text, "| {} | {} |", case.case.replace('_', " "), word(case));
+        let _ = writeln!(text, "| {} | {} |", describe(&case.case), word(case));
     }
     let of_chips: Vec<&CaseRecord> = cases.iter().filter(|case| case.chip.is_some()).collect();
     if !of_chips.is_empty() {
@@ -258,7 +259,7 @@ fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
                 case.map_or_else(|| "not run".to_owned(), |case| word(case))
             };
             let cells: Vec<String> = chips.iter().map(cell).collect();
-            let _ = writeln!(text, "| {} | {} |", name.replace('_', " "), cells.join(" | "));
+            let _ = writeln!(text, "| {} | {} |", describe(name), cells.join(" | "));
         }
     }
     text
@@ -328,12 +329,12 @@ mod tests {
 
     #[test]
     fn unexpected_failures_and_unnecessary_exceptions_are_reported() {
-        let told = complaints(&results(), &Exceptions::parse(LIST).unwrap());
-        assert_eq!(told, ["slurm: one_chip (NPU) failed: none"]);
-        let told = complaints(&results(), &Exceptions::parse(&LIST.replace("it_moves", "it_runs")).unwrap());
-        assert!(told.contains(&"slurm: it_runs held: delete its exception".to_owned()), "{told:?}");
-        let told = complaints(&results(), &Exceptions::parse(&LIST.replace("it_moves", "it_flies")).unwrap());
-        assert!(told.contains(&"slurm: no case is called it_flies: delete its exception".to_owned()), "{told:?}");
+        let found = complaints(&results(), &Exceptions::parse(LIST).unwrap());
+        assert_eq!(found, ["slurm: one_chip (NPU) failed: none"]);
+        let found = complaints(&results(), &Exceptions::parse(&LIST.replace("it_moves", "it_runs")).unwrap());
+        assert!(found.contains(&"slurm: it_runs held: delete its exception".to_owned()), "{found:?}");
+        let found = complaints(&results(), &Exceptions::parse(&LIST.replace("it_moves", "it_flies")).unwrap());
+        assert!(found.contains(&"slurm: no case is called it_flies: delete its exception".to_owned()), "{found:?}");
     }
 
     #[test]
@@ -341,8 +342,8 @@ mod tests {
         let mut results = results();
         results.cases.truncate(2);
         results.cases[1] = CaseRecord { not_offered: true, ..record("it_moves", None, None) };
-        let told = complaints(&results, &Exceptions::default());
-        assert_eq!(told, ["slurm: it_moves is not offered: add an exception with the reason"]);
+        let found = complaints(&results, &Exceptions::default());
+        assert_eq!(found, ["slurm: it_moves is not offered: add an exception with the reason"]);
         assert_eq!(complaints(&results, &Exceptions::parse(LIST).unwrap()), Vec::<String>::new());
         // The run had no NPU cases, so the NPU exception is not reported as unknown.
         let of_chips = Exceptions::parse(&format!("{LIST}\n{LIST}\nchip = \"NPU\"")).unwrap();

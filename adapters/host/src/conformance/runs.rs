@@ -81,8 +81,8 @@ impl Suite<'_> {
     }
 
     pub(super) async fn a_long_log_is_whole(&self) -> Outcome {
-        let said: String = (0..30_000).map(|line| format!("line {line} 数据\n")).collect();
-        let key = self.submit(self.request(&Behaviour::Print(said.clone()))).await?;
+        let expected: String = (0..30_000).map(|line| format!("line {line} 数据\n")).collect();
+        let key = self.submit(self.request(&Behaviour::Print(expected.clone()))).await?;
         self.end(key).await?;
         let mut read = Vec::new();
         loop {
@@ -98,27 +98,27 @@ impl Suite<'_> {
             }
             ensure(!none, || "an empty log chunk of an ended run lacks `end`".to_owned())?;
         }
-        ensure(read == said.as_bytes(), || format!("{} of {} bytes", read.len(), said.len()))?;
+        ensure(read == expected.as_bytes(), || format!("{} of {} bytes", read.len(), expected.len()))?;
         self.remove(key).await
     }
 
     pub(super) async fn a_log_without_a_newline_and_an_empty_one(&self) -> Outcome {
-        for said in ["no newline at the end", ""] {
-            let key = self.submit(self.request(&Behaviour::Print(said.to_owned()))).await?;
+        for expected in ["no newline at the end", ""] {
+            let key = self.submit(self.request(&Behaviour::Print(expected.to_owned()))).await?;
             self.end(key).await?;
             let chunk = self.adapter.logs(key, LogStream::Stdout, 0, 1000).await.map_err(text)?;
-            ensure(chunk.bytes == said.as_bytes() && chunk.end, || format!("{chunk:?}"))?;
+            ensure(chunk.bytes == expected.as_bytes() && chunk.end, || format!("{chunk:?}"))?;
             self.remove(key).await?;
         }
         Ok(())
     }
 
     pub(super) async fn odd_characters_in_a_log(&self) -> Outcome {
-        let said = "tab\t, quote ' and \", back\\slash, \u{1b}[31mred, e\u{301}, \u{1f680}, \u{202e}right\n";
-        let key = self.submit(self.request(&Behaviour::Print(said.to_owned()))).await?;
+        let expected = "tab\t, quote ' and \", back\\slash, \u{1b}[31mred, e\u{301}, \u{1f680}, \u{202e}right\n";
+        let key = self.submit(self.request(&Behaviour::Print(expected.to_owned()))).await?;
         self.end(key).await?;
         let chunk = self.adapter.logs(key, LogStream::Stdout, 0, 1000).await.map_err(text)?;
-        ensure(chunk.bytes == said.as_bytes(), || format!("{:?}", String::from_utf8_lossy(&chunk.bytes)))?;
+        ensure(chunk.bytes == expected.as_bytes(), || format!("{:?}", String::from_utf8_lossy(&chunk.bytes)))?;
         self.remove(key).await
     }
 
@@ -153,7 +153,7 @@ impl Suite<'_> {
         let key = self.submit(self.request(&Behaviour::Sleep(50))).await?;
         self.end(key).await?;
         for events in &mut subscribers {
-            let heard = tokio::time::timeout(self.options.patience, async {
+            let end_event = tokio::time::timeout(self.options.patience, async {
                 loop {
                     match events.recv().await {
                         Ok(event) if event.key == key && matches!(event.state, RunState::Ended(_)) => return true,
@@ -162,7 +162,7 @@ impl Suite<'_> {
                     }
                 }
             });
-            ensure(heard.await == Ok(true), || "a subscriber missed the end event".to_owned())?;
+            ensure(end_event.await == Ok(true), || "a subscriber missed the end event".to_owned())?;
         }
         self.remove(key).await
     }
@@ -206,7 +206,7 @@ impl Suite<'_> {
         let too_many = in_ranks(&Behaviour::Exit(0), &class.name, (class.servers + 1).max(2));
         self.refuses(too_many, ReasonCode::ShapeTooLarge).await?;
         if class.servers < 2 {
-            self.instead("no class has two servers, so no gang ran; one that is too large is refused");
+            self.note_substitute("no class has two servers, so no gang ran; one that is too large is refused");
             return Ok(());
         }
         for (exit, wanted) in [(0, None), (7, Some(ReasonCode::ExitNonzero))] {

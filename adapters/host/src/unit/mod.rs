@@ -1,6 +1,6 @@
 //! One plugin: its versions and processes, load balancing of calls, and quarantine.
 
-mod standing;
+mod status;
 mod swap;
 
 pub use swap::SwapError;
@@ -325,7 +325,7 @@ impl Unit {
 
     /// The runner gateway, for a `by_runner` plugin.
     pub(super) fn runners(&self) -> Option<&GatewayLink> {
-        self.setting.desk.as_ref().filter(|_| self.about().is_some_and(|(_, can)| can.by_runner))
+        self.setting.gateway.as_ref().filter(|_| self.about().is_some_and(|(_, can)| can.by_runner))
     }
 
     pub(super) fn spec(&self) -> &PluginSpec {

@@ -12,7 +12,7 @@ impl Unit {
         let live = self.live();
         let mut up = live.iter().filter(|instance| !instance.is_gone()).peekable();
         if up.peek().is_none() {
-            return Err(self.trouble().unwrap_or_else(|| "it is being started".to_owned()));
+            return Err(self.last_failure().unwrap_or_else(|| "it is being started".to_owned()));
         }
         let mut notes = Vec::new();
         for instance in up {
@@ -26,7 +26,7 @@ impl Unit {
     }
 
     /// The reason for the quarantine or the last failure, if any.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn last_failure(&self) -> Option<String> {
         let state = lock(&self.state);
         state.quarantine.as_ref().map(|why| format!("quarantined: {why}")).or_else(|| state.reason.clone())
     }
