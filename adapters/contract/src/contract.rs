@@ -277,8 +277,8 @@ pub trait Adapter: Send + Sync + 'static {
 
     /// Like `submit`, for backends with the `by_runner` capability: the job executes `causeway-runner` with this
     /// ticket.
-    async fn submit_by_runner(&self, request: RunRequest, desk: RunnerTicket) -> Result<RunStatus, AdapterError> {
-        let _ = (request, desk);
+    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
+        let _ = (request, ticket);
         Err(AdapterError::unsupported("start the runner"))
     }
 

@@ -8,18 +8,18 @@
 //! may ignore all unmapped fields with `*` and a reason. Each section has input/output examples that are verified on
 //! every load; a file whose examples fail is not used.
 
-mod book;
 mod convert;
 mod error;
 mod expression;
 mod file;
+mod library;
 mod path;
 mod value;
 
-pub use book::{RuleLibrary, RuleProblem};
 pub use convert::{Explanation, FILE_BYTES_MAX, Rules, Step};
 pub use error::{ConvertError, Direction, LoadRulesError};
 pub use expression::Expression;
+pub use library::{RuleLibrary, RuleProblem};
 
 #[cfg(test)]
 mod tests;

@@ -68,18 +68,19 @@ fn converts_names_quantities_and_quotes_in_both_directions() {
 
 #[test]
 fn an_unmapped_field_is_an_error_that_names_the_rule_to_add() {
-    let said = |section: &str, source| rules().convert(Direction::South, section, &source).unwrap_err().to_string();
-    let field = said("submit", json!({ "command": ["x"], "volumes": { "a.b": [1] } }));
+    let error_of = |section: &str, source| rules().convert(Direction::South, section, &source).unwrap_err().to_string();
+    let field = error_of("submit", json!({ "command": ["x"], "volumes": { "a.b": [1] } }));
     assert_eq!(
         field,
         "rules made-up 3 do not map volumes.\"a.b\": add a [[south.submit.field]] with from = \"volumes.\"a.b\"\", or name \
          it in [south.submit.ignore] with the reason"
     );
-    let value = said("submit", json!({ "command": ["x"], "chip": { "model": "NVZ9" }, "need": { "chip_milli": 1 } }));
+    let value =
+        error_of("submit", json!({ "command": ["x"], "chip": { "model": "NVZ9" }, "need": { "chip_milli": 1 } }));
     assert_eq!(value, "rules made-up 3 do not know NVZ9: add it to [tables.chips]");
-    assert!(said("submit", json!({})).contains("job.script needs command"));
-    assert!(said("cancel", json!({})).contains("have no section [south.cancel]"));
-    let wrong = said("submit", json!({ "command": ["x"], "need": { "cpu_milli": "many" } }));
+    assert!(error_of("submit", json!({})).contains("job.script needs command"));
+    assert!(error_of("cancel", json!({})).contains("have no section [south.cancel]"));
+    let wrong = error_of("submit", json!({ "command": ["x"], "need": { "cpu_milli": "many" } }));
     assert!(wrong.starts_with("rules made-up 3: job.cores: (cpu + 999) / 1000: "), "{wrong}");
 }
 
@@ -115,32 +116,34 @@ fn reload_keeps_the_last_valid_version() {
     std::fs::write(dir.path().join("gold.toml"), pool).unwrap();
     let newer = RULES.replace("version = 3", "version = 7\nplatform = \"22.\"");
     std::fs::write(dir.path().join("newer.toml"), newer).unwrap();
-    let (book, problems) = RuleLibrary::open(dir.path());
+    let (library, problems) = RuleLibrary::open(dir.path());
     assert_eq!(problems, []);
-    let name = |platform: &str, pool: &str| book.choose("rest", platform, pool).unwrap().name().to_owned();
+    let name = |platform: &str, pool: &str| library.choose("rest", platform, pool).unwrap().name().to_owned();
     assert_eq!(name("21.08", "any"), "made-up 3");
     assert_eq!(name("22.05", "any"), "made-up 7");
     assert_eq!(name("22.05", "gold"), "made-up 9");
-    assert!(book.choose("slurm", "", "any").is_none());
+    assert!(library.choose("slurm", "", "any").is_none());
     std::fs::write(&path, RULES.replace("cores = 2", "cores = 33")).unwrap();
-    let problems = book.reload();
+    let problems = library.reload();
     assert!(problems.len() == 1 && problems[0].why.contains("example 1"), "{problems:?}");
-    assert_eq!((book.reload(), book.problems()), (Vec::new(), problems));
+    assert_eq!((library.reload(), library.problems()), (Vec::new(), problems));
     assert_eq!(name("21.08", "any"), "made-up 3");
     std::fs::write(&path, RULES.replace("version = 3", "version = 40")).unwrap();
-    assert_eq!(book.reload(), []);
-    assert_eq!(book.problems(), []);
+    assert_eq!(library.reload(), []);
+    assert_eq!(library.problems(), []);
     assert_eq!(name("21.08", "any"), "made-up 40");
     std::fs::remove_file(&path).unwrap();
-    assert_eq!(book.reload(), []);
-    assert!(book.choose("rest", "21.08", "any").is_none());
+    assert_eq!(library.reload(), []);
+    assert!(library.choose("rest", "21.08", "any").is_none());
 }
 
 #[test]
 fn the_bundled_rules_load() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/rules");
-    let (book, problems) = RuleLibrary::open(&folder);
+    let (library, problems) = RuleLibrary::open(&folder);
     assert_eq!(problems, []);
-    assert!(book.names().len() >= 2, "{:?}", book.names());
-    assert!(book.choose("slurm", "22.05.8", "any").is_some() && book.choose("kubernetes", "1.20", "any").is_some());
+    assert!(library.names().len() >= 2, "{:?}", library.names());
+    assert!(
+        library.choose("slurm", "22.05.8", "any").is_some() && library.choose("kubernetes", "1.20", "any").is_some()
+    );
 }

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         match (argument.to_str(), value) {
             (Some("--version"), Some(version)) => backend.version = version,
             (_, Some(number)) if number.parse::<u32>().is_ok() => {
-                let number = number.parse().expect("it was parsed a moment ago");
+                let number = number.parse().expect("the number was parsed above");
                 backend.protocols = (number, number);
             }
             _ => {

@@ -77,7 +77,7 @@ impl SimulatedCloud {
     pub async fn start(tls: Option<tokio_rustls::TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a port");
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let url = format!("{scheme}://127.0.0.1:{}", listener.local_addr().expect("it listens").port());
+        let url = format!("{scheme}://127.0.0.1:{}", listener.local_addr().expect("the listener is bound").port());
         let cloud = Self { url, state: Arc::default() };
         let own = cloud.clone();
         tokio::spawn(async move {
@@ -129,9 +129,10 @@ impl SimulatedCloud {
             let mut words = first.split(' ');
             let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
             let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-            let Some((status, answer)) = self.answer(method, path, &token, &body) else { return };
-            let text = if answer.is_null() { String::new() } else { answer.to_string() };
-            let given = answer["token_id"].as_str().map(|id| format!("X-Subject-Token: {id}\r\n")).unwrap_or_default();
+            let Some((status, response)) = self.answer(method, path, &token, &body) else { return };
+            let text = if response.is_null() { String::new() } else { response.to_string() };
+            let given =
+                response["token_id"].as_str().map(|id| format!("X-Subject-Token: {id}\r\n")).unwrap_or_default();
             let head = format!("HTTP/1.1 {status} Said\r\n{given}Content-Length: {}\r\n\r\n", text.len());
             if stream.write_all(head.as_bytes()).await.is_err() || stream.write_all(text.as_bytes()).await.is_err() {
                 return;
@@ -155,8 +156,8 @@ impl SimulatedCloud {
         if !state.keeps_tokens && token != format!("token-{}", state.logins) {
             return Some((401, json!({ "error": { "message": "this token is no longer valid" } })));
         }
-        let answer = state.answer(method, path, body, fault.as_ref());
-        if matches!(fault, Some(Fault::Loses)) { None } else { Some(answer) }
+        let response = state.answer(method, path, body, fault.as_ref());
+        if matches!(fault, Some(Fault::Loses)) { None } else { Some(response) }
     }
 
     fn login(&self, state: &mut State) -> (u16, Value) {

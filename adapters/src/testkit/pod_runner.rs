@@ -177,7 +177,7 @@ impl Runner {
         let deleting = pod.metadata.deletion_timestamp.is_some();
         let grace =
             pod.metadata.deletion_grace_period_seconds.and_then(|grace| u64::try_from(grace).ok()).unwrap_or(30);
-        if let Some(told) = self.running().get(&uid) {
+        if let Some(stop_tx) = self.running().get(&uid) {
             if deleting {
                 let sooner = |left: &mut Option<u64>| {
                     let changes = left.is_none_or(|left| grace < left);
@@ -186,7 +186,7 @@ impl Runner {
                     }
                     changes
                 };
-                told.send_if_modified(sooner);
+                stop_tx.send_if_modified(sooner);
             }
             return;
         }
@@ -195,11 +195,11 @@ impl Runner {
             _ if deleting => self.delete(&pod).await,
             _ if self.over().contains(&uid) => {}
             "Pending" | "" => {
-                let (told, hears) = watch::channel(None);
-                self.running().insert(uid.clone(), told);
+                let (stop_tx, stop_rx) = watch::channel(None);
+                self.running().insert(uid.clone(), stop_tx);
                 let runner = Arc::clone(self);
                 tokio::spawn(async move {
-                    if let Err(error) = runner.run(&pod, hears).await {
+                    if let Err(error) = runner.run(&pod, stop_rx).await {
                         tracing::warn!(pod = pod.name_any(), %error, "failed to run a pod");
                     }
                     runner.over().insert(uid.clone());
@@ -228,8 +228,8 @@ impl Runner {
         if let Some(uid) = pod.uid() {
             self.over().remove(&uid);
         }
-        if let Some(told) = pod.uid().and_then(|uid| self.running().get(&uid).cloned()) {
-            told.send_replace(Some(0));
+        if let Some(stop_tx) = pod.uid().and_then(|uid| self.running().get(&uid).cloned()) {
+            stop_tx.send_replace(Some(0));
         }
         let name = (pod.namespace().unwrap_or_default(), pod.name_any());
         let folder = self.folder(pod);
@@ -284,7 +284,7 @@ impl Runner {
         }
     }
 
-    async fn run(&self, pod: &Pod, mut told: watch::Receiver<Option<u64>>) -> anyhow::Result<()> {
+    async fn run(&self, pod: &Pod, mut stop_rx: watch::Receiver<Option<u64>>) -> anyhow::Result<()> {
         let spec = pod.spec.as_ref().context("spec")?;
         let container = spec.containers.first().context("containers")?;
         let image = container.image.clone().unwrap_or_default();
@@ -300,7 +300,7 @@ impl Runner {
                 )
                 .await?;
             }
-            let _ = told.wait_for(Option::is_some).await;
+            let _ = stop_rx.wait_for(Option::is_some).await;
             return Ok(());
         }
         let folder = self.folder(pod);
@@ -347,10 +347,10 @@ impl Runner {
         // Send the start concurrently with supervising the process, but before sending the end.
         let begun = self.patch(pod, status);
         let mut late = false;
-        let life = async {
+        let execution = async {
             let asked = tokio::select! {
                 status = running.wait() => return status,
-                asked = told.wait_for(Option::is_some) => asked.ok().and_then(|asked| *asked).unwrap_or(0),
+                asked = stop_rx.wait_for(Option::is_some) => asked.ok().and_then(|asked| *asked).unwrap_or(0),
                 () = tokio::time::sleep_until(deadline) => {
                     late = true;
                     u64::try_from(spec.termination_grace_period_seconds.unwrap_or(30)).unwrap_or(0)
@@ -365,14 +365,14 @@ impl Runner {
                 tokio::select! {
                     status = running.wait() => return status,
                     () = tokio::time::sleep_until(since + Duration::from_secs(grace)) => return running.kill().await,
-                    sooner = told.changed() => match sooner {
-                        Ok(()) => grace = told.borrow_and_update().unwrap_or(grace).min(grace),
+                    sooner = stop_rx.changed() => match sooner {
+                        Ok(()) => grace = stop_rx.borrow_and_update().unwrap_or(grace).min(grace),
                         Err(_) => grace = 0,
                     },
                 }
             }
         };
-        let (begun, status) = tokio::join!(begun, life);
+        let (begun, status) = tokio::join!(begun, execution);
         begun?;
         let ended = running.end(status?).await;
         let mut end = over(pod, &began, ended, None);
@@ -445,9 +445,9 @@ mod tests {
     fn downward_api_fields_resolve() {
         let pod = json!({ "metadata": { "name": "p", "labels": { "batch.kubernetes.io/job-completion-index": "2" } } });
         let pod: Pod = serde_json::from_value(pod).unwrap();
-        let told = |path: &str| field(&pod, path);
-        assert_eq!(told("metadata.labels['batch.kubernetes.io/job-completion-index']").as_deref(), Some("2"));
-        assert_eq!(told("metadata.name").as_deref(), Some("p"));
-        assert_eq!((told("metadata.labels['other']"), told("status.podIP")), (None, None));
+        let value_of = |path: &str| field(&pod, path);
+        assert_eq!(value_of("metadata.labels['batch.kubernetes.io/job-completion-index']").as_deref(), Some("2"));
+        assert_eq!(value_of("metadata.name").as_deref(), Some("p"));
+        assert_eq!((value_of("metadata.labels['other']"), value_of("status.podIP")), (None, None));
     }
 }

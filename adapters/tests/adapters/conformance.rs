@@ -32,7 +32,7 @@ fn options(program: impl Fn(&Behaviour) -> conformance::Program + Send + Sync + 
         class: "node".to_owned(),
         chips: vec![ChipKind::Gpu, ChipKind::Npu, ChipKind::Fpg],
         program: Box::new(program),
-        patience: common::PATIENCE,
+        patience: common::TIMEOUT,
     }
 }
 
@@ -42,7 +42,7 @@ fn real() -> Options {
 }
 
 /// Behaviours as scripts of the fake backend.
-fn played() -> Options {
+fn fake_options() -> Options {
     options(programs::played)
 }
 
@@ -116,8 +116,8 @@ async fn fake_conforms() {
     let adapter = FakeAdapter::with_files(vec![pool("fake")], Some(dir.path().to_owned()));
     // Concurrent cases must not interfere with each other.
     let pace = Pace { at_once: 4, ..Pace::default() };
-    let results = conformance::run_paced(&adapter, &played(), &on_command(&adapter), &pace).await;
-    common::keep_results("fake", "played runs: nothing is executed", &results);
+    let results = conformance::run_paced(&adapter, &fake_options(), &on_command(&adapter), &pace).await;
+    common::keep_results("fake", "simulated runs: nothing is executed", &results);
     report(&results);
     common::held_or_excused("fake", &results);
     // Optional features that the backend supports are reported as offered.
@@ -162,6 +162,6 @@ async fn fake_conforms_as_a_plugin() {
     let spec = plugin("played", env!("CARGO_BIN_EXE_causeway-adapter-fake"), config);
     let adapter = host.add(spec, vec![pool("played")]).expect("added");
     host.start("played").await.expect("it comes up");
-    report(&conformance::run(&adapter, &played()).await);
+    report(&conformance::run(&adapter, &fake_options()).await);
     assert_eq!(host.show("played").expect("it is there").starts, 1);
 }

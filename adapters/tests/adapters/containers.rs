@@ -2,7 +2,7 @@
 //! runs these tests.
 
 use crate::common;
-use crate::common::{PATIENCE, eventually, pool, request};
+use crate::common::{TIMEOUT, eventually, pool, request};
 use adapters::conformance::{self, Disturbances, Options, programs};
 use adapters::contract::Adapter as _;
 use adapters::host::{
@@ -106,15 +106,15 @@ async fn a_plugin_in_a_container_passes_the_suite_and_leaves_nothing() {
         line[name.len()..].split_whitespace().next().unwrap().to_owned()
     };
     assert_eq!((limit("Max open files"), limit("Max core file size")), ("1024".to_owned(), "1".to_owned()));
-    let told = podman(&["inspect", "--format", "{{.HostConfig.Memory}} {{.HostConfig.NanoCpus}}", &id]);
-    assert_eq!(told, format!("{} 2000000000", 256 << 20));
+    let inspected = podman(&["inspect", "--format", "{{.HostConfig.Memory}} {{.HostConfig.NanoCpus}}", &id]);
+    assert_eq!(inspected, format!("{} 2000000000", 256 << 20));
 
     let options = Options {
         pool: "pool".to_owned(),
         class: "node".to_owned(),
         chips: vec![ChipKind::Gpu, ChipKind::Npu, ChipKind::Fpg],
         program: Box::new(programs::played),
-        patience: PATIENCE,
+        patience: TIMEOUT,
     };
     // Simulated runs die with their plugin, so skip the kill cases.
     let results = conformance::run_disturbed(&adapter, &options, &Disturbances::default()).await;
@@ -191,12 +191,12 @@ async fn images_are_swapped_and_checked_and_leftover_containers_are_removed() {
     host.rollback("swapped").await.unwrap().unwrap();
     assert_eq!(host.show("swapped").unwrap().sha256, Some(first.sha256));
 
-    for (name, image, said) in [
+    for (name, image, expected) in [
         ("other", ImageSpec { sha256: second.sha256, ..first.clone() }, "change sha256"),
         ("none", ImageSpec { image: "localhost/nothing:1".to_owned(), ..first }, "has no image localhost/nothing:1"),
     ] {
         let why = add(&host, name, image, serde_json::json!({})).inventory().await.unwrap_err().to_string();
-        assert!(why.contains(said), "{why}");
+        assert!(why.contains(expected), "{why}");
         assert_eq!(host.show(name).unwrap().state, PluginState::Quarantined);
     }
     host.stop().await;

@@ -1,6 +1,6 @@
 //! Remote plugins as real processes: authentication, and recovery from a lost connection, plugin or node.
 
-use crate::common::{PATIENCE, eventually, pool, request};
+use crate::common::{TIMEOUT, eventually, pool, request};
 use adapters::conformance::{self, Options, programs};
 use adapters::contract::{Adapter as _, RunState};
 use adapters::host::{
@@ -44,7 +44,7 @@ impl Site {
         let vault = Vault::open(&dir.path().join("vault"), &dir.path().join("vault.key")).unwrap();
         let vault = Arc::new(vault);
         // The port of a node that has just stopped may be briefly unavailable.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let host = loop {
             let config = HostConfig {
                 plugins_dir: None,
@@ -64,7 +64,7 @@ impl Site {
     }
 
     fn address(&self) -> SocketAddr {
-        self.host.door_address().unwrap()
+        self.host.listener_address().unwrap()
     }
 
     fn add(&self, name: &str, config: serde_json::Value) -> PluginAdapter {
@@ -88,11 +88,11 @@ impl Site {
     }
 
     fn refused(&self, reason: &str) -> u64 {
-        self.host.door().unwrap().refused.get(reason).copied().unwrap_or_default()
+        self.host.listener_stats().unwrap().refused.get(reason).copied().unwrap_or_default()
     }
 
     async fn wait(&self, name: &str, what: &str, holds: impl Fn(&PluginView) -> bool) {
-        let deadline = tokio::time::Instant::now() + PATIENCE * 2;
+        let deadline = tokio::time::Instant::now() + TIMEOUT * 2;
         while !holds(&self.host.show(name).unwrap()) {
             assert!(tokio::time::Instant::now() < deadline, "waited for: {what}; {:?}", self.host.show(name).unwrap());
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -246,7 +246,7 @@ async fn the_suite_passes_with_a_remote_plugin() {
         class: "node".to_owned(),
         chips: Vec::new(),
         program: Box::new(programs::shell),
-        patience: PATIENCE,
+        patience: TIMEOUT,
     };
     let killed = Arc::clone(&plugin);
     let disturbances = conformance::Disturbances {
@@ -286,7 +286,7 @@ async fn runs_survive_the_loss_of_plugin_and_node() {
             std::fs::write(entry.path().join("work/go"), "").unwrap();
         }
     }
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         if let RunState::Ended(end) = far.status(wanted.key).await.unwrap().unwrap().state {
             assert_eq!(end.exit_code, Some(3), "{end:?}");
@@ -310,7 +310,7 @@ async fn a_call_outlives_a_connection_that_is_cut_or_silent() {
         network.lose.store(true, Ordering::Release);
         let (asking, key) = (far.clone(), wanted.key);
         let asked = tokio::spawn(async move { asking.status(key).await });
-        site.wait("far", "the call is under way", |view| view.instances.iter().any(|one| one.calls > 0)).await;
+        site.wait("far", "the call is in flight", |view| view.instances.iter().any(|one| one.calls > 0)).await;
         network.lose.store(false, Ordering::Release);
         network.cut();
         let status = asked.await.unwrap().unwrap().unwrap();
@@ -335,10 +335,10 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
     let dir = site.dir.path();
 
     // Signed by another authority with the same name.
-    let stranger = Authority::open(&dir.join("stranger")).unwrap();
-    let forged = ClientCertificate::keep(dir, site.authority.cert_pem(), &stranger.issue("far", 1).unwrap());
+    let other_authority = Authority::open(&dir.join("stranger")).unwrap();
+    let forged = ClientCertificate::keep(dir, site.authority.cert_pem(), &other_authority.issue("far", 1).unwrap());
     let plugin = Plugin::start(FAKE, &[], address, &forged);
-    eventually("a stranger is refused", || site.refused("unknown_pass") >= 2).await;
+    eventually("a certificate of another authority is refused", || site.refused("unknown_pass") >= 2).await;
     drop(plugin);
 
     // Signed by this authority, but expired.
@@ -362,10 +362,10 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
     eventually("plain text is refused", || site.refused("not_tls") >= 1).await;
 
     assert!(site.host.show("far").unwrap().instances.is_empty());
-    let said = far.inventory();
-    let said = tokio::time::timeout(Duration::from_millis(300), said).await;
-    assert!(said.is_err(), "nobody is there to answer: {said:?}");
-    assert_eq!(site.host.door().unwrap().accepted, 0);
+    let inventory = far.inventory();
+    let inventory = tokio::time::timeout(Duration::from_millis(300), inventory).await;
+    assert!(inventory.is_err(), "no plugin is connected: {inventory:?}");
+    assert_eq!(site.host.listener_stats().unwrap().accepted, 0);
 
     // A valid certificate works until it is revoked.
     let pass = site.pass("far");
@@ -381,13 +381,13 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
 async fn a_plugin_verifies_the_nodes_certificate() {
     let site = Site::new().await;
     site.add("far", serde_json::json!({}));
-    let stranger = Authority::open(&site.dir.path().join("stranger")).unwrap();
+    let other_authority = Authority::open(&site.dir.path().join("stranger")).unwrap();
     let own = site.authority.issue("far", 1).unwrap();
     // The plugin trusts another authority, so it never presents its own certificate.
-    let misled = ClientCertificate::keep(site.dir.path(), stranger.cert_pem(), &own);
+    let misled = ClientCertificate::keep(site.dir.path(), other_authority.cert_pem(), &own);
     let _plugin = Plugin::start(FAKE, &[], site.address(), &misled);
     eventually("it turns away", || site.refused("not_tls") >= 2).await;
-    assert_eq!(site.host.door().unwrap().accepted, 0);
+    assert_eq!(site.host.listener_stats().unwrap().accepted, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -443,6 +443,6 @@ async fn credentials_are_sent_over_the_connection_and_config_errors_are_reported
     spec.config = serde_json::json!({ "dwon": true });
     site.host.add(spec, vec![pool("typo")]).unwrap();
     let _other = Plugin::start(FAKE, &[], site.address(), &site.pass("typo"));
-    site.wait("typo", "it says why", |view| view.reason.as_ref().is_some_and(|why| why.contains("dwon"))).await;
+    site.wait("typo", "a reason is given", |view| view.reason.as_ref().is_some_and(|why| why.contains("dwon"))).await;
     assert!(site.host.show("typo").unwrap().instances.is_empty());
 }

@@ -33,14 +33,14 @@ impl SimulatedApiServer {
     async fn start(minor: &'static str, full: bool) -> (Self, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let played = Self { minor, done: Arc::default(), full };
-        let own = played.clone();
+        let server = Self { minor, done: Arc::default(), full };
+        let own = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(own.clone().serve(stream));
             }
         });
-        (played, url)
+        (server, url)
     }
 
     async fn serve(self, stream: TcpStream) {
@@ -75,20 +75,20 @@ impl SimulatedApiServer {
                 let _ = stream.flush().await;
                 std::future::pending::<()>().await;
             }
-            let (status, answer) = self.answer(verb, path, serde_json::from_slice(&body).unwrap_or(Value::Null));
-            let text = answer.to_string();
-            let answer = format!("HTTP/1.1 {status} Said\r\n{head}Content-Length: {}\r\n\r\n{text}", text.len());
-            if stream.write_all(answer.as_bytes()).await.is_err() || stream.flush().await.is_err() {
+            let (status, response) = self.answer(verb, path, serde_json::from_slice(&body).unwrap_or(Value::Null));
+            let text = response.to_string();
+            let response = format!("HTTP/1.1 {status} Said\r\n{head}Content-Length: {}\r\n\r\n{text}", text.len());
+            if stream.write_all(response.as_bytes()).await.is_err() || stream.flush().await.is_err() {
                 return;
             }
         }
     }
 
     fn answer(&self, verb: &str, path: &str, mut body: Value) -> (u16, Value) {
-        let said = |code: u16, status: &str, message: &str| {
-            let mut answer = json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "reason": "Said" });
-            (answer["status"], answer["message"], answer["code"]) = (json!(status), json!(message), json!(code));
-            (code, answer)
+        let failure = |code: u16, status: &str, message: &str| {
+            let mut response = json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "reason": "Said" });
+            (response["status"], response["message"], response["code"]) = (json!(status), json!(message), json!(code));
+            (code, response)
         };
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let kinds = ["jobs", "pods", "nodes", "persistentvolumeclaims", "resourcequotas", "events"];
@@ -107,7 +107,7 @@ impl SimulatedApiServer {
                 json!({ "kind": "List", "apiVersion": "v1", "metadata": { "resourceVersion": "1" }, "items": [] }),
             ),
             "POST" if kind == "persistentvolumeclaims" && self.full => {
-                said(403, "Failure", "persistentvolumeclaims \"x\" is forbidden: exceeded quota: disks")
+                failure(403, "Failure", "persistentvolumeclaims \"x\" is forbidden: exceeded quota: disks")
             }
             "POST" => {
                 self.done.lock().unwrap().push((verb.to_owned(), kind.to_owned(), body.clone()));
@@ -116,9 +116,9 @@ impl SimulatedApiServer {
             }
             "DELETE" => {
                 self.done.lock().unwrap().push((verb.to_owned(), kind.to_owned(), Value::Null));
-                said(200, "Success", "")
+                failure(200, "Success", "")
             }
-            _ => said(404, "Failure", "not played"),
+            _ => failure(404, "Failure", "not simulated"),
         }
     }
 
@@ -146,8 +146,8 @@ async fn plugin(url: &str, more: Value) -> Setting {
         knows_chip: Arc::new(|_| true),
     })
     .unwrap();
-    let desk = RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap();
-    let host = host.with_desk(Arc::new(desk));
+    let gateway = RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap();
+    let host = host.with_desk(Arc::new(gateway));
     let mut config = json!({
         "server": url, "insecure": true, "credential": "token", "namespace": "tasks", "image": "base", "runner": "/run/er",
     });
@@ -185,11 +185,11 @@ fn pod(job: &Value) -> PodSpec {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_server_gets_ephemeral_volumes() {
-    let (played, url) = SimulatedApiServer::start("27+", false).await;
+    let (server, url) = SimulatedApiServer::start("27+", false).await;
     let setting = plugin(&url, json!({ "volumes": { "storage_class": "fast" } })).await;
     assert_eq!(setting.adapter.capabilities().volumes, VolumePlace::Platform);
     setting.adapter.submit(run()).await.unwrap();
-    let done = played.done();
+    let done = server.done();
     assert_eq!(done.len(), 1, "{done:#?}");
     let pod = pod(&done[0].2);
     let volume = &pod.volumes.as_ref().unwrap()[0];
@@ -206,11 +206,11 @@ async fn a_newer_server_gets_ephemeral_volumes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn for_an_older_server_the_claims_belong_to_the_job() {
-    let (played, url) = SimulatedApiServer::start("20", false).await;
+    let (server, url) = SimulatedApiServer::start("20", false).await;
     let setting = plugin(&url, json!({ "volumes": {} })).await;
     let request = run();
     setting.adapter.submit(request.clone()).await.unwrap();
-    let done = played.done();
+    let done = server.done();
     let kinds: Vec<&str> = done.iter().map(|(_, kind, _)| kind.as_str()).collect();
     assert_eq!(kinds, ["jobs", "persistentvolumeclaims"], "{done:#?}");
     let claim: PersistentVolumeClaim = serde_json::from_value(done[1].2.clone()).unwrap();
@@ -222,23 +222,23 @@ async fn for_an_older_server_the_claims_belong_to_the_job() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_whose_claims_are_refused_leaves_no_job_behind() {
-    let (played, url) = SimulatedApiServer::start("20", true).await;
+    let (server, url) = SimulatedApiServer::start("20", true).await;
     let setting = plugin(&url, json!({ "volumes": {} })).await;
     let refused = setting.adapter.submit(run()).await.unwrap_err();
     assert_eq!(refused.reason.code, ReasonCode::QuotaExceeded, "{refused}");
-    let verbs: Vec<String> = played.done().into_iter().map(|(verb, kind, _)| format!("{verb} {kind}")).collect();
+    let verbs: Vec<String> = server.done().into_iter().map(|(verb, kind, _)| format!("{verb} {kind}")).collect();
     assert_eq!(verbs, ["POST jobs", "DELETE jobs"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volumes_use_the_pods_own_storage_by_default() {
-    let (played, url) = SimulatedApiServer::start("27", false).await;
+    let (server, url) = SimulatedApiServer::start("27", false).await;
     let setting = plugin(&url, json!({})).await;
     assert_eq!(setting.adapter.capabilities().volumes, VolumePlace::Server);
     let health = setting.adapter.health().await;
     assert!(health.notes.iter().any(|note| note.contains("insecure = true")), "{health:?}");
     setting.adapter.submit(run()).await.unwrap();
-    let done = played.done();
+    let done = server.done();
     assert_eq!(done.len(), 1, "a Job and no claims: {done:#?}");
     let pod = pod(&done[0].2);
     assert!(pod.volumes.is_none_or(|volumes| volumes.is_empty()));
@@ -250,11 +250,11 @@ async fn volumes_use_the_pods_own_storage_by_default() {
 async fn ranks_are_the_pods_of_one_indexed_job() {
     let mut request = common::request(&["true"]);
     (request.need.chip_milli, request.ranks) = (0, 3);
-    let (played, url) = SimulatedApiServer::start("27+", false).await;
+    let (server, url) = SimulatedApiServer::start("27+", false).await;
     let setting = plugin(&url, json!({})).await;
     assert!(setting.adapter.capabilities().gangs);
     setting.adapter.submit(request.clone()).await.unwrap();
-    let made = played.done()[0].2.clone();
+    let made = server.done()[0].2.clone();
     let spec = serde_json::from_value::<Job>(made.clone()).unwrap().spec.unwrap();
     assert_eq!(
         (spec.parallelism, spec.completions, spec.completion_mode.as_deref()),
@@ -266,11 +266,11 @@ async fn ranks_are_the_pods_of_one_indexed_job() {
     let number = variables.iter().find(|one| one.name == "CAUSEWAY_RANK_VARIABLE").unwrap();
     assert_eq!(number.value.as_deref(), Some("JOB_COMPLETION_INDEX"));
     // A server without Indexed Jobs.
-    let (played, url) = SimulatedApiServer::start("20", false).await;
+    let (server, url) = SimulatedApiServer::start("20", false).await;
     let setting = plugin(&url, json!({})).await;
     let refused = setting.adapter.submit(request).await.unwrap_err();
     assert_eq!(refused.reason.code, ReasonCode::BackendUnsupported, "{refused}");
-    assert!(played.done().is_empty());
+    assert!(server.done().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -283,10 +283,10 @@ async fn rules_are_selected_by_server_version_and_pool() {
         std::fs::write(dir.path().join(file), text).unwrap();
     };
     let pulls = async || {
-        let (played, url) = SimulatedApiServer::start("34", false).await;
+        let (server, url) = SimulatedApiServer::start("34", false).await;
         let setting = plugin(&url, json!({ "rules_dir": dir.path() })).await;
         setting.adapter.submit(run()).await.unwrap();
-        pod(&played.done()[0].2).containers[0].image_pull_policy.clone().unwrap()
+        pod(&server.done()[0].2).containers[0].image_pull_policy.clone().unwrap()
     };
     // This is the only rules file, and the plugin would not start if it were for another version.
     write("newer.toml", "platform = \"1.34\"", "Always");

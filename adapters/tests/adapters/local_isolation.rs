@@ -44,10 +44,10 @@ async fn a_run_reads_neither_keys_nor_another_runs_folder() {
                 let wanted_key = wanted.key;
                 let ended = run(&adapter, wanted).await;
                 assert_eq!(ended.exit_code, Some(0), "{ended:?}");
-                let said = adapter.logs(wanted_key, LogStream::Stdout, 0, 10_000).await.unwrap();
-                let said = String::from_utf8_lossy(&said.bytes).into_owned();
-                assert!(!said.contains("secret") && !said.contains("READ /"), "{path} mode {mode:o}: {said}");
-                assert!(!said.contains("READ link") && !said.contains("READ .."), "{path} mode {mode:o}: {said}");
+                let stdout = adapter.logs(wanted_key, LogStream::Stdout, 0, 10_000).await.unwrap();
+                let stdout = String::from_utf8_lossy(&stdout.bytes).into_owned();
+                assert!(!stdout.contains("secret") && !stdout.contains("READ /"), "{path} mode {mode:o}: {stdout}");
+                assert!(!stdout.contains("READ link") && !stdout.contains("READ .."), "{path} mode {mode:o}: {stdout}");
             }
         }
         // The run also cannot write there, signal the node, or see other runs' command lines.
@@ -57,11 +57,11 @@ async fn a_run_reads_neither_keys_nor_another_runs_folder() {
         let wanted = request(&["sh", "-c", script, "sh", &dir.path().display().to_string(), &node]);
         let wanted_key = wanted.key;
         run(&adapter, wanted).await;
-        let said = adapter.logs(wanted_key, LogStream::Stdout, 0, 10_000).await.unwrap();
-        let said = String::from_utf8_lossy(&said.bytes).into_owned();
-        assert!(!said.contains("WROTE") && !said.contains("SIGNALS") && !said.contains("SEES"), "{said}");
+        let stdout = adapter.logs(wanted_key, LogStream::Stdout, 0, 10_000).await.unwrap();
+        let stdout = String::from_utf8_lossy(&stdout.bytes).into_owned();
+        assert!(!stdout.contains("WROTE") && !stdout.contains("SIGNALS") && !stdout.contains("SEES"), "{stdout}");
         if nix::unistd::geteuid().is_root() {
-            let uid: u32 = said.trim().parse().unwrap();
+            let uid: u32 = stdout.trim().parse().unwrap();
             assert!(uid >= 2_000_000_000, "{uid}");
         } else {
             println!("SKIPPED in part: not root, so runs have no user id of their own");
@@ -98,8 +98,8 @@ async fn ordinary_programs_work_inside() {
         let wanted = request(&["sh", "-c", "echo t > /tmp/mine; echo t > /dev/shm/mine; ls /tmp"]);
         let key = wanted.key;
         assert_eq!(run(&adapter, wanted).await.reason, None);
-        let said = adapter.logs(key, LogStream::Stdout, 0, 1000).await.unwrap();
-        assert_eq!(said.bytes, b"mine\n", "a run has a /tmp of its own");
+        let stdout = adapter.logs(key, LogStream::Stdout, 0, 1000).await.unwrap();
+        assert_eq!(stdout.bytes, b"mine\n", "a run has a /tmp of its own");
     } else {
         println!("SKIPPED in part: not root, so a /tmp of its own depends on where the runs lie");
     }

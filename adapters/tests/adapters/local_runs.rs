@@ -197,7 +197,7 @@ async fn runs_survive_a_node_restart() {
     is(&first, short_key, RunState::Running).await;
     let exit = first.folder(short_key).join("exit.json");
     drop(first);
-    eventually("the short run ends with nobody there", || exit.exists()).await;
+    eventually("the short run ends while no adapter is open", || exit.exists()).await;
     let second = open(&runs).await;
     assert_eq!(end(&second, short_key).await.exit_code, Some(3));
     is(&second, long_key, RunState::Running).await;
@@ -205,8 +205,8 @@ async fn runs_survive_a_node_restart() {
     second.renew(long_key, 60_000).await.unwrap();
     let mut events = second.watch();
     std::fs::write(second.folder(long_key).join("work/go"), "").unwrap();
-    let heard = tokio::time::timeout(common::PATIENCE, events.recv()).await.unwrap().unwrap();
-    assert_eq!(heard.key, long_key);
+    let event = tokio::time::timeout(common::TIMEOUT, events.recv()).await.unwrap().unwrap();
+    assert_eq!(event.key, long_key);
     assert_eq!(end(&second, long_key).await.exit_code, Some(0));
     assert_eq!(log(&second, long_key).await, "done\n");
 }
@@ -346,8 +346,8 @@ async fn inputs_arguments_and_environment_may_be_non_ascii() {
     let ended = run(&adapter, wanted).await;
     assert_eq!(code(&ended), None, "{ended:?} {:?}", adapter.logs(key, LogStream::Stderr, 0, 1000).await);
     assert_eq!(ended.outputs[0].digest, ContentDigest::of("ü\n".as_bytes()));
-    let said = log(&adapter, key).await;
-    assert!(said.starts_with("αβγ $HOME|") && said.contains("|1.m1.1|8\n输入\n"), "{said}");
+    let output = log(&adapter, key).await;
+    assert!(output.starts_with("αβγ $HOME|") && output.contains("|1.m1.1|8\n输入\n"), "{output}");
     // The store's own file is untouched, and a corrupt input is rejected.
     std::fs::write(&text, "another\n").unwrap();
     let mut wanted = request(&["true"]);
@@ -357,7 +357,7 @@ async fn inputs_arguments_and_environment_may_be_non_ascii() {
     assert_eq!(adapter.status(wanted.key).await.unwrap(), None);
     // The failed run is also cleaned up if the caller stops waiting.
     drop(adapter.submit(wanted.clone()).now_or_never());
-    let deadline = tokio::time::Instant::now() + common::PATIENCE;
+    let deadline = tokio::time::Instant::now() + common::TIMEOUT;
     while adapter.status(wanted.key).await.unwrap().is_some() {
         assert!(tokio::time::Instant::now() < deadline, "it is starting for ever");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;

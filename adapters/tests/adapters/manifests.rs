@@ -61,7 +61,7 @@ fn the_manifests_have_no_unknown_fields() {
             "Role" => known::<Role>(document),
             "ClusterRoleBinding" => known::<ClusterRoleBinding>(document),
             "RoleBinding" => known::<RoleBinding>(document),
-            other => panic!("{file}: {other:?} is not looked at here yet"),
+            other => panic!("{file}: {other:?} is not checked by this test yet"),
         };
         assert_eq!(unknown, Vec::<String>::new(), "{file}: {kind}");
     }

@@ -1,7 +1,7 @@
 //! The `openstack` plugin process against a simulated cloud: refusals, lost responses, tokens, TLS and drift.
 
 use crate::common;
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 use adapters::contract::{Adapter as _, AdapterError, RunKey, RunRequest, RunState, RunVolume};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::resources::{InventoryEvent, ProvisionRequest, ResourceState, ResourceTag};
@@ -78,16 +78,16 @@ async fn two_hosts() -> SimulatedCloud {
     cloud
 }
 
-/// A setup with extra config and, if `desk` is set, a runner gateway.
-async fn setting_with(more: Value, desk: bool) -> Setting {
-    node(two_hosts().await, "", more, desk).await
+/// A setup with extra config and, if `with_gateway` is set, a runner gateway.
+async fn setting_with(more: Value, with_gateway: bool) -> Setting {
+    node(two_hosts().await, "", more, with_gateway).await
 }
 
 /// Connects a node named `owner` to the cloud.
-async fn node(cloud: SimulatedCloud, owner: &str, more: Value, desk: bool) -> Setting {
+async fn node(cloud: SimulatedCloud, owner: &str, more: Value, with_gateway: bool) -> Setting {
     let dir = tempfile::tempdir().unwrap();
     let mut host = host(dir.path()).owned_by(owner.to_owned());
-    if desk {
+    if with_gateway {
         host =
             host.with_desk(Arc::new(RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap()));
     }
@@ -245,9 +245,9 @@ async fn a_rejected_token_is_renewed_and_a_rejected_credential_is_reported() {
     }
     is(&setting.adapter.list().await.unwrap_err(), ReasonCode::NotPermitted, false);
     // The next poll of the runs fails too, and the health check then reports it.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while setting.adapter.health().await.ready {
-        assert!(tokio::time::Instant::now() < deadline, "its health does not tell");
+        assert!(tokio::time::Instant::now() < deadline, "the health report does not show it");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }
@@ -309,7 +309,7 @@ async fn nodes_sharing_a_project_ignore_each_others_runs_and_find_legacy_runs_by
     assert_eq!(me.adapter.status(old.key).await.unwrap().unwrap().state, RunState::Running);
     // The run's end is detected without any status request.
     cloud.state.lock().unwrap().servers.get_mut("s1").unwrap()["status"] = "SHUTOFF".into();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while cloud.state.lock().unwrap().servers["s1"]["metadata"].get("causeway.end").is_none() {
         assert!(tokio::time::Instant::now() < deadline, "its end is not noted");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -339,7 +339,7 @@ async fn rules_are_selected_by_nova_version_and_pool_and_are_reloaded() {
     };
     assert_eq!(names().await["by-version"], run().pool);
     write("pool.toml", &format!("pools = [\"{}\"]", run().pool), "by-pool");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while names().await.get("by-pool").is_none() {
         assert!(tokio::time::Instant::now() < deadline, "the new file is not used");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -353,7 +353,7 @@ async fn host_changes_are_reported_and_full_hosts_stay_listed() {
     let classes: Vec<(&str, u32)> = pools[0].classes.iter().map(|one| (one.name.as_str(), one.servers)).collect();
     assert_eq!(classes, [(CLASS, 1), (GPU_CLASS, 1)]);
     let mut events = setting.adapter.servers(true).await.unwrap();
-    let mut next = async || tokio::time::timeout(PATIENCE, events.recv()).await.expect("in time").expect("an event");
+    let mut next = async || tokio::time::timeout(TIMEOUT, events.recv()).await.expect("in time").expect("an event");
     for _ in 0..2 {
         let InventoryEvent::Server(server) = next().await else { panic!("a server") };
         assert_eq!(server.topology, ["east", server.id.as_str()]);

@@ -46,10 +46,10 @@ async fn plugin(dir: &Path, credential_file: &str, site: &str, network: &str) ->
         vault: Some(Arc::new(vault)),
         knows_chip: Arc::new(|_| true),
     };
-    let mut desk = GatewayConfig::new(&dir.join("desk"));
-    desk.lost_ms = 20_000;
-    let desk = RunnerGateway::open(desk).await.unwrap();
-    let host = PluginHost::new(config).unwrap().with_desk(Arc::new(desk));
+    let mut gateway = GatewayConfig::new(&dir.join("desk"));
+    gateway.lost_ms = 20_000;
+    let gateway = RunnerGateway::open(gateway).await.unwrap();
+    let host = PluginHost::new(config).unwrap().with_desk(Arc::new(gateway));
     let spec = PluginSpec {
         name: "cloud".to_owned(),
         launch: ProgramSpec {
@@ -122,11 +122,11 @@ async fn openstack_conforms() {
     let platform = "OpenStack 2026.2 (Nova 34, Placement 16, Cyborg 17) on one machine; Nova's fake driver, whose servers \
                     run their user data as processes by an addition of the test kit; Cyborg's fake FPGA";
     let taken = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();
-    let told = BackendResults::new("openstack", platform, &taken, &results);
+    let report = BackendResults::new("openstack", platform, &taken, &results);
     // Write the results before asserting, so that the matrix also shows failures.
-    told.write(&PathBuf::from(given("CAUSEWAY_RESULTS_DIR"))).unwrap();
+    report.write(&PathBuf::from(given("CAUSEWAY_RESULTS_DIR"))).unwrap();
     assert_eq!(host.show("cloud").unwrap().starts, 2, "one kill, one new process");
-    common::nothing_to_complain(&told);
+    common::nothing_to_complain(&report);
 }
 
 /// Direct access to the cloud, bypassing the plugin.
@@ -146,9 +146,9 @@ impl Cloud {
         let sign_in = serde_json::json!({ "auth": { "identity": { "methods": ["application_credential"], "application_credential": {
             "id": credential["application_credential_id"], "secret": credential["application_credential_secret"] } } } });
         let url = format!("{}/auth/tokens", given("CAUSEWAY_OPENSTACK_URL"));
-        let answer = client.post(url).json(&sign_in).send().await.unwrap();
-        let token = answer.headers()["x-subject-token"].clone();
-        Self { client, token, session: answer.json().await.unwrap() }
+        let response = client.post(url).json(&sign_in).send().await.unwrap();
+        let token = response.headers()["x-subject-token"].clone();
+        Self { client, token, session: response.json().await.unwrap() }
     }
 
     /// Sends a request to a service. Returns `null` for an empty response.
@@ -160,8 +160,8 @@ impl Cloud {
         if let Some(body) = body {
             request = request.json(&body);
         }
-        let answer = request.send().await.unwrap().error_for_status().unwrap().bytes().await.unwrap();
-        serde_json::from_slice(&answer).unwrap_or_default()
+        let response = request.send().await.unwrap().error_for_status().unwrap().bytes().await.unwrap();
+        serde_json::from_slice(&response).unwrap_or_default()
     }
 }
 
@@ -185,11 +185,11 @@ async fn lose(key: RunKey) {
 
 /// Each volume's state and number of attachments, according to Cinder.
 async fn volumes() -> Vec<(String, usize)> {
-    let said = Cloud::sign_in().await.ask(Method::GET, "volumev3", "/volumes/detail", None).await;
+    let response = Cloud::sign_in().await.ask(Method::GET, "volumev3", "/volumes/detail", None).await;
     let one = |volume: &Value| {
         (volume["status"].as_str().unwrap().to_owned(), volume["attachments"].as_array().unwrap().len())
     };
-    said["volumes"].as_array().unwrap().iter().map(one).collect()
+    response["volumes"].as_array().unwrap().iter().map(one).collect()
 }
 
 async fn until(adapter: &PluginAdapter, tag: ResourceTag, wanted: ResourceState) -> Resource {
@@ -224,7 +224,7 @@ async fn a_machine_has_an_address_and_a_volume() {
         if pools.iter().any(|pool| pool.class == "fake") {
             break;
         }
-        assert!(tokio::time::Instant::now() < deadline, "Cinder's pool is not told: {pools:?}");
+        assert!(tokio::time::Instant::now() < deadline, "Cinder's pool is not reported: {pools:?}");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let tag = ResourceTag(TaskId(rand::random()));

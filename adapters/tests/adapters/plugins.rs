@@ -1,6 +1,6 @@
 //! The plugin host with real plugin processes that start, exit and misbehave.
 
-use crate::common::{PATIENCE, eventually, pool, request};
+use crate::common::{TIMEOUT, eventually, pool, request};
 use adapters::contract::{Adapter as _, AdapterError, LogStream, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, PluginState, ProgramSpec, Timing};
 use adapters::vault::{Secret, Vault};
@@ -197,14 +197,14 @@ async fn a_plugin_over_its_memory_limit_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn protocol_violations_are_contained() {
-    for (kind, said) in [("utf8", "UTF-8"), ("huge", "message")] {
+    for (kind, expected) in [("utf8", "UTF-8"), ("huge", "message")] {
         let bench = bench(timing());
         let (rogue, fake) = (bench.rogue(kind), bench.fake());
         rogue.inventory().await.unwrap();
         let key = request(&["x"]).key;
         for _ in 0..3 {
             let detail = down(rogue.status(key).await);
-            assert!(detail.contains("get_run") && detail.contains(said), "{kind}: {detail}");
+            assert!(detail.contains("get_run") && detail.contains(expected), "{kind}: {detail}");
         }
         bench.wait("rogue", "it is replaced after three", |view| view.failures >= 1).await;
         assert!(bench.history("rogue").contains("broke the protocol 3 times in a row"));
@@ -285,7 +285,7 @@ async fn a_killed_plugin_finds_its_runs_again_and_starts_nothing_twice() {
             std::fs::write(entry.path().join("work/go"), "").unwrap();
         }
     }
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     for run in &wanted {
         loop {
             let state = local.status(run.key).await.unwrap().unwrap().state;
@@ -301,7 +301,7 @@ async fn a_killed_plugin_finds_its_runs_again_and_starts_nothing_twice() {
     // Every run's end was reported by one of the two processes.
     let mut ended = std::collections::BTreeSet::new();
     while ended.len() < 4 {
-        let event = tokio::time::timeout(PATIENCE, events.recv()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(TIMEOUT, events.recv()).await.unwrap().unwrap();
         if matches!(event.state, RunState::Ended(_)) {
             ended.insert(event.key);
         }
@@ -343,7 +343,7 @@ async fn a_swap_under_load_loses_nothing_and_blocks_calls_for_less_than_a_second
     bench.host.rollback("local").await.unwrap().unwrap();
     assert_eq!(bench.host.show("local").unwrap().sha256, Some(program(LOCAL, &[]).sha256));
     for run in &runs {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let state = local.status(run.key).await.unwrap().unwrap().state;
             if let RunState::Ended(end) = state {
@@ -440,9 +440,9 @@ async fn a_credential_reaches_the_plugin_only_through_calls() {
     fake.inventory().await.unwrap();
     let view = host.show("fake").unwrap();
     let pid = view.instances[0].pid;
-    let mut looked_at = vec![format!("{view:?} {:?}", host.logs("fake", 1000).unwrap()).into_bytes()];
+    let mut inspected = vec![format!("{view:?} {:?}", host.logs("fake", 1000).unwrap()).into_bytes()];
     for file in ["environ", "cmdline"] {
-        looked_at.push(std::fs::read(format!("/proc/{pid}/{file}")).unwrap());
+        inspected.push(std::fs::read(format!("/proc/{pid}/{file}")).unwrap());
     }
     let mut folders = vec![bench.dir.path().to_owned()];
     while let Some(folder) = folders.pop() {
@@ -450,12 +450,12 @@ async fn a_credential_reaches_the_plugin_only_through_calls() {
             if entry.path().is_dir() {
                 folders.push(entry.path());
             } else if entry.path().is_file() {
-                looked_at.push(std::fs::read(entry.path()).unwrap());
+                inspected.push(std::fs::read(entry.path()).unwrap());
             }
         }
     }
-    assert!(looked_at.len() > 5);
-    for bytes in looked_at {
+    assert!(inspected.len() > 5);
+    for bytes in inspected {
         assert!(!bytes.windows(CANARY.len()).any(|window| window == CANARY.as_bytes()));
     }
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();

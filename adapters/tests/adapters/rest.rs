@@ -2,7 +2,7 @@
 //! `configs/rules/examples/orchard.toml`.
 
 use crate::common;
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 use crate::orchard::{CLIENT_SECRET, Faults, Site, rules_file, shell};
 use adapters::conformance::{self, Behaviour, Disturbances, Options};
 use adapters::contract::{Adapter as _, AdapterError, LogStream, RunInput, RunOutput};
@@ -69,7 +69,7 @@ fn options() -> Options {
             Behaviour::Sleep(ms) => shell(format!("sleep {}.{:03}", ms / 1000, ms % 1000)),
             Behaviour::Write { path, content } => shell(format!("printf %s '{content}' > '{path}'")),
         }),
-        patience: PATIENCE,
+        patience: TIMEOUT,
     }
 }
 
@@ -78,7 +78,7 @@ async fn conforms(site: &Site, platform: Option<&str>) {
     let (filling, losing) = (Arc::clone(&site.orchard), Arc::clone(&site.orchard));
     let disturbances = Disturbances {
         quota: Some(Box::new(move |full| {
-            filling.state().moods.full = full;
+            filling.state().faults.full = full;
             std::future::ready(()).boxed()
         })),
         lose: Some(Box::new(move |key| {
@@ -164,7 +164,7 @@ async fn duplicate_jobs_count_as_one_run_and_the_extra_is_cancelled() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
     assert_eq!(site.adapter.status(run.key).await.unwrap().unwrap().key, run.key);
     site.noted("cancelling the duplicates").await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while site.orchard.state().jobs.values().filter(|job| job.phase == "CANCELLED").count() != 1 {
         assert!(Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -175,7 +175,7 @@ async fn duplicate_jobs_count_as_one_run_and_the_extra_is_cancelled() {
     assert_eq!(site.orchard.state().jobs.len(), 0);
 }
 
-fn said(result: Result<impl std::fmt::Debug, AdapterError>) -> AdapterError {
+fn error_of(result: Result<impl std::fmt::Debug, AdapterError>) -> AdapterError {
     result.unwrap_err()
 }
 
@@ -186,10 +186,10 @@ async fn a_response_of_100_mib_is_not_read() {
     site.adapter.submit(run.clone()).await.unwrap();
     site.end(&run).await;
     site.orchard.set(Faults { huge: Some("jobs".to_owned()), ..Faults::default() });
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert!(error.retryable && error.to_string().contains("more than 4194304 bytes"), "{error}");
     // Logs are read only up to the requested length.
-    let run_log = said(site.adapter.logs(run.key, LogStream::Stdout, 0, 100).await);
+    let run_log = error_of(site.adapter.logs(run.key, LogStream::Stdout, 0, 100).await);
     assert!(run_log.to_string().contains("more than"), "{run_log}");
     site.orchard.set(Faults { huge: Some("logs".to_owned()), ..Faults::default() });
     let log = site.adapter.logs(run.key, LogStream::Stdout, 0, 100).await.unwrap();
@@ -228,7 +228,7 @@ async fn invalid_responses_become_actionable_errors() {
         (r#"{"jobs":[],"next_cursor":"again"}"#.to_owned(), "pagination loop"),
     ] {
         site.orchard.set(lie("v2/jobs", body.as_bytes()));
-        let error = said(site.adapter.list().await);
+        let error = error_of(site.adapter.list().await);
         assert!(error.reason.code == ReasonCode::AdapterDown && error.to_string().contains(expected), "{error}");
     }
     site.orchard.set(Faults::default());
@@ -246,15 +246,15 @@ async fn retry_after_is_honoured_and_slow_responses_time_out() {
     site.adapter.list().await.unwrap();
     site.orchard.set(Faults { busy_every: 1, ..Faults::default() });
     let (began, before) = (Instant::now(), site.orchard.state().requests);
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert_eq!(error.reason.code, ReasonCode::Busy);
     let requests = site.orchard.state().requests - before;
     assert!(began.elapsed() >= Duration::from_secs(1) && requests <= 3, "{requests} in {:?}", began.elapsed());
     site.orchard.set(Faults { slow_ms: 3_000, ..Faults::default() });
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert!(error.retryable && error.to_string().contains("timed out"), "{error}");
     site.orchard.set(Faults { lies: Some(("v2/jobs".to_owned(), 503, b"down".to_vec())), ..Faults::default() });
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert!(error.retryable && error.to_string().contains("503"), "{error}");
     site.orchard.set(Faults::default());
     site.adapter.list().await.unwrap();
@@ -276,23 +276,23 @@ async fn refusals_are_typed() {
         (418, "", ReasonCode::BackendUnsupported, false),
     ] {
         lie(status, body);
-        let error = said(site.adapter.list().await);
+        let error = error_of(site.adapter.list().await);
         assert_eq!((error.reason.code, error.retryable), (code, retryable), "{status}: {error}");
     }
     site.orchard.set(Faults::default());
     let mut image = shell("exit 0");
     image.image = Some("busybox".to_owned());
-    let error = said(site.adapter.submit(image).await);
+    let error = error_of(site.adapter.submit(image).await);
     assert!(
         error.reason.code == ReasonCode::BackendUnsupported && error.to_string().contains("do not map image"),
         "{error}"
     );
     let mut nowhere = shell("exit 0");
     nowhere.pool = "nowhere".to_owned();
-    assert_eq!(said(site.adapter.submit(nowhere).await).reason.code, ReasonCode::InvalidTask);
+    assert_eq!(error_of(site.adapter.submit(nowhere).await).reason.code, ReasonCode::InvalidTask);
     let mut large = shell("exit 0");
     large.need.cpu_milli = u64::MAX;
-    assert_eq!(said(site.adapter.submit(large).await).reason.code, ReasonCode::ShapeTooLarge);
+    assert_eq!(error_of(site.adapter.submit(large).await).reason.code, ReasonCode::ShapeTooLarge);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -307,7 +307,7 @@ async fn a_rejected_token_is_renewed_and_a_rotated_secret_is_used() {
     assert_eq!(site.orchard.signed_in.load(Ordering::Relaxed), before + 1);
     // A wrong secret is rejected on the next call, and neither secret appears in the output.
     site.vault.put("orchard-secret", Secret::new(b"wrong-canary".to_vec())).unwrap();
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert_eq!((error.reason.code, error.retryable), (ReasonCode::NotPermitted, false));
     let shown = format!("{error} {} {:?}", site.notes().await, site.host.show("orchard"));
     assert!(!shown.contains("canary"), "{shown}");
@@ -326,7 +326,7 @@ async fn tls_is_verified_and_plain_http_needs_opt_in() {
         std::fs::write(path, ca).unwrap();
     });
     let site = other.await.unwrap();
-    let error = said(site.adapter.list().await);
+    let error = error_of(site.adapter.list().await);
     assert!(error.retryable && error.to_string().to_lowercase().contains("certificate"), "{error}");
     let plain = |insecure: bool| {
         Site::with(unchecked, move |config| {

@@ -1,7 +1,7 @@
 //! The `rest` backend with a runner: the mock provider only starts the runner, which reports to the runner gateway.
 
 use crate::common;
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 use crate::orchard::{Faults, Site, rules_file, shell};
 use adapters::contract::{Adapter as _, LogStream, RunInput, RunOutput};
 use adapters::runner::{GatewayConfig, RunnerGateway};
@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 /// A site with the unchanged example rules, whose jobs execute the runner.
 async fn site() -> Site {
     let dir = tempfile::tempdir().unwrap();
-    let desk = Arc::new(RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap());
+    let gateway = Arc::new(RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap());
     let run_dir = dir.path().join("runs");
     std::fs::create_dir(&run_dir).unwrap();
     let by_runner = |config: &mut serde_json::Value| {
         config["runner"] = common::runner().into();
         config["run_dir"] = run_dir.to_str().unwrap().into();
     };
-    Site::start(dir, rules_file(), common::pool("orchard"), Some(desk), by_runner).await.unwrap()
+    Site::start(dir, rules_file(), common::pool("orchard"), Some(gateway), by_runner).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +69,7 @@ async fn of_two_jobs_with_one_tag_only_the_accepted_runner_continues() {
     let script = format!("echo ran >> {}; while [ ! -e {} ]; do sleep 0.02; done", count.display(), go.display());
     let run = shell(&script);
     site.adapter.submit(run.clone()).await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // The runner that connects second is rejected.
     while site.orchard.state().jobs.values().filter(|job| job.phase == "SUCCEEDED").count() != 1 {
         assert!(Instant::now() < deadline);
@@ -89,7 +89,7 @@ async fn of_two_jobs_with_one_tag_only_the_accepted_runner_continues() {
 async fn a_ticket_echoed_by_the_provider_is_redacted() {
     let site = site().await;
     let run = shell("exit 0");
-    let token = site.desk.as_ref().unwrap().ticket(&run.key).token;
+    let token = site.gateway.as_ref().unwrap().ticket(&run.key).token;
     let body = serde_json::json!({ "error": { "code": "QUOTA", "message": format!("no room for {token}") } });
     let lie = ("v2/jobs".to_owned(), 422, body.to_string().into_bytes());
     site.orchard.set(Faults { lies: Some(lie), ..Faults::default() });

@@ -18,7 +18,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The cluster's directory.
 fn cluster() -> PathBuf {
@@ -47,9 +47,9 @@ async fn lab(cluster: &Path, owner: &str, by_token: bool) -> Lab {
 /// Like `lab`, with `more` keys in the plugin's config.
 async fn lab_with(cluster: &Path, owner: &str, by_token: bool, more: serde_json::Value) -> Lab {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut desk = GatewayConfig::new(&dir.path().join("desk"));
-    desk.lost_ms = 5_000;
-    let desk = Arc::new(RunnerGateway::open(desk).await.expect("a desk"));
+    let mut gateway = GatewayConfig::new(&dir.path().join("desk"));
+    gateway.lost_ms = 5_000;
+    let gateway = Arc::new(RunnerGateway::open(gateway).await.expect("the gateway opens"));
     let vault = by_token.then(|| {
         let vault = Vault::open(&dir.path().join("vault"), &dir.path().join("key")).expect("a vault");
         let token = std::fs::read(cluster.join("run/jwt")).expect("a token");
@@ -64,7 +64,7 @@ async fn lab_with(cluster: &Path, owner: &str, by_token: bool, more: serde_json:
         vault,
         knows_chip: Arc::new(|_| true),
     });
-    let host = Arc::new(host.expect("a host").with_desk(Arc::clone(&desk)));
+    let host = Arc::new(host.expect("a host").with_desk(Arc::clone(&gateway)));
     let port: u16 = std::env::var("CAUSEWAY_SLURM_PORT").ok().and_then(|port| port.parse().ok()).unwrap_or(26_817);
     let url = if by_token {
         format!("http://127.0.0.1:{}", port + 1)
@@ -112,7 +112,7 @@ fn options() -> Options {
             Behaviour::Sleep(ms) => shell(format!("sleep {}.{:03}", ms / 1000, ms % 1000)),
             Behaviour::Write { path, content } => shell(format!("printf %s '{content}' > '{path}'")),
         }),
-        patience: PATIENCE,
+        patience: TIMEOUT,
     }
 }
 
@@ -126,7 +126,7 @@ fn request(command: &[&str]) -> RunRequest {
 }
 
 async fn until<T>(lab: &Lab, key: RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let state = lab.adapter.status(key).await.map(|status| status.map(|status| status.state));
         if let Ok(Some(state)) = &state
@@ -202,9 +202,9 @@ async fn a_slurm_conforms() {
     let backend = std::env::var("CAUSEWAY_BACKEND").unwrap_or_else(|_| "slurm".to_owned());
     let today =
         String::from_utf8_lossy(&Command::new("date").arg("+%F").output().expect("a date").stdout).trim().to_owned();
-    let told = BackendResults::new(&backend, &platform, &today, &results);
+    let report = BackendResults::new(&backend, &platform, &today, &results);
     if let Some(folder) = std::env::var_os("CAUSEWAY_RESULTS_DIR") {
-        told.write(Path::new(&folder)).expect("written");
+        report.write(Path::new(&folder)).expect("written");
     }
     for result in &results {
         if let Some(failure) = &result.failure {
@@ -212,7 +212,7 @@ async fn a_slurm_conforms() {
         }
     }
     println!("{:#?}", lab.host.logs("cluster", 20));
-    common::nothing_to_complain(&told);
+    common::nothing_to_complain(&report);
     let substituted: Vec<_> = results.iter().filter_map(|result| result.instead).collect();
     assert_eq!(substituted.len(), usize::from(!has_accounting(&cluster)), "{substituted:?}");
     assert_eq!(lab.host.show("cluster").expect("there").starts, 2, "one kill, one new process");
@@ -245,7 +245,7 @@ async fn c_the_plugin_is_killed_while_jobs_run() {
     let killed = std::time::Instant::now();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(before as i32), nix::sys::signal::Signal::SIGKILL)
         .expect("killed");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while lab.host.show("cluster").expect("there").instances.first().is_none_or(|instance| instance.pid == before) {
         assert!(tokio::time::Instant::now() < deadline, "no new process");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -272,7 +272,7 @@ async fn d_jobs_are_not_lost_while_the_controller_is_down() {
     until(&lab, running.key, "running", |state| (*state == RunState::Running).then_some(())).await;
     slurm(&cluster, "scontrol", &["update", "PartitionName=main", "State=DOWN"]);
     lab.adapter.submit(waiting.clone()).await.expect("submitted");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let why = lab.adapter.waiting(waiting.key).await.expect("asked");
         if why.as_ref().is_some_and(|why| why.code == ReasonCode::PoolCordoned) {
@@ -325,7 +325,7 @@ async fn e_a_controller_restored_from_old_state_converges() {
     controller(&cluster, "start");
     slurm(&cluster, "scontrol", &["update", "PartitionName=main", "State=UP"]);
     // The cancelled job reappears and is ended again without running anything.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let shown = jobs(&cluster, &revived.key);
         if !shown.is_empty()
@@ -430,7 +430,7 @@ fn controller(cluster: &Path, verb: &str) {
         let config = cluster.join("slurm.conf");
         let status = Command::new("slurmctld").arg("-f").arg(&config).env("SLURM_CONF", &config).status();
         assert!(status.expect("slurmctld").success());
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TIMEOUT;
         while !slurm(cluster, "scontrol", &["ping"]).contains("UP") {
             assert!(std::time::Instant::now() < deadline, "slurmctld does not come up");
             std::thread::sleep(Duration::from_millis(100));
@@ -440,7 +440,7 @@ fn controller(cluster: &Path, verb: &str) {
     let pid = std::fs::read_to_string(&file).expect("a pid").trim().parse().expect("a number");
     let signal = if verb == "kill" { nix::sys::signal::Signal::SIGKILL } else { nix::sys::signal::Signal::SIGTERM };
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal).expect("signalled");
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while Path::new("/proc").join(pid.to_string()).exists() {
         assert!(std::time::Instant::now() < deadline, "slurmctld does not end");
         std::thread::sleep(Duration::from_millis(50));

@@ -70,8 +70,8 @@ async fn plugin_with(
         vault: Some(Arc::new(vault)),
         knows_chip: Arc::new(|_| true),
     };
-    let desk = RunnerGateway::open(GatewayConfig::new(&dir.join("desk"))).await.unwrap();
-    let host = PluginHost::new(config).unwrap().with_desk(Arc::new(desk));
+    let gateway = RunnerGateway::open(GatewayConfig::new(&dir.join("desk"))).await.unwrap();
+    let host = PluginHost::new(config).unwrap().with_desk(Arc::new(gateway));
     let state = PathBuf::from(given("CAUSEWAY_VMWARE_STATE"));
     let spec = PluginSpec {
         name: "vcenter".to_owned(),
@@ -150,7 +150,7 @@ async fn vmware_conforms() {
     for result in results.iter().filter(|result| result.failure.is_some()) {
         eprintln!("{result:?}");
     }
-    let platform = "the vCenter simulator of govmomi 0.24 (SOAP, 6.5): nothing is virtualised; guests are played by the \
+    let platform = "the vCenter simulator of govmomi 0.24 (SOAP, 6.5): nothing is virtualised; guests are simulated by the \
                     test kit, which runs user data as processes";
     common::keep_results("vmware", platform, &results);
     assert_eq!(host.show("vcenter").unwrap().starts, 2, "one kill, one new process");

@@ -185,7 +185,7 @@ impl Vault {
         }
         let mut changed = held.secrets.clone();
         change(&mut changed);
-        let sealed = seal(&self.cipher, &changed);
+        let sealed = encrypt(&self.cipher, &changed);
         if sealed.len() as u64 > FILE_BYTES_MAX {
             return Err(WriteVaultError::Full { bytes: sealed.len() });
         }
@@ -228,7 +228,7 @@ fn read(path: &Path, cipher: &XChaCha20Poly1305) -> Result<Contents, OpenVaultEr
         opened => {
             let mut sealed = Vec::new();
             opened.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut sealed)).map_err(in_file)?;
-            unseal(cipher, &sealed).ok_or_else(|| OpenVaultError::Sealed { path: path.to_owned() })?
+            decrypt(cipher, &sealed).ok_or_else(|| OpenVaultError::Sealed { path: path.to_owned() })?
         }
     };
     Ok(Contents { secrets, of })
@@ -265,10 +265,10 @@ pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Returns magic, nonce and ciphertext. The plaintext alternates names and secrets, each prefixed with a big-endian u32
 /// length.
-fn seal(cipher: &XChaCha20Poly1305, secrets: &BTreeMap<String, Secret>) -> Vec<u8> {
+fn encrypt(cipher: &XChaCha20Poly1305, secrets: &BTreeMap<String, Secret>) -> Vec<u8> {
     let mut plain = Zeroizing::new(Vec::new());
     let mut push = |bytes: &[u8]| {
-        let length = u32::try_from(bytes.len()).expect("names and secrets are bounded before they get in");
+        let length = u32::try_from(bytes.len()).expect("names and secrets are bounded when they are stored");
         plain.extend_from_slice(&length.to_be_bytes());
         plain.extend_from_slice(bytes);
     };
@@ -282,7 +282,7 @@ fn seal(cipher: &XChaCha20Poly1305, secrets: &BTreeMap<String, Secret>) -> Vec<u
     [MAGIC.as_slice(), &nonce, &sealed].concat()
 }
 
-fn unseal(cipher: &XChaCha20Poly1305, file: &[u8]) -> Option<BTreeMap<String, Secret>> {
+fn decrypt(cipher: &XChaCha20Poly1305, file: &[u8]) -> Option<BTreeMap<String, Secret>> {
     let rest = file.strip_prefix(MAGIC)?;
     let (nonce, sealed) = rest.split_at_checked(NONCE_BYTES)?;
     let payload = Payload { msg: sealed, aad: MAGIC };

@@ -107,7 +107,7 @@ impl Dial {
     }
 
     async fn connect(&self, tls: &TlsConnector) -> io::Result<TlsStream<TcpStream>> {
-        let name = ServerName::try_from(NODE_NAME).expect("it is a name");
+        let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
         let connected = async {
             let stream = TcpStream::connect(&self.address).await?;
             let _ = stream.set_nodelay(true);

@@ -63,13 +63,13 @@ async fn run(backend: Arc<dyn Backend>, dial: Option<Dial>) -> Result<(), ServeP
     if let Some(dial) = dial {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServePluginError::Setup)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(ServePluginError::Setup)?;
-        let told = stop.clone();
+        let stop_trigger = stop.clone();
         tokio::spawn(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            told.cancel();
+            stop_trigger.cancel();
         });
         return dial_out(backend, &dial, stop).await;
     }
@@ -82,10 +82,10 @@ async fn run(backend: Arc<dyn Backend>, dial: Option<Dial>) -> Result<(), ServeP
         node_gone.cancel();
     });
     let mut terminate = signal(SignalKind::terminate()).map_err(ServePluginError::Setup)?;
-    let told = stop.clone();
+    let stop_trigger = stop.clone();
     tokio::spawn(async move {
         terminate.recv().await;
-        told.cancel();
+        stop_trigger.cancel();
     });
     let serving = listen(backend, &path, stop.clone());
     tokio::select! {

@@ -139,14 +139,14 @@ impl adapter_server::Adapter for Service {
     async fn submit(&self, request: Request<proto::SubmitRequest>) -> Answer<proto::RunStatus> {
         let adapter = self.adapter()?;
         let (headers, _, run) = request.into_parts();
-        let desk = run.desk.clone().map(RunnerTicket::try_from).transpose().map_err(wrong)?;
+        let ticket = run.desk.clone().map(RunnerTicket::try_from).transpose().map_err(wrong)?;
         let run = RunRequest::try_from(run).map_err(wrong)?;
         if run.env.values().map(String::len).sum::<usize>() > 16 * TEXT_BYTES_MAX {
             return Err(wrong(WireError { field: "env", expected: "at most 1 MiB in all" }));
         }
         credentials::with(&headers, async {
-            let submitted = match desk {
-                Some(desk) if adapter.capabilities().by_runner => adapter.submit_by_runner(run, desk).await,
+            let submitted = match ticket {
+                Some(ticket) if adapter.capabilities().by_runner => adapter.submit_by_runner(run, ticket).await,
                 _ => adapter.submit(run).await,
             };
             Ok(Response::new(submitted.map_err(|e| status_of(&e))?.into()))
@@ -374,7 +374,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_backend_receives_the_owner_id() {
-        for (owner, told) in [("north", "work for north"), ("", "work for nobody")] {
+        for (owner, expected) in [("north", "work for north"), ("", "work for nobody")] {
             let service = Service::new(Arc::new(Refuses), CancellationToken::new());
             let mut hello = Request::new(proto::HandshakeRequest::default());
             (hello.get_mut().protocol_min, hello.get_mut().protocol_max) = (1, 2);
@@ -383,7 +383,7 @@ mod tests {
             let request = proto::ConfigureRequest { config_json, pools: Vec::new(), owner: owner.to_owned() };
             let refused = service.configure(Request::new(request)).await.unwrap_err();
             let why = fault_of(&refused).unwrap().reason.detail;
-            assert!(why.ends_with(told), "{why}");
+            assert!(why.ends_with(expected), "{why}");
         }
     }
 }

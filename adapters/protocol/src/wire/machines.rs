@@ -1,7 +1,7 @@
 //! Conversions between contract and wire types for servers, volumes, reservations and resources.
 
 use super::fault::{reason_from_wire, reason_to_wire};
-use super::{WireError, list, proto, text, there};
+use super::{WireError, list, proto, required, text};
 use adapter_contract::resources::{
     InventoryEvent, Partition, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceState,
     ResourceTag, Server, Volume, VolumeNeed,
@@ -25,7 +25,7 @@ impl TryFrom<proto::InventoryEvent> for InventoryEvent {
     type Error = WireError;
     fn try_from(event: proto::InventoryEvent) -> Result<Self, WireError> {
         use proto::inventory_event::Event;
-        Ok(match there("event", event.event)? {
+        Ok(match required("event", event.event)? {
             Event::Server(server) => Self::Server(server.try_into()?),
             Event::Volume(volume) => Self::Volume(volume.try_into()?),
             Event::Gone(id) => Self::Gone(text("gone", id)?),
@@ -75,8 +75,8 @@ impl TryFrom<proto::Server> for Server {
             id: text("server.id", server.id)?,
             pool: text("server.pool", server.pool)?,
             class: text("server.class", server.class)?,
-            total: there("server.total", server.total)?.into(),
-            free: there("server.free", server.free)?.into(),
+            total: required("server.total", server.total)?.into(),
+            free: required("server.free", server.free)?.into(),
             chip: server.chip.map(TryInto::try_into).transpose()?,
             partitions: list("server.partitions", server.partitions, partition)?,
             topology: list("server.topology", server.topology, |level| text("server.topology", level))?,
@@ -124,10 +124,10 @@ impl TryFrom<proto::ReserveRequest> for ReserveRequest {
     type Error = WireError;
     fn try_from(request: proto::ReserveRequest) -> Result<Self, WireError> {
         Ok(Self {
-            key: there("key", request.key)?.try_into()?,
+            key: required("key", request.key)?.try_into()?,
             pool: text("pool", request.pool)?,
             class: text("class", request.class)?,
-            need: there("need", request.need)?.into(),
+            need: required("need", request.need)?.into(),
             ttl_ms: request.ttl_ms,
         })
     }
@@ -148,7 +148,7 @@ impl TryFrom<proto::Reservation> for Reservation {
     fn try_from(reservation: proto::Reservation) -> Result<Self, WireError> {
         Ok(Self {
             firmness: reservation.firmness().try_into()?,
-            key: there("key", reservation.key)?.try_into()?,
+            key: required("key", reservation.key)?.try_into()?,
             ttl_ms: reservation.ttl_ms,
         })
     }
@@ -194,10 +194,10 @@ impl TryFrom<proto::ProvisionRequest> for ProvisionRequest {
             })
         };
         Ok(Self {
-            tag: there("tag", request.tag)?.try_into()?,
+            tag: required("tag", request.tag)?.try_into()?,
             pool: text("pool", request.pool)?,
             class: text("class", request.class)?,
-            need: there("need", request.need)?.into(),
+            need: required("need", request.need)?.into(),
             image: request.image.map(|image| text("image", image)).transpose()?,
             user_data: text("user_data", request.user_data)?,
             volumes: list("volumes", request.volumes, volume)?,
@@ -239,10 +239,10 @@ impl TryFrom<proto::Resource> for Resource {
             proto::ResourceState::Unspecified => return Err(WireError::new("state", "a state of this protocol")),
         };
         Ok(Self {
-            tag: there("tag", resource.tag)?.try_into()?,
+            tag: required("tag", resource.tag)?.try_into()?,
             state,
             handle: text("handle", resource.handle)?,
-            has: there("has", resource.has)?.into(),
+            has: required("has", resource.has)?.into(),
             addresses: list("addresses", resource.addresses, |address| text("addresses", address))?,
         })
     }
@@ -271,7 +271,7 @@ impl TryFrom<proto::PowerAction> for PowerAction {
 }
 
 /// Converts a response about the machine `tag`, rejecting a response about any other machine.
-pub fn resource_of(tag: ResourceTag, answer: proto::Resource) -> Result<Resource, WireError> {
-    let resource = Resource::try_from(answer)?;
+pub fn resource_of(tag: ResourceTag, response: proto::Resource) -> Result<Resource, WireError> {
+    let resource = Resource::try_from(response)?;
     if resource.tag == tag { Ok(resource) } else { Err(WireError::new("tag", "the tag of the request")) }
 }

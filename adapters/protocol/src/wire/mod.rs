@@ -64,7 +64,7 @@ fn text(field: &'static str, value: String) -> Result<String, WireError> {
     if value.len() > TEXT_BYTES_MAX { Err(WireError::new(field, "at most 64 KiB of text")) } else { Ok(value) }
 }
 
-fn there<T>(field: &'static str, value: Option<T>) -> Result<T, WireError> {
+fn required<T>(field: &'static str, value: Option<T>) -> Result<T, WireError> {
     value.ok_or_else(|| WireError::new(field, "a value"))
 }
 

@@ -1,7 +1,7 @@
 //! Conversions between contract and wire types for runs, pools and logs.
 
 use super::fault::{reason_from_wire, reason_to_wire};
-use super::{LOG_CHUNK_BYTES_MAX, WireError, list, proto, text, there};
+use super::{LOG_CHUNK_BYTES_MAX, WireError, list, proto, required, text};
 use adapter_contract::contract::{
     AdapterDescription, AdapterHealth, LogChunk, LogStream, OutputFound, RunEnd, RunInput, RunKey, RunOutput,
     RunRequest, RunState, RunStatus, RunVolume, Usage,
@@ -28,7 +28,7 @@ impl TryFrom<proto::RunKey> for RunKey {
     type Error = WireError;
     fn try_from(key: proto::RunKey) -> Result<Self, WireError> {
         let task = key.task.parse().map_err(|_| WireError::new("key.task", "26 characters of Crockford base32"))?;
-        let fence = there("key.fence", key.fence)?;
+        let fence = required("key.fence", key.fence)?;
         let epoch = Epoch { counter: fence.epoch_counter, member: MemberId(fence.epoch_member) };
         Ok(Self { task, fence: Fence { epoch, attempt: fence.attempt } })
     }
@@ -118,10 +118,10 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             Ok(RunVolume { name: volume.name, path, size_bytes: volume.size_bytes })
         };
         Ok(Self {
-            key: there("key", run.key)?.try_into()?,
+            key: required("key", run.key)?.try_into()?,
             pool: text("pool", run.pool)?,
             class: text("class", run.class)?,
-            need: there("need", run.need)?.into(),
+            need: required("need", run.need)?.into(),
             // Nodes without rank support send 0.
             ranks: run.ranks.max(1),
             // An argument may be a whole script, so only the message size limits it.
@@ -157,10 +157,10 @@ impl TryFrom<proto::RunStatus> for RunStatus {
             proto::RunState::Starting => RunState::Starting,
             proto::RunState::Running => RunState::Running,
             proto::RunState::Frozen => RunState::Frozen,
-            proto::RunState::Ended => RunState::Ended(there("end", status.end)?.try_into()?),
+            proto::RunState::Ended => RunState::Ended(required("end", status.end)?.try_into()?),
             proto::RunState::Unspecified => return Err(WireError::new("state", "a state of this protocol")),
         };
-        Ok(Self { key: there("key", status.key)?.try_into()?, state })
+        Ok(Self { key: required("key", status.key)?.try_into()?, state })
     }
 }
 
@@ -357,7 +357,7 @@ impl TryFrom<proto::Pool> for PoolSpec {
                 name: text("pool.classes.name", class.name)?,
                 cpu_model: text("pool.classes.cpu_model", class.cpu_model)?,
                 chip: class.chip.map(TryInto::try_into).transpose()?,
-                per_server: there("pool.classes.per_server", class.per_server)?.into(),
+                per_server: required("pool.classes.per_server", class.per_server)?.into(),
                 servers: class.servers,
             })
         };

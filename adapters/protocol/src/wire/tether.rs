@@ -76,8 +76,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Tether<S> {
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(this.failed(error))),
             Poll::Pending if this.quiet.as_mut().poll(cx).is_ready() => {
-                let said = format!("no data received for {} s", this.quiet_max.as_secs());
-                Poll::Ready(Err(this.failed(io::Error::new(io::ErrorKind::TimedOut, said))))
+                let message = format!("no data received for {} s", this.quiet_max.as_secs());
+                Poll::Ready(Err(this.failed(io::Error::new(io::ErrorKind::TimedOut, message))))
             }
             Poll::Pending => Poll::Pending,
         }

@@ -52,7 +52,7 @@ impl Platform {
     }
 
     fn runs(&self) -> MutexGuard<'_, HashMap<String, Run>> {
-        self.runs.lock().expect("nobody panics with the runs in hand")
+        self.runs.lock().expect("no thread panics while holding the lock")
     }
 
     /// Lists the platform's problems; empty while it is healthy. Called every second, so it must return immediately.

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn pool(backend: &str) -> PoolSpec {
     PoolSpec {
@@ -49,9 +49,9 @@ pub fn keep_results(backend: &str, platform: &str, results: &[CaseResult]) {
 
 /// Asserts that every case passed or is listed in `conformance-exceptions.toml`.
 #[allow(dead_code, reason = "not every test program uses it")]
-pub fn nothing_to_complain(told: &BackendResults) {
+pub fn nothing_to_complain(results: &BackendResults) {
     let exceptions = Exceptions::parse(include_str!("../../../conformance-exceptions.toml")).expect("a list");
-    let complaints = complaints(told, &exceptions);
+    let complaints = complaints(results, &exceptions);
     assert!(complaints.is_empty(), "{complaints:#?}");
 }
 
@@ -99,7 +99,7 @@ pub fn request(command: &[&str]) -> RunRequest {
 
 #[allow(dead_code, reason = "not every test program uses it")]
 pub async fn until<T>(adapter: &LocalAdapter, key: RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let state = adapter.status(key).await.expect("a status").expect("the run is known").state;
         if let Some(found) = wanted(&state) {
@@ -135,7 +135,7 @@ pub async fn is(adapter: &LocalAdapter, key: RunKey, wanted: RunState) {
 /// Polls until `holds` returns true, and panics on timeout.
 #[allow(dead_code, reason = "not every test program uses it")]
 pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !holds() {
         assert!(tokio::time::Instant::now() < deadline, "waited for: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;

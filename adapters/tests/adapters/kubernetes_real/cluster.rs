@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
     pub folder: PathBuf,
@@ -70,10 +70,10 @@ pub async fn open_with(by_runner: bool, work: serde_json::Value, tolerations: se
         knows_chip: Arc::new(|_| true),
     })
     .expect("a host");
-    let mut desk = GatewayConfig::new(&dir.path().join("desk"));
-    desk.lost_ms = 20_000;
-    let desk = RunnerGateway::open(desk).await.expect("a desk");
-    let host = Arc::new(host.with_desk(Arc::new(desk)));
+    let mut gateway = GatewayConfig::new(&dir.path().join("desk"));
+    gateway.lost_ms = 20_000;
+    let gateway = RunnerGateway::open(gateway).await.expect("the gateway opens");
+    let host = Arc::new(host.with_desk(Arc::new(gateway)));
     let program = PathBuf::from(env!("CARGO_BIN_EXE_causeway-adapter-kubernetes"));
     let kubeconfig = std::fs::read_to_string(folder.join("admin.kubeconfig")).expect("the kubeconfig");
     let server = kubeconfig.split('"').find(|part| part.starts_with("https://")).expect("its server").to_owned();
@@ -123,7 +123,7 @@ pub fn request(command: &[&str]) -> RunRequest {
 }
 
 pub async fn until<T>(adapter: &dyn Adapter, key: RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let state = adapter.status(key).await.expect("a status").expect("the run is known").state;
         if let Some(found) = wanted(&state) {

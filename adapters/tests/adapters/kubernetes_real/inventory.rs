@@ -1,6 +1,6 @@
 //! The inventory that the plugin reports: accelerator partitions and PersistentVolumeClaims.
 
-use super::cluster::{PATIENCE, administrator, end, open, open_with, request, until};
+use super::cluster::{TIMEOUT, administrator, end, open, open_with, request, until};
 use adapters::contract::{Adapter as _, RunState};
 use adapters::host::PluginAdapter;
 use adapters::resources::InventoryEvent;
@@ -33,7 +33,7 @@ async fn accelerator_partitions_are_counted() {
     adapter.submit(part).await.expect("submitted");
     until(adapter, key, "its start", |state| (*state != RunState::Starting).then_some(())).await;
     // The runner may report before the watch has seen its pod.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while parts_of(adapter, "mig-0", "1g.10gb").await != Some((13, 14)) {
         assert!(tokio::time::Instant::now() < deadline, "one part is not counted");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -93,19 +93,19 @@ async fn a_volume_claim_is_reported_and_mounted() {
     kube::Api::all(client.clone()).create(&create, &volume).await.expect("made");
     let claims = kube::Api::<PersistentVolumeClaim>::namespaced(client.clone(), "tasks");
     claims.create(&create, &wanted).await.expect("made");
-    let told = async |expected: (u64, u64)| {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+    let wait_for = async |expected: (u64, u64)| {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while claim(adapter, "models").await != Some(expected) {
-            assert!(tokio::time::Instant::now() < deadline, "{expected:?} is not told");
+            assert!(tokio::time::Instant::now() < deadline, "{expected:?} is not reported");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    told((1 << 30, 1 << 30)).await;
+    wait_for((1 << 30, 1 << 30)).await;
     let asked = request(&["sleep", "3"]);
     adapter.submit(asked.clone()).await.expect("submitted");
-    told((0, 1 << 30)).await;
+    wait_for((0, 1 << 30)).await;
     assert_eq!(end(adapter, asked.key).await.exit_code, Some(0));
-    told((1 << 30, 1 << 30)).await;
+    wait_for((1 << 30, 1 << 30)).await;
     adapter.remove(asked.key).await.expect("removed");
     claims.delete("models", &kube::api::DeleteParams::default()).await.expect("deleted");
     kube::Api::<PersistentVolume>::all(client)

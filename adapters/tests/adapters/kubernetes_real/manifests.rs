@@ -34,9 +34,9 @@ async fn a_real_server_accepts_the_manifests() {
                     .header("content-type", "application/apply-patch+yaml")
                     .body(part.as_bytes().to_vec())
                     .expect("a request");
-            let said: Result<serde_json::Value, _> = client.request(request).await;
-            let said = said.unwrap_or_else(|error| panic!("{}: {path}: {error}", file.display()));
-            assert_eq!(said["kind"], document["kind"], "{said}");
+            let response: Result<serde_json::Value, _> = client.request(request).await;
+            let response = response.unwrap_or_else(|error| panic!("{}: {path}: {error}", file.display()));
+            assert_eq!(response["kind"], document["kind"], "{response}");
             taken += 1;
         }
     }

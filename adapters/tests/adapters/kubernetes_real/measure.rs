@@ -43,7 +43,7 @@ async fn through_the_plugin(adapter: &PluginAdapter, count: usize) -> Duration {
     let mut events = adapter.watch();
     let begun = std::time::Instant::now();
     let submits = futures::stream::iter(requests).map(|request| adapter.submit(request)).buffer_unordered(AT_ONCE);
-    let submitted = submits.for_each(|said| async move { drop(said.expect("submitted")) });
+    let submitted = submits.for_each(|result| async move { drop(result.expect("submitted")) });
     let ended = async {
         while !waiting.is_empty() {
             let event = events.recv().await.expect("no change is missed");
@@ -57,7 +57,7 @@ async fn through_the_plugin(adapter: &PluginAdapter, count: usize) -> Duration {
     tokio::join!(submitted, ended);
     let taken = begun.elapsed();
     let removes = futures::stream::iter(keys).map(|key| adapter.remove(key)).buffer_unordered(AT_ONCE);
-    removes.for_each(|said| async move { said.expect("removed") }).await;
+    removes.for_each(|result| async move { result.expect("removed") }).await;
     taken
 }
 

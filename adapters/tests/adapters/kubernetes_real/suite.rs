@@ -1,6 +1,6 @@
 //! The conformance suite, with pods executed by the kubelet stand-in and by a real kubelet.
 
-use super::cluster::{Cluster, PATIENCE, administrator, open, open_with};
+use super::cluster::{Cluster, TIMEOUT, administrator, open, open_with};
 use crate::common;
 use adapters::conformance::results::BackendResults;
 use adapters::conformance::{self, Behaviour, Options};
@@ -22,7 +22,7 @@ async fn quota(client: kube::Client, full: bool) {
     let none = serde_json::from_value(none).expect("a quota");
     quotas.create(&kube::api::PostParams::default(), &none).await.expect("made");
     // Until the quota's status is computed, the cluster rejects with a different error.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while quotas.get("full").await.expect("there").status.is_none_or(|status| status.hard.is_none()) {
         assert!(tokio::time::Instant::now() < deadline, "the quota is not counted");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -58,7 +58,7 @@ async fn suite(cluster: &Cluster, class: &str, chips: Vec<ChipKind>, by: &str) -
                 shell(format!("mkdir -p \"$(dirname '{path}')\"; printf %s '{content}' > '{path}'"))
             }
         }),
-        patience: PATIENCE,
+        patience: TIMEOUT,
     };
     let client = administrator(&cluster.folder).await;
     let same = client.clone();
@@ -83,11 +83,11 @@ async fn the_suite() {
     let cluster = open(true).await;
     let chips = vec![ChipKind::Gpu, ChipKind::Npu, ChipKind::Fpg];
     let by = "causeway-pod-runner, the test kit's stand-in for kubelets";
-    let told = suite(&cluster, "cpu-64c-256g", chips, by).await;
+    let results = suite(&cluster, "cpu-64c-256g", chips, by).await;
     if let Some(folder) = std::env::var_os("CAUSEWAY_RESULTS_DIR") {
-        told.write(&PathBuf::from(folder)).expect("the results are written");
+        results.write(&PathBuf::from(folder)).expect("the results are written");
     }
-    common::nothing_to_complain(&told);
+    common::nothing_to_complain(&results);
     assert_eq!(cluster.host.show("cluster").expect("it is there").starts, 2, "one kill, one new process");
 }
 
@@ -103,7 +103,7 @@ async fn a_kubelet_passes_the_suite() {
     });
     let tolerations = serde_json::json!([{ "key": "causeway.network/kubelet", "operator": "Exists" }]);
     let cluster = open_with(true, work, tolerations).await;
-    let told = suite(&cluster, "kubelet", Vec::new(), "a kubelet with containerd").await;
-    common::nothing_to_complain(&told);
+    let results = suite(&cluster, "kubelet", Vec::new(), "a kubelet with containerd").await;
+    common::nothing_to_complain(&results);
     assert_eq!(cluster.host.show("cluster").expect("it is there").starts, 2, "one kill, one new process");
 }

@@ -128,32 +128,32 @@ fn authority() -> (String, tokio_rustls::TlsAcceptor) {
 async fn talk<S: AsyncRead + AsyncWrite + Unpin>(orchard: Arc<Orchard>, stream: S) {
     let mut stream = BufReader::new(stream);
     while let Some(request) = read(&mut stream).await {
-        let Some(answer) = orchard.answer(request).await else { return };
-        let length = if answer.endless > 0 { answer.endless } else { answer.body.len() };
-        let mut head = format!("HTTP/1.1 {} x\r\n", answer.status);
-        for (name, value) in &answer.headers {
+        let Some(response) = orchard.answer(request).await else { return };
+        let length = if response.endless > 0 { response.endless } else { response.body.len() };
+        let mut head = format!("HTTP/1.1 {} x\r\n", response.status);
+        for (name, value) in &response.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
-        if answer.endless > 0 {
+        if response.endless > 0 {
             // No `Content-Length`, so the client must count bytes to enforce its limit.
             head.push_str("connection: close\r\n\r\n");
-        } else if answer.status != 204 {
+        } else if response.status != 204 {
             head.push_str(&format!("content-length: {length}\r\n\r\n"));
         } else {
             head.push_str("\r\n");
         }
-        if stream.write_all(head.as_bytes()).await.is_err() || stream.write_all(&answer.body).await.is_err() {
+        if stream.write_all(head.as_bytes()).await.is_err() || stream.write_all(&response.body).await.is_err() {
             return;
         }
         let piece = vec![b'x'; 1 << 16];
-        let mut left = answer.endless;
+        let mut left = response.endless;
         while left > 0 {
             if stream.write_all(&piece[..left.min(piece.len())]).await.is_err() {
                 return;
             }
             left = left.saturating_sub(piece.len());
         }
-        if stream.flush().await.is_err() || answer.endless > 0 {
+        if stream.flush().await.is_err() || response.endless > 0 {
             return;
         }
     }

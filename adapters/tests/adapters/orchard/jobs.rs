@@ -115,10 +115,10 @@ impl Orchard {
         let asked = request.json();
         let key = request.header("idempotency-key").unwrap_or("").to_owned();
         let mut state = self.state();
-        if let Some(id) = state.keys.get(&key).filter(|_| !key.is_empty() && !state.moods.forgets_keys) {
+        if let Some(id) = state.keys.get(&key).filter(|_| !key.is_empty() && !state.faults.forgets_keys) {
             return Answer::json(200, &state.jobs[id].view(*id));
         }
-        if state.moods.full || asked["resources"]["cores"].as_u64().unwrap_or(0) > 1000 {
+        if state.faults.full || asked["resources"]["cores"].as_u64().unwrap_or(0) > 1000 {
             return Answer::problem(422, "QUOTA", "more cores than your quota");
         }
         let (id, dir) = (state.next, self.dir.join(format!("job-{}", state.next)));

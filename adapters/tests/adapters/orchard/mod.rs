@@ -46,7 +46,7 @@ pub struct Faults {
 /// The provider's mutable state.
 #[derive(Default)]
 pub struct State {
-    pub moods: Faults,
+    pub faults: Faults,
     pub tokens: BTreeMap<String, Instant>,
     pub jobs: BTreeMap<u64, Job>,
     pub keys: BTreeMap<String, u64>,
@@ -71,8 +71,8 @@ impl Orchard {
         self.state.lock().unwrap()
     }
 
-    pub fn set(&self, moods: Faults) {
-        self.state().moods = moods;
+    pub fn set(&self, faults: Faults) {
+        self.state().faults = faults;
     }
 
     /// Starts the provider on a free port. Returns its URL and, with `tls`, its CA certificate as PEM.
@@ -86,42 +86,42 @@ impl Orchard {
     }
 
     async fn answer(self: &Arc<Self>, request: Request) -> Option<Answer> {
-        let (moods, count) = {
+        let (faults, count) = {
             let mut state = self.state();
             state.requests += 1;
             let line = format!("{} {}", request.method, request.path.join("/"));
             state.seen.push(line);
-            (state.moods.clone(), state.requests)
+            (state.faults.clone(), state.requests)
         };
         let every = |n: u64| n > 0 && count.is_multiple_of(n);
-        if moods.slow_ms > 0 {
-            tokio::time::sleep(Duration::from_millis(moods.slow_ms)).await;
+        if faults.slow_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(faults.slow_ms)).await;
         }
         let path = request.path.join("/");
-        if every(moods.fails_every) {
+        if every(faults.fails_every) {
             return Some(Answer::problem(500, "INTERNAL", "a bug in the orchard"));
         }
-        if every(moods.busy_every) {
+        if every(faults.busy_every) {
             return Some(Answer::problem(429, "TOO_FAST", "slow down").header("retry-after", "1"));
         }
-        if let Some((part, status, body)) = &moods.lies
+        if let Some((part, status, body)) = &faults.lies
             && path.contains(part)
         {
             return Some(Answer::new(*status, body.clone()));
         }
-        if moods.huge.as_ref().is_some_and(|part| path.contains(part)) {
+        if faults.huge.as_ref().is_some_and(|part| path.contains(part)) {
             return Some(Answer::huge(100 << 20));
         }
         let is_submit = request.method == "POST" && path == "v2/jobs";
-        let answer = self.route(request).await;
-        if is_submit && moods.lost_submits > 0 {
-            self.state().moods.lost_submits -= 1;
+        let response = self.route(request).await;
+        if is_submit && faults.lost_submits > 0 {
+            self.state().faults.lost_submits -= 1;
             return None;
         }
-        if every(moods.drops_every) {
+        if every(faults.drops_every) {
             return None;
         }
-        Some(answer)
+        Some(response)
     }
 
     async fn route(self: &Arc<Self>, request: Request) -> Answer {
@@ -161,9 +161,9 @@ impl Orchard {
         }
         let number = self.signed_in.fetch_add(1, Ordering::Relaxed);
         let token = format!("token-{number}-{}", rand::random::<u64>());
-        let life = self.token_life_s.load(Ordering::Relaxed);
-        self.state().tokens.insert(token.clone(), Instant::now() + Duration::from_secs(life));
-        Answer::json(200, &json!({ "access_token": token, "token_type": "Bearer", "expires_in": life }))
+        let lifetime_s = self.token_life_s.load(Ordering::Relaxed);
+        self.state().tokens.insert(token.clone(), Instant::now() + Duration::from_secs(lifetime_s));
+        Answer::json(200, &json!({ "access_token": token, "token_type": "Bearer", "expires_in": lifetime_s }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A plugin host whose `rest` plugin drives a private Orchard instance.
 
 use super::{CLIENT_ID, CLIENT_SECRET, Orchard};
-use crate::common::{PATIENCE, request};
+use crate::common::{TIMEOUT, request};
 use adapters::contract::{Adapter as _, RunEnd, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::RunnerGateway;
@@ -29,7 +29,7 @@ pub struct Site {
     pub orchard: Arc<Orchard>,
     pub host: Arc<PluginHost>,
     pub adapter: PluginAdapter,
-    pub desk: Option<Arc<RunnerGateway>>,
+    pub gateway: Option<Arc<RunnerGateway>>,
     pub rules: PathBuf,
     pub vault: Arc<Vault>,
     pub dir: tempfile::TempDir,
@@ -45,7 +45,7 @@ impl Site {
         dir: tempfile::TempDir,
         rules: PathBuf,
         pool: PoolSpec,
-        desk: Option<Arc<RunnerGateway>>,
+        gateway: Option<Arc<RunnerGateway>>,
         change: impl Fn(&mut serde_json::Value),
     ) -> Result<Self, String> {
         let (orchard, url, pem) = Orchard::start(dir.path().join("orchard"), true).await;
@@ -63,8 +63,8 @@ impl Site {
             knows_chip: Arc::new(|_| true),
         })
         .unwrap();
-        if let Some(desk) = &desk {
-            host = host.with_desk(Arc::clone(desk));
+        if let Some(gateway) = &gateway {
+            host = host.with_desk(Arc::clone(gateway));
         }
         let mut config = serde_json::json!({
             "rules": rules, "files_dir": dir.path().join("files"), "url": url, "ca_file": ca,
@@ -86,11 +86,11 @@ impl Site {
         let adapter = host.add(spec, vec![pool]).unwrap();
         let started = host.start("orchard").await;
         started.map_err(|error| format!("{error}: {:?}", host.show("orchard").unwrap().history))?;
-        Ok(Self { orchard, host: Arc::new(host), adapter, desk, rules, vault, dir })
+        Ok(Self { orchard, host: Arc::new(host), adapter, gateway, rules, vault, dir })
     }
 
     pub async fn end(&self, run: &RunRequest) -> RunEnd {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.adapter.status(run.key).await.unwrap().unwrap();
             if let RunState::Ended(end) = status.state {
@@ -107,7 +107,7 @@ impl Site {
 
     /// Waits until the plugin's health notes contain `what`.
     pub async fn noted(&self, what: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.notes().await.contains(what) {
             assert!(Instant::now() < deadline, "waited for {what:?}: {}", self.notes().await);
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,6 +1,6 @@
 //! Slurm features beyond the conformance suite: job arrays, named reservations, GPU partitions and output files.
 
-use super::{Lab, PATIENCE, cluster, end, has_accounting, jobs, lab, lab_with, limit_jobs, request, slurm, until};
+use super::{Lab, TIMEOUT, cluster, end, has_accounting, jobs, lab, lab_with, limit_jobs, request, slurm, until};
 use adapters::contract::{Adapter as _, RunKey, RunRequest, RunState};
 use adapters::resources::{InventoryEvent, Server};
 use adapters::runner::name_of;
@@ -22,7 +22,7 @@ impl<F: Fn()> Drop for Undo<F> {
 }
 
 async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds().await {
         assert!(Instant::now() < deadline, "waited until {what}");
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -156,8 +156,10 @@ async fn a_pool_runs_in_its_reservation_and_is_cordoned_without() {
         }
         slurm(&cluster, "scontrol", &["delete", "reservationname=ours"]);
     });
-    eventually("it is in force", async || slurm(&cluster, "scontrol", &["show", "node", "n5"]).contains("RESERVED"))
-        .await;
+    eventually("the change has taken effect", async || {
+        slurm(&cluster, "scontrol", &["show", "node", "n5"]).contains("RESERVED")
+    })
+    .await;
     let own = servers(&lab, "main").await;
     lab.adapter.submit(asked.clone()).await.expect("submitted");
     let (end, place) = (end(&lab, asked.key).await, shown(&cluster, &asked.key, "%v %N"));

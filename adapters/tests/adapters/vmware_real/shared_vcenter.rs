@@ -43,7 +43,7 @@ impl Site {
     }
 
     /// The inventory as a node stores it: one entry per ID.
-    async fn told(&self) -> (Vec<Server>, Vec<Volume>) {
+    async fn stored_inventory(&self) -> (Vec<Server>, Vec<Volume>) {
         let (mut servers, mut volumes) = (BTreeMap::new(), BTreeMap::new());
         let mut events = self.adapter.servers(false).await.unwrap();
         while let Some(event) = events.recv().await {
@@ -57,11 +57,17 @@ impl Site {
     }
 
     async fn free_chips(&self) -> Vec<u64> {
-        self.told().await.0.iter().filter(|server| server.class == "gpu").map(|server| server.free.chip_milli).collect()
+        self.stored_inventory()
+            .await
+            .0
+            .iter()
+            .filter(|server| server.class == "gpu")
+            .map(|server| server.free.chip_milli)
+            .collect()
     }
 
     async fn until(&self, key: RunKey, wanted: fn(&RunState) -> bool) -> RunState {
-        let deadline = tokio::time::Instant::now() + common::PATIENCE;
+        let deadline = tokio::time::Instant::now() + common::TIMEOUT;
         loop {
             let state = self.adapter.status(key).await.unwrap().unwrap().state;
             if wanted(&state) {
@@ -121,7 +127,7 @@ async fn a_machine_is_resized_by_the_rules_of_its_own_pool() {
 #[ignore = "needs the vCenter simulator: make backends BACKENDS=vmware"]
 async fn volumes_count_once_on_a_datastore_and_are_deleted_with_their_machine() {
     let site = Site::open().await;
-    let before = site.told().await.1;
+    let before = site.stored_inventory().await.1;
     assert_eq!(before.iter().map(|store| store.pool.as_str()).collect::<Vec<_>>(), ["pool", "second"]);
     let store = &before[0];
     let with = |count: usize, class: &str, size_bytes: u64| {
@@ -134,9 +140,9 @@ async fn volumes_count_once_on_a_datastore_and_are_deleted_with_their_machine() 
             site.adapter.provision(asked.clone()).await.unwrap();
         }
         // The template's own disk is 1 MiB.
-        assert_eq!(store.free_bytes - site.told().await.1[0].free_bytes, 81 << 20);
+        assert_eq!(store.free_bytes - site.stored_inventory().await.1[0].free_bytes, 81 << 20);
         site.adapter.release(asked.tag).await.unwrap();
-        assert_eq!(site.told().await.1, before);
+        assert_eq!(site.stored_inventory().await.1, before);
     }
     for (asked, code) in [
         (with(1, "tape", 1), ReasonCode::BackendUnsupported),
@@ -168,7 +174,7 @@ async fn a_clone_gets_the_customisation_of_its_class() {
 #[ignore = "needs the vCenter simulator: make backends BACKENDS=vmware"]
 async fn a_lost_run_reports_what_happened_to_its_machine() {
     let site = Site::open().await;
-    for (what, said) in [
+    for (what, expected) in [
         ("off", "switched off by alice at 2"),
         ("delete", "deleted by alice at 2"),
         ("fail-customisation", "setting up network properties"),
@@ -181,7 +187,7 @@ async fn a_lost_run_reports_what_happened_to_its_machine() {
         let state = site.until(key, |state| *state != RunState::Running).await;
         let RunState::Ended(end) = state else { panic!("{state:?}") };
         let reason = end.reason.unwrap();
-        assert!(reason.code == ReasonCode::RunLost && reason.detail.contains(said), "{what}: {reason}");
+        assert!(reason.code == ReasonCode::RunLost && reason.detail.contains(expected), "{what}: {reason}");
         site.adapter.remove(key).await.unwrap();
         assert_eq!(site.adapter.status(key).await.unwrap(), None);
     }

@@ -30,14 +30,14 @@ pub struct RuleLibrary {
 impl RuleLibrary {
     /// Loads all files. Unusable ones are skipped and returned as problems.
     pub fn open(folder: &Path) -> (Self, Vec<RuleProblem>) {
-        let book = Self {
+        let library = Self {
             folder: folder.to_owned(),
             rules: RwLock::default(),
             seen: Mutex::default(),
             wrong: Mutex::default(),
         };
-        let problems = book.reload();
-        (book, problems)
+        let problems = library.reload();
+        (library, problems)
     }
 
     /// Reloads changed files and drops deleted ones. A file that became invalid is returned as a problem, and its last
