@@ -101,7 +101,7 @@ impl Regions {
             machine
         };
         let machines: Vec<Negotiator> = (0..REGIONS).map(machine).collect();
-        let news = |(index, machine): (usize, &Negotiator)| {
+        let inputs_from = |(index, machine): (usize, &Negotiator)| {
             let member = machine.me();
             [
                 Input::Member { member, place: place(index), active: true },
@@ -109,7 +109,7 @@ impl Regions {
                 Input::Digest(Arc::new(machine.digest(1, u64::MAX))),
             ]
         };
-        let inboxes = (0..REGIONS).map(|_| machines.iter().enumerate().flat_map(news).collect()).collect();
+        let inboxes = (0..REGIONS).map(|_| machines.iter().enumerate().flat_map(inputs_from).collect()).collect();
         let mut regions = Self { machines, inboxes, submitted: 0, ordered: Vec::new() };
         regions.settle();
         regions

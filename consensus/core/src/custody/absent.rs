@@ -12,17 +12,17 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct Absent {
     /// Its custodians, according to the newest state seen.
-    seats: Vec<MemberId>,
+    custodians: Vec<MemberId>,
     /// The version of that state.
     version: (Epoch, u64),
     /// The principal that requested cancellation; the request is resent with every poll.
-    pub wished: Option<String>,
+    pub cancel_by: Option<String>,
 }
 
 impl Custodian {
     /// Starts polling for a task.
     pub(super) fn miss(&mut self, now: Now, record: &CustodyRecord) {
-        let absent = Absent { seats: record.seats().collect(), version: record.version(), wished: None };
+        let absent = Absent { custodians: record.seats().collect(), version: record.version(), cancel_by: None };
         self.absent.insert(record.task, absent);
         self.ask_after(now, record.task);
     }
@@ -30,29 +30,29 @@ impl Custodian {
     /// Polls all of the task's custodians and schedules the next poll.
     pub(super) fn ask_after(&mut self, now: Now, task: TaskId) {
         let Some(absent) = self.absent.get(&task) else { return };
-        let (me, seats, wished) = (self.me, absent.seats.clone(), absent.wished.clone());
-        for member in seats.into_iter().filter(|member| *member != me) {
-            if let Some(principal) = wished.clone() {
+        let (me, custodians, cancel_by) = (self.me, absent.custodians.clone(), absent.cancel_by.clone());
+        for member in custodians.into_iter().filter(|member| *member != me) {
+            if let Some(principal) = cancel_by.clone() {
                 self.send(member, Message::Cancel { task, principal }, None);
             }
             self.send(member, Message::Enquire { task }, None);
         }
         // Poll faster while a user is waiting for a cancellation.
-        let pause_ms = if wished.is_some() { self.config.resend_every_ms } else { self.config.orphan_after_ms };
+        let pause_ms = if cancel_by.is_some() { self.config.resend_every_ms } else { self.config.orphan_after_ms };
         self.timers.arm(Due::Absent(task), now.mono.plus_ms(pause_ms.max(1)));
     }
 
     /// Handles a custodian's reply. Only a closed state is persisted, since any other may never commit.
-    pub(super) fn hear_of(&mut self, from: MemberId, record: CustodyRecord) {
+    pub(super) fn on_absent_reply(&mut self, from: MemberId, record: CustodyRecord) {
         let Some(absent) = self.absent.get_mut(&record.task) else { return };
-        if !absent.seats.contains(&from) || record.origin != self.me {
+        if !absent.custodians.contains(&from) || record.origin != self.me {
             return;
         }
         if record.closed {
             self.absent.remove(&record.task);
             self.persist(Arc::new(record).with_last_line(), None);
         } else if record.version() > absent.version {
-            (absent.seats, absent.version) = (record.seats().collect(), record.version());
+            (absent.custodians, absent.version) = (record.seats().collect(), record.version());
         }
     }
 }

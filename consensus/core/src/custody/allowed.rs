@@ -44,12 +44,12 @@ impl Custodian {
     ///
     /// # Errors
     /// `policy_refused` if the task needs a quorum and fewer than two listed members are active inside its residency.
-    pub fn check_allowed(&self, residency: &[String], wished: Option<Durability>) -> Result<(), Reason> {
-        let is_quorum = wished.unwrap_or(self.config.durability) == Durability::Quorum;
+    pub fn check_allowed(&self, residency: &[String], requested: Option<Durability>) -> Result<(), Reason> {
+        let is_quorum = requested.unwrap_or(self.config.durability) == Durability::Quorum;
         let Some(own) = self.allowed.get(&self.me).filter(|_| is_quorum) else { return Ok(()) };
         let is_eligible = |member: &&MemberId| {
-            let seat = self.members.get(member).filter(|_| **member != self.me);
-            seat.is_some_and(|seat| seat.active && admits(residency, **member, &seat.country, &seat.city))
+            let info = self.members.get(member).filter(|_| **member != self.me);
+            info.is_some_and(|info| info.active && admits(residency, **member, &info.country, &info.city))
         };
         let eligible = own.members.iter().filter(is_eligible).count();
         if eligible >= CUSTODIANS - 1 {

@@ -36,7 +36,8 @@ impl Custodian {
         let Some(counter) = kept.record.promised.counter.checked_add(1) else { return };
         let epoch = Epoch { counter, member: me };
         let (newest, others, after) = (kept.record.clone(), kept.others(me), kept.persist);
-        let claiming = Claiming { epoch, promises: BTreeSet::new(), newest: (*newest).clone(), heard: None, pause_ms };
+        let claiming =
+            Claiming { epoch, promises: BTreeSet::new(), newest: (*newest).clone(), live_holder: None, pause_ms };
         self.turn(id, Role::Claiming(Box::new(claiming)));
         if others.is_empty() {
             // Sole custodian: the promise and the new state are persisted together.
@@ -68,9 +69,9 @@ impl Custodian {
     /// otherwise it would refuse the steps of a live holder that only it cannot reach.
     pub(super) fn promised(&mut self, now: Now, from: MemberId, id: TaskId, epoch: Epoch, record: CustodyRecord) {
         let Some(kept) = self.tasks.get_mut(&id) else { return };
-        let seated = kept.is_custodian(from);
+        let is_custodian = kept.is_custodian(from);
         let Role::Claiming(claiming) = &mut kept.role else { return };
-        if !seated || claiming.epoch != epoch {
+        if !is_custodian || claiming.epoch != epoch {
             return;
         }
         if record.version() > claiming.newest.version() {
@@ -141,7 +142,7 @@ impl Custodian {
         let Some(Kept { record, role: Role::Claiming(claiming), persist, .. }) = self.tasks.get_mut(&id) else {
             return;
         };
-        if let Some(holder) = claiming.heard.filter(|_| claiming.promises.is_empty()) {
+        if let Some(holder) = claiming.live_holder.filter(|_| claiming.promises.is_empty()) {
             self.withdraw(now, id, holder);
             return;
         }

@@ -132,7 +132,7 @@ impl Custodian {
             let id = custody.task;
             if custody.closed || !custody.is_seated(self.me) {
                 // This node was replaced, but stopped before it deleted the rows.
-                self.clear_unseated(now, &custody);
+                self.clear_if_replaced(now, &custody);
                 continue;
             }
             let holder = custody.holder();
@@ -146,9 +146,9 @@ impl Custodian {
 
     /// Selects the custodians of a new task: three members, or only this node if durability is `local` or no others are
     /// available.
-    pub fn choose(&self, residency: &[String], wished: Option<Durability>) -> Vec<MemberId> {
+    pub fn choose(&self, residency: &[String], requested: Option<Durability>) -> Vec<MemberId> {
         let others = || ring::complete(self.me, vec![self.me], &self.excluded_by(self.me), residency, &self.members);
-        let quorum = wished.unwrap_or(self.config.durability) == Durability::Quorum;
+        let quorum = requested.unwrap_or(self.config.durability) == Durability::Quorum;
         quorum.then(others).flatten().unwrap_or_else(|| vec![self.me])
     }
 
@@ -161,18 +161,18 @@ impl Custodian {
             Input::Message { from, message } => self.message(now, from, message),
             Input::Loaded { task, found } => self.loaded(now, task, found),
             Input::Member { member, city, country, active } => {
-                let seat = self.members.entry(member).or_default();
-                (seat.city, seat.country, seat.active) = (city, country, active);
+                let info = self.members.entry(member).or_default();
+                (info.city, info.country, info.active) = (city, country, active);
             }
             Input::Gone(member) => {
                 self.members.remove(&member);
             }
             Input::Reachable { member, reachable } => {
-                if let Some(seat) = self.members.get_mut(&member) {
-                    seat.reachable = reachable;
+                if let Some(info) = self.members.get_mut(&member) {
+                    info.reachable = reachable;
                 }
             }
-            Input::Cancel { task, principal } => self.wish(now, task, principal),
+            Input::Cancel { task, principal } => self.request_cancel(now, task, principal),
         }
     }
 
@@ -267,7 +267,7 @@ impl Custodian {
         let id = record.task;
         let role = Role::Following(Following { holder, boot, since: now.mono });
         let record = Arc::new(record);
-        let kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, wished: None };
+        let kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, cancel_by: None };
         self.share(now, &kept.record, true);
         self.peers.entry(holder).or_default().followed.insert(id);
         self.absent.remove(&id);
@@ -281,7 +281,7 @@ impl Custodian {
             if more {
                 if peer.shared == 0 {
                     self.timers.arm_once(Due::Scan, now.mono.plus_ms(self.config.beat_every_ms.max(1)));
-                    peer.heard_at = peer.heard_at.max(now.mono);
+                    peer.contact_at = peer.contact_at.max(now.mono);
                 }
                 peer.shared += 1;
             } else {
@@ -298,10 +298,10 @@ impl Custodian {
             Role::Following(following) => following.holder,
             _ => kept.record.holder(),
         };
-        let wished = kept.wished.take_if(|_| matches!(kept.role, Role::Following(_)) && by != self.me);
+        let cancel_by = kept.cancel_by.take_if(|_| matches!(kept.role, Role::Following(_)) && by != self.me);
         kept.due = None;
         let record = Arc::clone(&kept.record);
-        self.leave(&record, before, by, wished);
+        self.leave(&record, before, by, cancel_by);
         match &self.tasks[&id].role {
             Role::Following(_) => drop(self.peers.entry(by).or_default().followed.insert(id)),
             Role::Claiming(_) => self.claiming += 1,
@@ -310,11 +310,11 @@ impl Custodian {
         }
     }
 
-    /// Cleans up after leaving a role. Forwards a pending cancellation (`wished`) to the new holder `by`.
-    fn leave(&mut self, record: &super::CustodyRecord, role: Role, by: MemberId, wished: Option<String>) {
+    /// Cleans up after leaving a role. Forwards a pending cancellation (`cancel_by`) to the new holder `by`.
+    fn leave(&mut self, record: &super::CustodyRecord, role: Role, by: MemberId, cancel_by: Option<String>) {
         let id = record.task;
         self.timers.disarm(Due::Task(id));
-        if let Some(principal) = wished.filter(|_| by != self.me) {
+        if let Some(principal) = cancel_by.filter(|_| by != self.me) {
             self.send(by, Message::Cancel { task: id, principal }, None);
         }
         match role {
@@ -341,8 +341,8 @@ impl Custodian {
 
     /// Forgets a task; its rows stay on disk.
     pub(super) fn forget(&mut self, now: Now, id: TaskId) {
-        let Some(Kept { record, role, wished, .. }) = self.tasks.swap_remove(&id) else { return };
-        self.leave(&record, role, record.holder(), wished);
+        let Some(Kept { record, role, cancel_by, .. }) = self.tasks.swap_remove(&id) else { return };
+        self.leave(&record, role, record.holder(), cancel_by);
         self.share(now, &record, false);
         self.queue.remove(&id);
     }
@@ -350,7 +350,7 @@ impl Custodian {
     /// Deletes the local copy after this node was replaced as a custodian; an origin keeps its copy for its users. A
     /// tombstone remains. Without it this node could promise to a custodian that knows only the old set, and form a
     /// majority of that set with it.
-    fn clear_unseated(&mut self, now: Now, record: &super::CustodyRecord) {
+    fn clear_if_replaced(&mut self, now: Now, record: &super::CustodyRecord) {
         if record.closed || record.is_seated(self.me) {
             return;
         }
@@ -369,7 +369,7 @@ impl Custodian {
                 Some((_, Effect::Closed(task))) => {
                     if let Some(record) = self.tasks.get(&task).map(|kept| kept.record.clone()) {
                         self.forget(now, task);
-                        self.clear_unseated(now, &record);
+                        self.clear_if_replaced(now, &record);
                     }
                 }
                 None => return,
@@ -384,7 +384,7 @@ impl Custodian {
             Message::Claim(claim) => Some(claim.boot),
             _ => None,
         };
-        self.heard(now, from, boot);
+        self.record_contact(now, from, boot);
         let message = match message {
             Message::Beat { boot } => return self.expire_allowed(from, boot),
             Message::Allowed { origin, boot, members } => return self.learn_allowed(from, origin, boot, members),
@@ -402,7 +402,7 @@ impl Custodian {
             | Message::Vouch { .. }
             | Message::Unsettled { .. } => {}
             // Not while its rows are being loaded, because the loaded state would overwrite the end.
-            Message::Told { record } if !self.parked.contains_key(&id) => return self.hear_of(from, *record),
+            Message::Told { record } if !self.parked.contains_key(&id) => return self.on_absent_reply(from, *record),
             Message::Vouched { task, epoch } => return self.vouched(now, from, task, epoch),
             _ => return,
         }
@@ -427,7 +427,7 @@ impl Custodian {
                 continue;
             }
             let found = match &found {
-                Some(Found::Gone(custody)) if self.is_seated_anew(&message, custody) => {
+                Some(Found::Gone(custody)) if self.is_custodian_again(&message, custody) => {
                     self.about_new(now, from, message);
                     continue;
                 }
@@ -439,7 +439,7 @@ impl Custodian {
                 None => None,
             };
             match found {
-                Some(found) if self.is_seated_anew(&message, &found.custody) => {
+                Some(found) if self.is_custodian_again(&message, &found.custody) => {
                     self.about_new(now, from, message);
                 }
                 Some(found) if found.custody.closed || !found.custody.is_seated(self.me) => {
@@ -467,43 +467,43 @@ impl Custodian {
             Message::Refused { task, promised } => self.refused(now, from, task, promised),
             Message::Claim(claim) => self.claimed(now, from, *claim),
             Message::Promise { task, epoch, record } => self.promised(now, from, task, epoch, *record),
-            Message::Told { record } => self.told(now, from, *record),
+            Message::Told { record } => self.on_closed_or_replaced(now, from, *record),
             Message::Return { task, epoch } => self.returned(now, from, task, epoch),
-            Message::Enquire { task } => self.enquired(from, task),
+            Message::Enquire { task } => self.on_enquiry(from, task),
             Message::Unknown { task } => self.unknown(now, from, task),
             Message::Vouch { task, epoch } => self.vouch(from, task, epoch),
             Message::Vouched { .. } => {}
             Message::Unsettled { task, fence } => self.unsettled(from, Attempt { task, fence }),
             Message::Cancel { task, principal } => {
                 if self.tasks.get(&task).is_some_and(|kept| may_cancel(kept, from)) {
-                    self.wish_here(task, principal);
+                    self.cancel_locally(task, principal);
                 }
             }
         }
     }
 
-    fn wish(&mut self, now: Now, task: TaskId, principal: String) {
+    fn request_cancel(&mut self, now: Now, task: TaskId, principal: String) {
         if let Some(absent) = self.absent.get_mut(&task) {
-            absent.wished = Some(principal);
+            absent.cancel_by = Some(principal);
             return self.ask_after(now, task);
         }
         let Some(holder) = self.holder(task) else { return };
         let claims = matches!(self.tasks.get(&task), Some(Kept { role: Role::Claiming(_), .. }));
         if holder == self.me || claims || self.is_holding(task) {
-            self.wish_here(task, principal);
+            self.cancel_locally(task, principal);
         } else if self.record(task).is_some_and(|record| record.origin == self.me) {
             self.send(holder, Message::Cancel { task, principal }, None);
         }
     }
 
     /// Cancels a held task immediately, and a task being claimed as soon as it is held.
-    fn wish_here(&mut self, task: TaskId, principal: String) {
+    fn cancel_locally(&mut self, task: TaskId, principal: String) {
         if self.is_holding(task) {
             self.act(Action::Cancel { task, principal });
         } else if let Some(kept) = self.tasks.get_mut(&task)
             && (matches!(kept.role, Role::Claiming(_)) || kept.record.holder() == self.me)
         {
-            kept.wished = Some(principal);
+            kept.cancel_by = Some(principal);
         }
     }
 

@@ -21,13 +21,13 @@ const ENQUIRIES_PER_SCAN: usize = 256;
 
 impl Custodian {
     /// Records contact with a member, and its incarnation if the message has one.
-    pub(super) fn heard(&mut self, now: Now, from: MemberId, boot: Option<u64>) {
+    pub(super) fn record_contact(&mut self, now: Now, from: MemberId, boot: Option<u64>) {
         let gap_ms = self.config.orphan_after_ms;
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        if peer.alive_since.is_none() || now.mono.since_ms(peer.heard_at) > gap_ms {
+        if peer.alive_since.is_none() || now.mono.since_ms(peer.contact_at) > gap_ms {
             peer.alive_since = Some(now.mono);
         }
-        peer.heard_at = now.mono;
+        peer.contact_at = now.mono;
         peer.spoke_at = Some(now.mono);
         if boot.is_some() && peer.boot != boot {
             peer.boot = boot;
@@ -117,11 +117,11 @@ impl Custodian {
     /// Whether the sender is an active member and all custodians are known members.
     fn knows_all(&self, from: MemberId, record: &CustodyRecord) -> bool {
         let known = |m: &MemberId| *m == self.me || self.members.contains_key(m);
-        self.members.get(&from).is_some_and(|seat| seat.active) && record.custodians.iter().all(known)
+        self.members.get(&from).is_some_and(|info| info.active) && record.custodians.iter().all(known)
     }
 
     /// Whether a write makes this node a custodian again after it was replaced.
-    pub(super) fn is_seated_anew(&self, message: &Message, kept: &CustodyRecord) -> bool {
+    pub(super) fn is_custodian_again(&self, message: &Message, kept: &CustodyRecord) -> bool {
         let Message::Write(write) = message else { return false };
         let newer = write.record.version() > kept.version() && write.record.written >= kept.promised;
         !kept.closed && !kept.is_seated(self.me) && write.record.is_seated(self.me) && newer
@@ -198,21 +198,21 @@ impl Custodian {
         }
         record.promised = record.written;
         let mut records = vec![Record::Kept(task.clone())];
-        let told = events.is_some();
+        let has_events = events.is_some();
         records.extend(events.unwrap_or_default().into_iter().map(Box::new).map(Record::Event));
         records.push(Record::Custody(Arc::new(record.clone())));
         let closed = record.closed;
         let (written, revision, events) = (record.written, record.revision, record.events);
-        self.insert(now, Some(task), record, holder, told.then_some(boot));
-        if told {
+        self.insert(now, Some(task), record, holder, has_events.then_some(boot));
+        if has_events {
             // Only a write shows that the holder is alive; a claim does not.
-            self.heard(now, holder, Some(boot));
+            self.record_contact(now, holder, Some(boot));
         }
         let persist = self.persist(records, closed.then_some(Effect::Closed(id)));
         if let Some(kept) = self.tasks.get_mut(&id) {
             kept.persist = Some(persist);
         }
-        if told {
+        if has_events {
             self.send(holder, Message::Written { task: id, written, revision, events }, Some(persist));
         }
     }
@@ -267,7 +267,7 @@ impl Custodian {
             Role::Claiming(own) => own.epoch.max(kept.record.promised),
             _ => kept.record.promised,
         };
-        let lives = self.holder_lives(now, from, &claim.record);
+        let lives = self.is_holder_alive(now, from, &claim.record);
         let Some(kept) = self.tasks.get_mut(&id) else { return };
         if lives || claim.epoch < floor || Arc::make_mut(&mut kept.record).promise(claim.epoch).is_err() {
             let after = kept.persist;
@@ -293,7 +293,7 @@ impl Custodian {
     /// suffices, because a dead holder has been silent for longer by the first claim.
     ///
     /// The origin may always reclaim its task, and a holder may always reclaim after a restart.
-    fn holder_lives(&self, now: Now, claimant: MemberId, known: &CustodyRecord) -> bool {
+    fn is_holder_alive(&self, now: Now, claimant: MemberId, known: &CustodyRecord) -> bool {
         let Some(Kept { record, role, .. }) = self.tasks.get(&known.task) else { return false };
         let holder = record.written.member;
         // There is no certain holder if nothing was written under the promised epoch. And if the claimant knows a later
@@ -328,7 +328,7 @@ impl Custodian {
             Role::Claiming(claiming) if promised <= claiming.epoch => {
                 // Ignore a holder named by a custodian whose state is older than this node's.
                 if by != me && promised >= kept.record.written && promised < claiming.epoch {
-                    claiming.heard = Some(by);
+                    claiming.live_holder = Some(by);
                     // Withdraw at once if the holder itself refused. Otherwise wait, since another custodian may
                     // promise.
                     if by == from && claiming.promises.is_empty() {
@@ -367,7 +367,7 @@ impl Custodian {
     }
 
     /// Handles a custodian's report that a task is closed or that this node was replaced.
-    pub(super) fn told(&mut self, now: Now, from: MemberId, mut record: CustodyRecord) {
+    pub(super) fn on_closed_or_replaced(&mut self, now: Now, from: MemberId, mut record: CustodyRecord) {
         let id = record.task;
         let me = self.me;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
@@ -444,10 +444,10 @@ impl Custodian {
                 }
                 // A holder that restarted since its last write may have lost the task, so its heartbeats do not count.
                 let same = following.boot.is_none() || following.boot == peer.boot;
-                let heard = following.since.max(if same { peer.heard_at } else { peer.boot_at });
+                let last_contact = following.since.max(if same { peer.contact_at } else { peer.boot_at });
                 let is_written = kept.record.promised == kept.record.written;
                 let patiences = if is_written { ENQUIRE_AFTER_TIMEOUTS } else { ENQUIRE_UNWRITTEN_AFTER_TIMEOUTS };
-                if now.mono.since_ms(heard) >= kept.patience_ms(me, *holder, orphan_ms) {
+                if now.mono.since_ms(last_contact) >= kept.claim_delay_ms(me, *holder, orphan_ms) {
                     self.queue.insert(*id);
                 } else if now.mono.since_ms(following.since) >= orphan_ms * patiences
                     && enquiries.len() < ENQUIRIES_PER_SCAN
@@ -463,7 +463,7 @@ impl Custodian {
             }
             self.send(holder, Message::Enquire { task: id }, None);
         }
-        self.give_back(now);
+        self.offer_back(now);
         self.replace_lost(now);
         self.begin_claims(now);
     }

@@ -36,7 +36,7 @@ impl Custodian {
         let (me, history_ms) = (self.me, self.config.history_every_ms);
         let Some(kept) = self.tasks.get_mut(&id) else {
             if task.is_some() {
-                self.take_in(now, record, task, events);
+                self.hold_submitted(now, record, task, events);
             }
             return;
         };
@@ -56,8 +56,8 @@ impl Custodian {
             if before.former.is_none() && kept.record.former.is_some() {
                 holding.joint = Some(kept.record.revision);
             }
-            for seat in kept.record.seats().filter(|m| *m != me) {
-                holding.others.entry(seat).or_default();
+            for custodian in kept.record.seats().filter(|m| *m != me) {
+                holding.others.entry(custodian).or_default();
             }
             left.extend(before.seats().filter(|m| !kept.record.is_seated(*m)));
             holding.others.retain(|m, _| !left.contains(m));
@@ -81,19 +81,25 @@ impl Custodian {
     }
 
     /// Starts holding a newly submitted task.
-    fn take_in(&mut self, now: Now, record: Arc<CustodyRecord>, task: Option<Arc<TaskRecord>>, events: Vec<TaskEvent>) {
+    fn hold_submitted(
+        &mut self,
+        now: Now,
+        record: Arc<CustodyRecord>,
+        task: Option<Arc<TaskRecord>>,
+        events: Vec<TaskEvent>,
+    ) {
         let id = record.task;
         let mut holding = Holding { base: record.revision, working: true, fresh: true, ..Holding::default() };
         let me = self.me;
-        for seat in record.seats().filter(|m| *m != me) {
-            holding.others.insert(seat, ReplicaProgress::default());
-            self.send_allowed(me, seat);
+        for custodian in record.seats().filter(|m| *m != me) {
+            holding.others.insert(custodian, ReplicaProgress::default());
+            self.send_allowed(me, custodian);
         }
         let alone = holding.others.is_empty();
         let role = Role::Holding(holding);
         // The document is needed only for other custodians.
         let task = task.filter(|_| !alone);
-        let mut kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, wished: None };
+        let mut kept = Kept { task, record, events: VecDeque::new(), role, persist: None, due: None, cancel_by: None };
         if !alone {
             kept.remember(events);
             self.timers.arm(Due::Answer(id), now.mono.plus_ms(self.config.answer_after_ms));
@@ -192,7 +198,7 @@ impl Custodian {
     }
 
     /// Answers an enquiry about a task's status.
-    pub(super) fn enquired(&mut self, from: MemberId, id: TaskId) {
+    pub(super) fn on_enquiry(&mut self, from: MemberId, id: TaskId) {
         let boot = self.boot;
         let Some(Kept { task, record, events, role, .. }) = self.tasks.get_mut(&id) else { return };
         let reply = match role {
@@ -214,7 +220,7 @@ impl Custodian {
     /// Advances the committed revision and emits the resulting actions.
     fn count(&mut self, now: Now, id: TaskId) {
         let me = self.me;
-        let Some(Kept { task, record, events, role: Role::Holding(holding), wished, .. }) = self.tasks.get_mut(&id)
+        let Some(Kept { task, record, events, role: Role::Holding(holding), cancel_by, .. }) = self.tasks.get_mut(&id)
         else {
             return;
         };
@@ -239,7 +245,7 @@ impl Custodian {
             let restored =
                 Box::new(RestoredTask { record: Arc::unwrap_or_clone(as_handed_in), custody, events, state });
             self.out.push_back(Action::Adopted { task: restored, from: holding.from });
-            if let Some(principal) = wished.take() {
+            if let Some(principal) = cancel_by.take() {
                 self.out.push_back(Action::Cancel { task: id, principal });
             }
         } else {
@@ -292,7 +298,7 @@ impl Custodian {
     }
 
     /// Invites origins that are back to reclaim their adopted tasks.
-    pub(super) fn give_back(&mut self, now: Now) {
+    pub(super) fn offer_back(&mut self, now: Now) {
         let (return_ms, resend_ms) = (self.config.return_after_ms, self.config.orphan_after_ms);
         let mut invitations = Vec::new();
         for id in &self.adopted {
@@ -300,7 +306,7 @@ impl Custodian {
             let origin = record.origin;
             let back = self.peers.get(&origin).is_some_and(|peer| {
                 peer.alive_since.is_some_and(|since| now.mono.since_ms(since) >= return_ms)
-                    && now.mono.since_ms(peer.heard_at) < return_ms
+                    && now.mono.since_ms(peer.contact_at) < return_ms
             });
             let has_all = holding.others.get(&origin).is_some_and(|c| c.revision == Some(record.revision));
             let invited = holding.returned_at.is_some_and(|at| now.mono.since_ms(at) < resend_ms);
@@ -321,8 +327,8 @@ impl Custodian {
             .peers
             .iter()
             .filter(|(member, peer)| {
-                let left = self.members.get(member).is_none_or(|seat| !seat.active);
-                peer.shared > 0 && now.mono.since_ms(peer.heard_at) >= if left { replace_ms / 10 } else { replace_ms }
+                let left = self.members.get(member).is_none_or(|info| !info.active);
+                peer.shared > 0 && now.mono.since_ms(peer.contact_at) >= if left { replace_ms / 10 } else { replace_ms }
             })
             .map(|(member, _)| *member)
             .collect();
@@ -363,8 +369,8 @@ impl Custodian {
         let me = self.me;
         let Some(kept) = self.tasks.get_mut(&id) else { return };
         let mut others = BTreeMap::new();
-        for seat in kept.record.seats().filter(|m| *m != me) {
-            others.insert(seat, ReplicaProgress { has_task: true, ..ReplicaProgress::default() });
+        for custodian in kept.record.seats().filter(|m| *m != me) {
+            others.insert(custodian, ReplicaProgress { has_task: true, ..ReplicaProgress::default() });
         }
         let base = kept.record.revision;
         let joint = kept.record.former.as_ref().map(|_| base);

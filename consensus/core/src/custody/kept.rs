@@ -24,7 +24,7 @@ pub(super) struct Kept {
     /// When its timer is due.
     pub due: Option<Monotonic>,
     /// The principal of a cancellation received during a claim. It is applied or forwarded once there is a holder.
-    pub wished: Option<String>,
+    pub cancel_by: Option<String>,
 }
 
 /// A custodian's role for one task.
@@ -90,7 +90,7 @@ pub(super) struct Claiming {
     /// The newest state among them.
     pub newest: CustodyRecord,
     /// The live holder, as reported by a custodian that refused.
-    pub heard: Option<MemberId>,
+    pub live_holder: Option<MemberId>,
     /// The delay before the next retransmission, in ms.
     pub pause_ms: u64,
 }
@@ -114,7 +114,7 @@ pub(super) struct Peer {
     /// When that incarnation was first seen.
     pub boot_at: Monotonic,
     /// The last contact, or when monitoring began.
-    pub heard_at: Monotonic,
+    pub contact_at: Monotonic,
     /// When its last message arrived; `None` before the first.
     pub spoke_at: Option<Monotonic>,
     /// The start of its current period of continuous contact; `None` before the first message.
@@ -152,7 +152,7 @@ impl Kept {
 
     /// How long this custodian waits before claiming from a silent holder. Staggered by position to avoid competing
     /// claims.
-    pub fn patience_ms(&self, me: MemberId, holder: MemberId, orphan_after_ms: u64) -> u64 {
+    pub fn claim_delay_ms(&self, me: MemberId, holder: MemberId, orphan_after_ms: u64) -> u64 {
         let rank = self.record.seats().filter(|m| *m != holder).position(|m| m == me).unwrap_or(2) as u64;
         orphan_after_ms + rank * orphan_after_ms / 2
     }

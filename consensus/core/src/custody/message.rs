@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// Maximum number of events in one message.
 pub const EVENTS_MAX: usize = 64;
 /// Maximum number of custodians of one task, counting both sets during a change.
-const SEATS_MAX: usize = 7;
+const JOINT_CUSTODIANS_MAX: usize = 7;
 /// Maximum length of a principal, name or idempotency key, in bytes.
 const NAME_BYTES_MAX: usize = 1024;
 /// Maximum number of allowed custodians of one origin.
@@ -177,8 +177,8 @@ fn is_counted_well(record: &CustodyRecord) -> bool {
 fn is_bounded(record: &CustodyRecord) -> bool {
     let outcome = record.end.as_ref().and_then(|e| e.outcome.as_ref());
     is_counted_well(record)
-        && record.seats().count() <= SEATS_MAX
-        && record.custodians.len() <= SEATS_MAX
+        && record.seats().count() <= JOINT_CUSTODIANS_MAX
+        && record.custodians.len() <= JOINT_CUSTODIANS_MAX
         && record.binding.as_ref().is_none_or(|b| {
             b.currency.len() <= CURRENCY_BYTES_MAX
                 && b.target.pool.len() <= NAME_BYTES_MAX

@@ -131,7 +131,7 @@ impl CustodyRecord {
 
     /// Whether `member` keeps a copy.
     pub fn is_seated(&self, member: MemberId) -> bool {
-        self.seats().any(|seat| seat == member)
+        self.seats().any(|holder| holder == member)
     }
 
     /// An empty quorum over this record's custodians.

@@ -42,16 +42,16 @@ pub fn complete(
     let mut any_reachable = false;
     while chosen.len() < CUSTODIANS {
         let cities: Vec<&str> = chosen.iter().filter_map(|m| members.get(m)).map(|s| s.city.as_str()).collect();
-        let fits = |(member, seat): &(&MemberId, &Seat)| {
-            seat.active
+        let fits = |(member, info): &(&MemberId, &Seat)| {
+            info.active
                 && !chosen.contains(member)
                 && !avoid.contains(member)
-                && admits(residency, **member, &seat.country, &seat.city)
+                && admits(residency, **member, &info.country, &info.city)
         };
-        let (member, seat) = members.iter().filter(fits).min_by_key(|(member, seat)| {
-            (!seat.reachable, cities.contains(&seat.city.as_str()), place(**member).wrapping_sub(start), **member)
+        let (member, info) = members.iter().filter(fits).min_by_key(|(member, info)| {
+            (!info.reachable, cities.contains(&info.city.as_str()), place(**member).wrapping_sub(start), **member)
         })?;
-        any_reachable |= seat.reachable;
+        any_reachable |= info.reachable;
         let member = *member;
         chosen.push(member);
     }

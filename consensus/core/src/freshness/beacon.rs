@@ -59,15 +59,15 @@ pub struct Relayed(Option<(Beacon, Bytes, Moment)>);
 impl Relayed {
     /// Records a signed beacon and the time of its receipt. A known beacon keeps its original time; otherwise two
     /// replicas relaying it to each other would make it look fresher on every hop.
-    pub fn take(&mut self, beacon: Beacon, envelope: Bytes, heard: Moment) {
+    pub fn take(&mut self, beacon: Beacon, envelope: Bytes, received: Moment) {
         if self.0.as_ref().is_none_or(|(newest, _, _)| beacon.is_newer_than(newest)) {
-            self.0 = Some((beacon, envelope, heard));
+            self.0 = Some((beacon, envelope, received));
         }
     }
 
     /// The newest beacon's envelope and time of receipt.
     pub fn newest(&self) -> Option<(Bytes, Moment)> {
-        self.0.as_ref().map(|(_, envelope, heard)| (envelope.clone(), *heard))
+        self.0.as_ref().map(|(_, envelope, received)| (envelope.clone(), *received))
     }
 }
 
@@ -86,9 +86,9 @@ pub struct Proof {
 
 impl Proof {
     /// Records a verified beacon.
-    pub fn take(&mut self, beacon: Beacon, heard: Moment) {
+    pub fn take(&mut self, beacon: Beacon, received: Moment) {
         if self.waiting.or(self.held).is_none_or(|(newest, _)| beacon.is_newer_than(&newest)) {
-            self.waiting = Some((beacon, heard));
+            self.waiting = Some((beacon, received));
         }
     }
 
@@ -110,7 +110,7 @@ impl Proof {
     /// leader's own clock is used anyway, because the previous leader's may have been behind.
     pub fn stamp(&self, leader: u64, clock: Timestamp, now: Moment) -> Timestamp {
         let before = self.held.filter(|(beacon, _)| beacon.leader != leader);
-        let Some((beacon, since)) = before.map(|(beacon, heard)| (beacon, heard.steady_age_at(now))) else {
+        let Some((beacon, since)) = before.map(|(beacon, received)| (beacon, received.steady_age_at(now))) else {
             return clock;
         };
         let expected = beacon.at.0.saturating_add(since.as_millis() as u64);
@@ -121,7 +121,7 @@ impl Proof {
     /// Advances to `applied` and checks the waiting beacon's hash. `hash_at` returns our hash at an index, if still
     /// known.
     pub fn advance(&mut self, applied: u64, hash_at: impl Fn(u64) -> Option<[u8; 32]>) {
-        if let Some((beacon, heard)) = self.waiting
+        if let Some((beacon, received)) = self.waiting
             && beacon.index <= applied
         {
             if hash_at(beacon.index).is_some_and(|hash| hash != beacon.hash) {
@@ -131,7 +131,7 @@ impl Proof {
                     "this replica's state differs from the leader's: rejoin it from a snapshot"
                 );
             }
-            self.held = Some((beacon, heard));
+            self.held = Some((beacon, received));
             self.waiting = None;
         }
     }
@@ -151,7 +151,11 @@ mod tests {
         assert_eq!(proof.stamp(1, Timestamp(60_000), later), Timestamp(60_000), "clocks differ");
         assert_eq!(proof.stamp(1, days_ahead, later), Timestamp(11_000));
         assert_eq!(held(CLOCK_SKEW_MAX).stamp(1, days_ahead, later), days_ahead, "nobody corrected it for a day");
-        assert_eq!(proof.stamp(2, days_ahead, later), days_ahead, "its own beacon says nothing of others");
+        assert_eq!(
+            proof.stamp(2, days_ahead, later),
+            days_ahead,
+            "its own beacon carries no information about other replicas"
+        );
         assert_eq!(Proof::default().stamp(1, days_ahead, later), days_ahead, "nobody led before");
     }
 

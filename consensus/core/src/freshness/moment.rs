@@ -58,14 +58,14 @@ impl Moment {
 /// Detects system suspension, after which ages that libraries measure with `Instant` are too small.
 #[derive(Debug)]
 pub struct Wakes {
-    looked: Instant,
+    checked_at: Instant,
     at: Moment,
     woke: Option<Instant>,
 }
 
 impl Default for Wakes {
     fn default() -> Self {
-        Self { looked: Instant::now(), at: Moment::now(), woke: None }
+        Self { checked_at: Instant::now(), at: Moment::now(), woke: None }
     }
 }
 
@@ -74,16 +74,16 @@ impl Wakes {
     pub fn last(&mut self) -> Option<Instant> {
         let before = Instant::now();
         let at = Moment::now();
-        self.look(before, at, Instant::now())
+        self.observe(before, at, Instant::now())
     }
 
     /// Processes a clock reading. `at` was taken between `before` and `after`, even if the thread was descheduled.
-    fn look(&mut self, before: Instant, at: Moment, after: Instant) -> Option<Instant> {
-        let awake_at_most = after.saturating_duration_since(self.looked);
+    fn observe(&mut self, before: Instant, at: Moment, after: Instant) -> Option<Instant> {
+        let awake_at_most = after.saturating_duration_since(self.checked_at);
         if self.at.age_at(at) > awake_at_most + SUSPEND_THRESHOLD {
             self.woke = Some(after);
         }
-        (self.looked, self.at) = (before, at);
+        (self.checked_at, self.at) = (before, at);
         self.woke
     }
 
@@ -107,11 +107,11 @@ mod tests {
 
     #[test]
     fn age_includes_suspension() {
-        let heard = moment(HOUR, 9 * HOUR);
-        assert_eq!(heard.age_at(moment(2 * HOUR, 10 * HOUR)), HOUR, "a suspension");
-        assert_eq!(heard.age_at(moment(HOUR + SECOND, 10 * HOUR)), HOUR, "a paused virtual machine");
-        assert_eq!(heard.age_at(moment(HOUR + SECOND, 8 * HOUR)), SECOND, "the wall clock was set back");
-        assert_eq!(heard.steady_age_at(moment(HOUR + SECOND, 10 * HOUR)), SECOND);
+        let received = moment(HOUR, 9 * HOUR);
+        assert_eq!(received.age_at(moment(2 * HOUR, 10 * HOUR)), HOUR, "a suspension");
+        assert_eq!(received.age_at(moment(HOUR + SECOND, 10 * HOUR)), HOUR, "a paused virtual machine");
+        assert_eq!(received.age_at(moment(HOUR + SECOND, 8 * HOUR)), SECOND, "the wall clock was set back");
+        assert_eq!(received.steady_age_at(moment(HOUR + SECOND, 10 * HOUR)), SECOND);
         assert_eq!(moment(SECOND, 9 * HOUR).before(HOUR).age_at(moment(SECOND, 9 * HOUR)), HOUR, "before the boot");
     }
 
@@ -127,13 +127,13 @@ mod tests {
     #[test]
     fn a_suspension_is_noticed_and_a_busy_machine_is_not_taken_for_one() {
         let start = Instant::now();
-        let mut wakes = Wakes { looked: start, at: moment(HOUR, HOUR), woke: None };
+        let mut wakes = Wakes { checked_at: start, at: moment(HOUR, HOUR), woke: None };
         let busy = start + 5 * SECOND;
-        assert_eq!(wakes.look(start + SECOND, moment(HOUR + 3 * SECOND, HOUR + 3 * SECOND), busy), None);
+        assert_eq!(wakes.observe(start + SECOND, moment(HOUR + 3 * SECOND, HOUR + 3 * SECOND), busy), None);
         let after = start + 6 * SECOND;
-        assert_eq!(wakes.look(after, moment(2 * HOUR, 2 * HOUR), after), Some(after));
+        assert_eq!(wakes.observe(after, moment(2 * HOUR, 2 * HOUR), after), Some(after));
         let later = after + SECOND;
         let awake = moment(2 * HOUR + SECOND, 2 * HOUR + SECOND);
-        assert_eq!(wakes.look(later, awake, later), Some(after), "it slept once");
+        assert_eq!(wakes.observe(later, awake, later), Some(after), "it slept once");
     }
 }

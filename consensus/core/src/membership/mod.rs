@@ -19,4 +19,8 @@ mod tests;
 
 pub use peers::{Candidate, PEERS_MAX, choose_peers};
 pub use repair::{VoteRepairRequest, VoteRepairResponse};
-pub use table::{KeptVote, MotionView, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes};
+pub use table::{KeptVote, OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes};
+
+/// The name of [`OpenProposal`] in release 0.1.0.
+#[deprecated(note = "renamed to `OpenProposal`")]
+pub type MotionView = OpenProposal;

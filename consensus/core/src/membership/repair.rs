@@ -57,12 +57,12 @@ impl VoteRepairRequest {
     /// # Errors
     /// Also returns `TooLarge` for more ids than fit in a table, or more votes than fit in a frame.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        let question = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
-        let (found, most) = match &question {
+        let request = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
+        let (found, most) = match &request {
             Self::Have { ids } => (ids.len(), VOTES_ALL_MAX),
             Self::Give { items } => (items.len(), ITEMS_MAX),
         };
-        if found > most { Err(CodecError::TooLarge { bytes: found, bytes_max: most }) } else { Ok(question) }
+        if found > most { Err(CodecError::TooLarge { bytes: found, bytes_max: most }) } else { Ok(request) }
     }
 }
 

@@ -150,7 +150,7 @@ pub enum VoteAction {
 
 /// An open proposal as known to this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MotionView {
+pub struct OpenProposal {
     /// The proposed change.
     pub motion: Proposal,
     /// The first reason that was given; may be empty.
@@ -194,8 +194,8 @@ pub struct VoteTable {
 }
 
 /// Whether the registry has moved past the state that the proposal would change.
-fn is_over(motion: &Proposal, registry: &RegistryReader) -> bool {
-    match motion {
+fn is_over(proposal: &Proposal, registry: &RegistryReader) -> bool {
+    match proposal {
         Proposal::Standing { member, changes, .. } => registry
             .member(*member)
             .is_some_and(|record| record.standing_changes > *changes || record.standing == Standing::Expelled),
@@ -211,8 +211,8 @@ fn is_over(motion: &Proposal, registry: &RegistryReader) -> bool {
 }
 
 /// Whether the registry is at the state that the proposal would change. A lagging replica may not be there yet.
-fn is_current(motion: &Proposal, registry: &RegistryReader) -> bool {
-    match motion {
+fn is_current(proposal: &Proposal, registry: &RegistryReader) -> bool {
+    match proposal {
         Proposal::Standing { member, changes, .. } => {
             registry.member(*member).is_some_and(|record| record.standing_changes == *changes)
         }
@@ -231,9 +231,9 @@ fn is_current(motion: &Proposal, registry: &RegistryReader) -> bool {
 
 /// Whether the proposal suspends or expels the only active member. The registry never applies that, so it must not be
 /// enforced early or wait in the table until another member joins.
-fn is_about_the_last(motion: &Proposal, registry: &RegistryReader) -> bool {
-    let Proposal::Standing { member, standing, .. } = motion else { return false };
-    *standing != Standing::Active
+fn is_about_the_last(proposal: &Proposal, registry: &RegistryReader) -> bool {
+    let Proposal::Standing { member, standing: status, .. } = proposal else { return false };
+    *status != Standing::Active
         && registry.summary().is_some_and(|summary| summary.active_members == 1)
         && registry.member(*member).is_some_and(|record| record.standing == Standing::Active)
 }
@@ -264,8 +264,8 @@ impl VoteTable {
         if until <= since || until.0 > latest {
             return Err(VoteRefused::Expired);
         }
-        let motion = vote.vote.motion.digest();
-        let place = (motion, signer.member);
+        let proposal = vote.vote.motion.digest();
+        let place = (proposal, signer.member);
         match self.held.get(&place) {
             Some(known) if known.vote.vote.until >= until => return Ok(VoteTaken::Known),
             Some(_) => self.remove(place),
@@ -301,17 +301,17 @@ impl VoteTable {
         self.actions.push_back(VoteAction::Drop { id });
     }
 
-    fn of_motion(&self, motion: &[u8; 32]) -> impl Iterator<Item = &StoredVote> {
-        self.held.range((*motion, MemberId(0))..=(*motion, MemberId(u64::MAX))).map(|(_, held)| held)
+    fn votes_for(&self, proposal: &[u8; 32]) -> impl Iterator<Item = &StoredVote> {
+        self.held.range((*proposal, MemberId(0))..=(*proposal, MemberId(u64::MAX))).map(|(_, held)| held)
     }
 
-    fn motions(&self) -> BTreeSet<[u8; 32]> {
-        self.held.keys().map(|(motion, _)| *motion).collect()
+    fn proposal_digests(&self) -> BTreeSet<[u8; 32]> {
+        self.held.keys().map(|(proposal, _)| *proposal).collect()
     }
 
-    fn tally(&self, motion: &[u8; 32], registry: &RegistryReader) -> Option<(&Proposal, Tally)> {
-        let content = &self.of_motion(motion).next()?.vote.vote.motion;
-        let tally = registry.tally(content, self.of_motion(motion).map(|held| &held.vote.key))?;
+    fn tally(&self, proposal: &[u8; 32], registry: &RegistryReader) -> Option<(&Proposal, Tally)> {
+        let content = &self.votes_for(proposal).next()?.vote.vote.motion;
+        let tally = registry.tally(content, self.votes_for(proposal).map(|held| &held.vote.key))?;
         Some((content, tally))
     }
 
@@ -319,9 +319,9 @@ impl VoteTable {
     /// members.
     pub fn settle(&mut self, now: Now, registry: &RegistryReader) {
         let mut over = Vec::new();
-        for motion in self.motions() {
-            let decided = self.tally(&motion, registry).is_some_and(|(_, tally)| tally.is_enough());
-            for held in self.of_motion(&motion) {
+        for proposal in self.proposal_digests() {
+            let decided = self.tally(&proposal, registry).is_some_and(|(_, tally)| tally.is_enough());
+            for held in self.votes_for(&proposal) {
                 let signer = registry.member_of_key(&held.vote.key).filter(|by| by.standing == Standing::Active);
                 let late = held.vote.vote.until <= now.wall && !decided;
                 let content = &held.vote.vote.motion;
@@ -335,52 +335,53 @@ impl VoteTable {
                 self.remove(place);
             }
         }
-        let left = self.motions();
-        self.proposing.retain(|motion, _| left.contains(motion));
+        let left = self.proposal_digests();
+        self.proposing.retain(|proposal, _| left.contains(proposal));
     }
 
     /// Lists the open proposals.
-    pub fn views(&self, registry: &RegistryReader) -> Vec<MotionView> {
-        let view = |motion: [u8; 32]| {
-            let (content, tally) = self.tally(&motion, registry).filter(|(content, _)| !is_over(content, registry))?;
-            let mut votes: Vec<&StoredVote> = self.of_motion(&motion).collect();
+    pub fn views(&self, registry: &RegistryReader) -> Vec<OpenProposal> {
+        let view = |proposal: [u8; 32]| {
+            let (content, tally) =
+                self.tally(&proposal, registry).filter(|(content, _)| !is_over(content, registry))?;
+            let mut votes: Vec<&StoredVote> = self.votes_for(&proposal).collect();
             votes.sort_by_key(|held| held.since);
             let reason = votes.iter().map(|held| held.vote.vote.reason.clone()).find(|reason| !reason.is_empty());
             let since = votes.first()?.since;
-            Some(MotionView { motion: content.clone(), reason: reason.unwrap_or_default(), since, tally })
+            Some(OpenProposal { motion: content.clone(), reason: reason.unwrap_or_default(), since, tally })
         };
-        self.motions().into_iter().filter_map(view).collect()
+        self.proposal_digests().into_iter().filter_map(view).collect()
     }
 
     /// Members suspended or expelled by enough votes, even if the registry has not committed that yet. Resumptions take
     /// effect only through the registry.
     pub fn in_force(&self, registry: &RegistryReader) -> BTreeMap<MemberId, Standing> {
-        let mut standings = BTreeMap::new();
-        for motion in self.motions() {
-            let Some((content, tally)) = self.tally(&motion, registry) else { continue };
-            if let Proposal::Standing { member, standing, .. } = content
-                && *standing != Standing::Active
+        let mut statuses = BTreeMap::new();
+        for proposal in self.proposal_digests() {
+            let Some((content, tally)) = self.tally(&proposal, registry) else { continue };
+            if let Proposal::Standing { member, standing: status, .. } = content
+                && *status != Standing::Active
                 && tally.is_enough()
                 && is_current(content, registry)
                 && !is_about_the_last(content, registry)
             {
-                let known = standings.entry(*member).or_insert(*standing);
-                *known = (*known).max(*standing);
+                let known = statuses.entry(*member).or_insert(*status);
+                *known = (*known).max(*status);
             }
         }
-        standings
+        statuses
     }
 
     /// Returns a proposal's votes if there are enough to submit it. Excludes recovery, which is used when the registry
     /// cannot commit. Also excludes votes that have expired in registry time, which the registry would refuse on every
     /// attempt.
-    pub fn decided(&self, motion: &[u8; 32], registry: &RegistryReader) -> Option<Vec<Vec<u8>>> {
-        let content = &self.of_motion(motion).next()?.vote.vote.motion;
+    pub fn decided(&self, proposal: &[u8; 32], registry: &RegistryReader) -> Option<Vec<Vec<u8>>> {
+        let content = &self.votes_for(proposal).next()?.vote.vote.motion;
         if let Proposal::Recover { .. } = content {
             return None;
         }
         let time = registry.summary()?.time;
-        let in_time = || self.of_motion(motion).filter(|held| time < held.vote.vote.until);
+        let in_time = || self.votes_for(proposal).filter(|held| time < held.vote.vote.until);
         let tally = registry.tally(content, in_time().map(|held| &held.vote.key))?;
         let votes = || in_time().take(crate::registry::motion::VOTES_MAX);
         (tally.is_enough() && is_current(content, registry))
@@ -390,21 +391,21 @@ impl VoteTable {
     /// If this node `leads`, submits decided proposals that are due. This is a fallback: the member that collects the
     /// last vote submits immediately if it can.
     pub fn handle_timeout(&mut self, now: Now, leads: bool, registry: &RegistryReader) {
-        for motion in self.motions() {
-            let Some(votes) = self.decided(&motion, registry) else { continue };
-            let proposing = self.proposing.entry(motion).or_default();
+        for proposal in self.proposal_digests() {
+            let Some(votes) = self.decided(&proposal, registry) else { continue };
+            let proposing = self.proposing.entry(proposal).or_default();
             let due = *proposing.due.get_or_insert(now.mono.plus_ms(PROPOSE_AFTER_MS));
             if leads && !proposing.in_flight && due <= now.mono {
                 proposing.in_flight = true;
-                self.actions.push_back(VoteAction::Propose { motion, votes });
+                self.actions.push_back(VoteAction::Propose { motion: proposal, votes });
             }
         }
     }
 
     /// Reports that a submission ended. If it was committed, [`VoteTable::settle`] removes it; otherwise it is retried
     /// with backoff.
-    pub fn returned(&mut self, now: Now, motion: &[u8; 32]) {
-        if let Some(proposing) = self.proposing.get_mut(motion) {
+    pub fn returned(&mut self, now: Now, proposal: &[u8; 32]) {
+        if let Some(proposing) = self.proposing.get_mut(proposal) {
             proposing.attempts += 1;
             proposing.in_flight = false;
             let pause = PROPOSE_AFTER_MS.saturating_mul(1 << proposing.attempts.min(16)).min(PROPOSE_AFTER_MS_MAX);

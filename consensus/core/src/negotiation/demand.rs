@@ -62,21 +62,21 @@ impl Demand {
 
     /// Replaces a region's previously reported counts, `before`, with `after`.
     pub fn replace(&mut self, before: &[ShapeDigest], after: &[ShapeDigest]) {
-        for told in before.iter().filter(|told| told.asked > 0) {
-            if let Some(count) = self.others.get_mut(&told.shape) {
-                let less = u64::from(told.asked).min(*count);
+        for entry in before.iter().filter(|entry| entry.asked > 0) {
+            if let Some(count) = self.others.get_mut(&entry.shape) {
+                let less = u64::from(entry.asked).min(*count);
                 *count -= less;
                 self.sum -= less;
                 if *count == 0 {
-                    self.others.remove(&told.shape);
+                    self.others.remove(&entry.shape);
                 }
                 self.changed = true;
             }
         }
-        for told in after.iter().filter(|told| told.asked > 0) {
-            if self.others.len() < OTHERS_MAX || self.others.contains_key(&told.shape) {
-                *self.others.entry(told.shape.clone()).or_default() += u64::from(told.asked);
-                self.sum += u64::from(told.asked);
+        for entry in after.iter().filter(|entry| entry.asked > 0) {
+            if self.others.len() < OTHERS_MAX || self.others.contains_key(&entry.shape) {
+                *self.others.entry(entry.shape.clone()).or_default() += u64::from(entry.asked);
+                self.sum += u64::from(entry.asked);
                 self.changed = true;
             }
         }
@@ -118,17 +118,17 @@ mod tests {
         Shape::of(&Quantity { cpu_milli: 1_000, memory_bytes: 1 << 30, storage_bytes: 0, chip_milli })
     }
 
-    fn told(chip_milli: u64, asked: u16) -> ShapeDigest {
+    fn shape_digest(chip_milli: u64, asked: u16) -> ShapeDigest {
         ShapeDigest { shape: shape(chip_milli), asked, best: None }
     }
 
     #[test]
     fn new_counts_replace_a_regions_previous_counts() {
         let mut demand = Demand::default();
-        let first = vec![told(500, 3), told(1_000, 5)];
+        let first = vec![shape_digest(500, 3), shape_digest(1_000, 5)];
         demand.replace(&[], &first);
         assert_eq!(demand.fresh(Monotonic(0)), Some(vec![(shape(1_000), 5), (shape(500), 3)]));
-        let second = vec![told(500, 12)];
+        let second = vec![shape_digest(500, 12)];
         demand.replace(&first, &second);
         assert_eq!(demand.fresh(Monotonic(500)), None);
         assert_eq!(demand.fresh(Monotonic(1_000)), Some(vec![(shape(500), 12)]));
@@ -141,9 +141,9 @@ mod tests {
     fn shapes_are_bounded_and_the_most_asked_stay() {
         let mut demand = Demand::default();
         for region in 0..100u64 {
-            let many: Vec<ShapeDigest> = (0..64).map(|n| told(10_000 + region * 64 + n, 1)).collect();
+            let many: Vec<ShapeDigest> = (0..64).map(|n| shape_digest(10_000 + region * 64 + n, 1)).collect();
             demand.replace(&[], &many);
-            demand.replace(&[], &[told(1_000, 10)]);
+            demand.replace(&[], &[shape_digest(1_000, 10)]);
         }
         assert!(demand.others.len() <= OTHERS_MAX + 1);
         let most = demand.fresh(Monotonic(0)).unwrap();

@@ -23,7 +23,7 @@ pub const DIGESTS_MAX: usize = 512;
 pub struct Directory {
     regions: BTreeMap<MemberId, Region>,
     /// Members whose digests are stored.
-    told: BTreeSet<MemberId>,
+    with_digest: BTreeSet<MemberId>,
     dictionary: Arc<Dictionary>,
     me: MemberId,
     demand: Demand,
@@ -32,7 +32,7 @@ pub struct Directory {
 impl Directory {
     /// An empty directory for `me`. Filters resolve codes in `dictionary`.
     pub fn new(me: MemberId, dictionary: Arc<Dictionary>) -> Self {
-        Self { regions: BTreeMap::new(), told: BTreeSet::new(), dictionary, me, demand: Demand::default() }
+        Self { regions: BTreeMap::new(), with_digest: BTreeSet::new(), dictionary, me, demand: Demand::default() }
     }
 
     /// Recent demand in the federation.
@@ -106,18 +106,18 @@ impl Directory {
         if let Some(digest) = digest.filter(|_| member != self.me) {
             self.demand.replace(&digest.shapes, &[]);
         }
-        self.told.remove(&member);
+        self.with_digest.remove(&member);
     }
 
     /// Whether a region's digest can be stored. At the limit, evicts the farthest region's digest if `member` is
     /// nearer.
     fn make_room(&mut self, member: MemberId) -> bool {
-        if self.told.len() < DIGESTS_MAX || self.told.contains(&member) {
+        if self.with_digest.len() < DIGESTS_MAX || self.with_digest.contains(&member) {
             return true;
         }
         // A disconnected region cannot be asked, so it counts as farthest.
         let far = |member: MemberId| self.regions.get(&member).and_then(|region| region.rtt_ms).unwrap_or(u32::MAX);
-        let others = self.told.iter().copied().filter(|known| *known != self.me);
+        let others = self.with_digest.iter().copied().filter(|known| *known != self.me);
         let farthest = others.max_by_key(|known| far(*known));
         let Some(farthest) = farthest.filter(|known| member == self.me || far(member) < far(*known)) else {
             return false;
@@ -139,7 +139,7 @@ impl Directory {
         let Some(region) = self.regions.get_mut(&digest.member) else { return false };
         if region.digest.as_ref().is_none_or(|old| old.incarnation < digest.incarnation) {
             // The region restarted, so the cause of its timeouts may be gone.
-            region.breaker.hear();
+            region.breaker.record_response();
         }
         if digest.member != self.me {
             let before = region.digest.as_ref().map_or(&[][..], |old| &old.shapes[..]);
@@ -147,7 +147,7 @@ impl Directory {
         }
         let grew = region.digest.as_ref().is_none_or(|old| has_grown(old, &digest));
         if region.digest.is_none() {
-            self.told.insert(digest.member);
+            self.with_digest.insert(digest.member);
         }
         region.digest = Some(digest);
         region.digest_at = now;
@@ -167,8 +167,8 @@ fn has_grown(old: &Digest, new: &Digest) -> bool {
     if old.draining != new.draining || old.pools.len() != new.pools.len() {
         return true;
     }
-    let room = |digest: &Digest| digest.shapes.iter().filter(|told| told.best.is_some()).count();
-    if room(new) > room(old) && !old.shapes.is_empty() {
+    let fitting = |digest: &Digest| digest.shapes.iter().filter(|entry| entry.best.is_some()).count();
+    if fitting(new) > fitting(old) && !old.shapes.is_empty() {
         return true;
     }
     old.pools.iter().zip(&new.pools).any(|(a, b)| {

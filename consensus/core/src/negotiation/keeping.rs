@@ -55,7 +55,7 @@ impl CustodyBridge {
 
 impl Negotiator {
     /// Forwards an input that is meant for the custodian.
-    pub(super) fn tell_custodian(&mut self, now: Now, input: Input) {
+    pub(super) fn forward_to_custodian(&mut self, now: Now, input: Input) {
         let keeping = &mut self.keeping;
         match input {
             Input::Custody { from, message } => self.custody_message(now, from, *message),
@@ -114,7 +114,7 @@ impl Negotiator {
             custody::Action::Adopted { task, from } => self.origin.restore(now, *task, from, &mut self.out),
             custody::Action::Superseded { task, .. } => self.origin.give_up_task(now, task, &mut self.out),
             custody::Action::Reseat { task, custodians, former } => {
-                self.origin.reseat(now, task, custodians, former, &mut self.out);
+                self.origin.set_custodians(now, task, custodians, former, &mut self.out);
             }
             custody::Action::Settle { to, attempt, after } => {
                 let after = after.and_then(|own| self.keeping.waits_for(own));

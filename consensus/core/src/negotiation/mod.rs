@@ -85,14 +85,18 @@ pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
 pub use provider::{OwnPool, PriceSchedule, ProviderStats, QuoteRequest, Restrictions, Signal};
 pub use quota::{Quota, Usage};
-pub use ranking::question::Question;
 pub use ranking::rank::{Ranking, rank};
+pub use ranking::request::RankingRequest;
 pub use ranking::verdict::verdict;
 pub use record::{LeasePhase, LeaseRecord, Record, Restored, RestoredTask, RunGrant, TaskRecord, UnreadableTaskError};
 pub use region::Region;
 pub use shape::{BestPlace, SHAPES_MAX, Shape, ShapeDigest};
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;
+
+/// The name of [`RankingRequest`] in release 0.1.0.
+#[deprecated(note = "renamed to `RankingRequest`")]
+pub type Question<'a> = RankingRequest<'a>;
 
 #[cfg(test)]
 mod tests;

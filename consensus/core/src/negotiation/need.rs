@@ -312,7 +312,7 @@ mod tests {
             let with = way(image, 5 << 30);
             let bytes = encode(1, &with).unwrap();
             assert_eq!(decode::<VariantNeed>(1, &bytes, FRAME_BYTES_MAX).unwrap(), with);
-            assert!(decode::<OldWay>(1, &bytes, FRAME_BYTES_MAX).is_err(), "an older release says that it cannot");
+            assert!(decode::<OldWay>(1, &bytes, FRAME_BYTES_MAX).is_err(), "an older release refuses it");
             for bytes in [0, 5 << 30] {
                 let gang = VariantNeed { ranks: 4, ..way(image, bytes) };
                 assert_eq!(decode::<VariantNeed>(1, &encode(1, &gang).unwrap(), FRAME_BYTES_MAX).unwrap(), gang);
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn need_without_cpu_or_memory_is_rejected() {
-        let is_heard = |cpu_milli, memory_bytes| {
+        let is_accepted = |cpu_milli, memory_bytes| {
             let base = Quantity { cpu_milli, memory_bytes, ..Quantity::default() };
             let need = Need {
                 variants: vec![way(false, 0), VariantNeed { base, ..way(false, 0) }],
@@ -343,10 +343,10 @@ mod tests {
             };
             need.is_bounded()
         };
-        assert!(is_heard(1, 1 << 20));
-        assert!(!is_heard(0, 1 << 20));
-        assert!(!is_heard(1, (1 << 20) - 1));
-        assert!(!is_heard(0, 0));
+        assert!(is_accepted(1, 1 << 20));
+        assert!(!is_accepted(0, 1 << 20));
+        assert!(!is_accepted(1, (1 << 20) - 1));
+        assert!(!is_accepted(0, 0));
     }
 
     #[test]
@@ -355,7 +355,7 @@ mod tests {
             assert_eq!(encode(1, &on_partition).unwrap(), encode(1, &flag).unwrap());
         }
         let newer = encode(1, &OnPartition::MustStop).unwrap();
-        assert!(decode::<bool>(1, &newer, FRAME_BYTES_MAX).is_err(), "an older release says that it cannot");
+        assert!(decode::<bool>(1, &newer, FRAME_BYTES_MAX).is_err(), "an older release refuses it");
     }
 
     #[test]

@@ -119,10 +119,10 @@ impl Negotiator {
                 if origin.has(task) {
                     origin.cancel(now, task, principal, out);
                 } else {
-                    self.tell_custodian(now, Input::Cancel { task, principal });
+                    self.forward_to_custodian(now, Input::Cancel { task, principal });
                 }
             }
-            Input::Custody { .. } | Input::Loaded { .. } => self.tell_custodian(now, input),
+            Input::Custody { .. } | Input::Loaded { .. } => self.forward_to_custodian(now, input),
             Input::AllowedCustodians(origin, members) => self.keeping.custodian.restore_allowed(origin, members),
             Input::Message { from, message } => self.message(now, from, message),
             Input::Persisted { up_to } => self.keeping.persisted(now, up_to),
@@ -178,8 +178,8 @@ impl Negotiator {
             Input::Woke => provider.woke(now),
             Input::Run(attempt, notice) => provider.run(now, attempt, notice, out),
             Input::Fetched { attempt, result } => origin.fetched(now, attempt, result, out),
-            Input::PeerBusy { member, attempt, question } => {
-                if let Some(attempt) = attempt.filter(|_| question) {
+            Input::PeerBusy { member, attempt, question: was_ask } => {
+                if let Some(attempt) = attempt.filter(|_| was_ask) {
                     origin.peer_busy(now, attempt.task, member, out);
                 }
             }
@@ -300,8 +300,8 @@ impl Negotiator {
 
     /// Builds this region's current capacity digest.
     pub fn digest(&self, sequence: u64, ttl_ms: u64) -> Digest {
-        let book = self.provider.book();
-        let pools = book.specs().enumerate().map(|(index, spec)| {
+        let capacity = self.provider.book();
+        let pools = capacity.specs().enumerate().map(|(index, spec)| {
             let (commands, images) = self.provider.payloads()[index];
             let (volumes, gangs) = (self.provider.volumes_in(index as u16), self.provider.gangs_in(index as u16));
             let stops = self.provider.stops_in(index as u16);
@@ -315,10 +315,10 @@ impl Negotiator {
                 chip: c.chip.clone(),
                 per_server: c.per_server,
                 servers: c.servers,
-                free: if_open(&c.name, book.free(index as u16, class as u16)),
-                largest_fit: if_open(&c.name, book.largest_fit(index as u16, class as u16)),
-                whole_chips: book.chips_free(index as u16, class as u16).0,
-                chip_parts: with_abilities(book.chips_free(index as u16, class as u16).1, volumes, gangs, stops)
+                free: if_open(&c.name, capacity.free(index as u16, class as u16)),
+                largest_fit: if_open(&c.name, capacity.largest_fit(index as u16, class as u16)),
+                whole_chips: capacity.chips_free(index as u16, class as u16).0,
+                chip_parts: with_abilities(capacity.chips_free(index as u16, class as u16).1, volumes, gangs, stops)
                     | disk_bit(self.provider.is_disk_full()),
             });
             PoolDigest {
@@ -355,12 +355,12 @@ impl Negotiator {
     /// The most requested task shapes, each with its best placement here. A region without chips has no fragmentation
     /// to report, so it lists only the chip shapes that its own tasks request.
     fn shapes(&self) -> Vec<ShapeDigest> {
-        let (book, demand) = (self.provider.book(), self.origin.directory().demand());
-        let chips = book.has_chips();
-        let told = book.best_places().into_iter().map(|(shape, best)| {
+        let (capacity, demand) = (self.provider.book(), self.origin.directory().demand());
+        let chips = capacity.has_chips();
+        let entries = capacity.best_places().into_iter().map(|(shape, best)| {
             let asked = demand.own(&shape);
             ShapeDigest { shape, asked, best }
         });
-        told.filter(|told| chips || (told.asked > 0 && told.shape.chip_milli > 0)).collect()
+        entries.filter(|entry| chips || (entry.asked > 0 && entry.shape.chip_milli > 0)).collect()
     }
 }

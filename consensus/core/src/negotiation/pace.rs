@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn received_rate_is_bounded_and_small_federations_keep_their_pace() {
-        let wished = DigestPace::default();
-        assert_eq!(wished.among(333), wished);
+        let configured = DigestPace::default();
+        assert_eq!(configured.among(333), configured);
         for members in [10, 334, 1_000, 10_000, 1_000_000] {
-            let pace = wished.among(members);
+            let pace = configured.among(members);
             assert!(members as u64 * 1000 / pace.interval_ms <= 167, "{members}: {pace:?}");
             assert!(2 * (pace.refresh_ms() + pace.interval_ms) <= pace.ttl_ms, "one may be lost: {pace:?}");
         }

@@ -56,7 +56,7 @@ impl AnswerTimes {
     }
 
     /// The response timeout: the mean plus four deviations (about 99 % of responses), and at least two round trips.
-    pub fn patience_ms(&self, rtt_ms: Option<u32>) -> u64 {
+    pub fn timeout_ms(&self, rtt_ms: Option<u32>) -> u64 {
         self.with_spreads_ms(4).max(2 * u64::from(rtt_ms.unwrap_or(0)))
     }
 }
@@ -79,7 +79,7 @@ impl Breaker {
     }
 
     /// Records a response of any kind, which closes the breaker.
-    pub fn hear(&mut self) {
+    pub fn record_response(&mut self) {
         *self = Self::default();
     }
 
@@ -258,15 +258,15 @@ mod tests {
     #[test]
     fn timeout_follows_a_slow_peer_and_covers_its_deviation() {
         let mut times = AnswerTimes::default();
-        assert_eq!(times.patience_ms(Some(80)), 160);
+        assert_eq!(times.timeout_ms(Some(80)), 160);
         for _ in 0..50 {
             times.measured(100);
         }
-        assert!((100..=110).contains(&times.patience_ms(Some(10))), "{}", times.patience_ms(Some(10)));
+        assert!((100..=110).contains(&times.timeout_ms(Some(10))), "{}", times.timeout_ms(Some(10)));
         for ms in [100, 160, 100, 150, 100, 170].into_iter().cycle().take(60) {
             times.measured(ms);
         }
-        assert!(times.patience_ms(Some(10)) >= 170);
+        assert!(times.timeout_ms(Some(10)) >= 170);
     }
 
     #[test]
@@ -292,7 +292,7 @@ mod tests {
             breaker.miss(now);
         }
         assert_eq!(breaker.left_ms(now), 60_000);
-        breaker.hear();
+        breaker.record_response();
         assert_eq!(breaker.left_ms(now), 0);
     }
 
@@ -335,9 +335,9 @@ mod tests {
             slow.ran(9_000, 10_000);
         }
         assert!(quick.running_term() <= 100 && slow.running_term() >= 800, "{}", slow.running_term());
-        let told = quick.experience().unwrap();
-        assert!(told.run_ms.is_some_and(|(low, high)| low <= 60_000 && high >= 60_000), "{told:?}");
-        assert_eq!((told.ends, told.wait_ms, told.bytes_per_ms), (0, None, None));
+        let experience = quick.experience().unwrap();
+        assert!(experience.run_ms.is_some_and(|(low, high)| low <= 60_000 && high >= 60_000), "{experience:?}");
+        assert_eq!((experience.ends, experience.wait_ms, experience.bytes_per_ms), (0, None, None));
     }
 
     #[test]

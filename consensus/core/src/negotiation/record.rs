@@ -56,8 +56,8 @@ impl TaskRecord {
     /// [`UnreadableTaskError`] if the document is corrupt or was written by a newer release.
     pub fn read(&self) -> Result<(TaskSpec, Preferences), UnreadableTaskError> {
         let spec: TaskSpec = serde_json::from_slice(&self.document).map_err(UnreadableTaskError::Document)?;
-        let wishes = Preferences::of(&spec).map_err(UnreadableTaskError::Filter)?;
-        Ok((spec, wishes))
+        let preferences = Preferences::of(&spec).map_err(UnreadableTaskError::Filter)?;
+        Ok((spec, preferences))
     }
 }
 

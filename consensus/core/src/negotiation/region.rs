@@ -93,12 +93,12 @@ impl Region {
     }
 
     /// Whether the named pool satisfies the task's prefix, filter and budget currency, according to the digest.
-    pub fn admits(&self, pool: &str, wishes: &Preferences, dictionary: &Dictionary) -> bool {
-        let told = self.digest.iter().flat_map(|d| &d.pools).find(|told| told.name == pool);
-        told.is_some_and(|told| {
-            wishes.prefix.as_ref().is_none_or(|prefix| self.has_prefix(told, prefix))
-                && wishes.filter.as_ref().is_none_or(|filter| self.matches(told, filter, dictionary))
-                && wishes.budget.as_ref().is_none_or(|budget| budget.currency == told.price.currency)
+    pub fn admits(&self, pool: &str, preferences: &Preferences, dictionary: &Dictionary) -> bool {
+        let listed = self.digest.iter().flat_map(|d| &d.pools).find(|listed| listed.name == pool);
+        listed.is_some_and(|listed| {
+            preferences.prefix.as_ref().is_none_or(|prefix| self.has_prefix(listed, prefix))
+                && preferences.filter.as_ref().is_none_or(|filter| self.matches(listed, filter, dictionary))
+                && preferences.budget.as_ref().is_none_or(|budget| budget.currency == listed.price.currency)
         })
     }
 
@@ -167,7 +167,7 @@ impl Region {
     /// Records a response of any kind that took `ms`.
     pub fn answered(&mut self, ms: u64) {
         self.answers.measured(ms);
-        self.breaker.hear();
+        self.breaker.record_response();
     }
 
     /// Records that a round ended before the reply to an ask sent at `at`. One such ask is tracked at a time and times
@@ -189,8 +189,8 @@ impl Region {
     }
 
     /// Input bytes that would have to be transferred to the region.
-    pub fn missing_bytes(&self, need: &Need, wishes: &Preferences, now: Monotonic) -> u64 {
-        need.input_bytes.saturating_sub(self.contents.bytes_of(&wishes.inputs, now))
+    pub fn missing_bytes(&self, need: &Need, preferences: &Preferences, now: Monotonic) -> u64 {
+        need.input_bytes.saturating_sub(self.contents.bytes_of(&preferences.inputs, now))
     }
 
     /// The data term for transferring `bytes`: 10 per second, at most 1,000.
@@ -201,17 +201,17 @@ impl Region {
     /// Counts a kept commitment.
     pub fn keeps(&mut self) {
         self.kept = self.kept.saturating_add(1);
-        self.fade();
+        self.decay();
     }
 
     /// Counts a broken commitment: a lost run, a lost hold or a timeout.
     pub fn breaks(&mut self) {
         self.broken = self.broken.saturating_add(1);
-        self.fade();
+        self.decay();
     }
 
     /// Halves both counts when their sum exceeds 1,000, so that old outcomes decay.
-    fn fade(&mut self) {
+    fn decay(&mut self) {
         if self.kept.saturating_add(self.broken) > 1000 {
             self.kept /= 2;
             self.broken /= 2;
@@ -219,14 +219,14 @@ impl Region {
     }
 
     /// The affinity term, from 0 (most preferred) to 1,000; 500 without preferences.
-    pub fn affinity_term(&self, pool: &PoolDigest, wishes: &Preferences, dictionary: &Dictionary) -> u32 {
+    pub fn affinity_term(&self, pool: &PoolDigest, preferences: &Preferences, dictionary: &Dictionary) -> u32 {
         let mut term: i64 = 500;
-        for (filter, weight) in &wishes.affinity {
+        for (filter, weight) in &preferences.affinity {
             if self.matches(pool, filter, dictionary) {
                 term -= i64::from(*weight) * 5;
             }
         }
-        if let Some((label, value)) = &wishes.spread {
+        if let Some((label, value)) = &preferences.spread {
             let same = self.labels.get(&format!("{label}={value}")).copied().unwrap_or(0);
             if same > 0 {
                 // The first task weighs most, so that a region without any wins even if it is somewhat fuller.
@@ -285,8 +285,8 @@ impl Region {
         // not.
         let plain = need.variants.iter().filter(|way| way.volume_bytes == 0 && way.ranks == 1);
         for shape in plain.flat_map(Shape::of_way) {
-            if let Some(told) = digest.shapes.iter_mut().find(|told| told.shape == shape) {
-                told.best = None;
+            if let Some(listed) = digest.shapes.iter_mut().find(|listed| listed.shape == shape) {
+                listed.best = None;
             }
         }
     }

@@ -135,7 +135,7 @@ pub enum ShapeLookup {
 }
 
 /// Looks a shape up.
-pub fn told(shapes: &[ShapeDigest], wanted: &Shape) -> ShapeLookup {
+pub fn find_shape(shapes: &[ShapeDigest], wanted: &Shape) -> ShapeLookup {
     if let Some(known) = shapes.iter().find(|known| known.shape == *wanted) {
         return ShapeLookup::Exactly(known.best);
     }
@@ -165,23 +165,23 @@ pub(super) enum VariantLookup<'a> {
 }
 
 impl<'a> VariantLookup<'a> {
-    pub(super) fn new(told_shapes: &[ShapeDigest], shapes: &'a [Shape]) -> Self {
+    pub(super) fn new(listed: &[ShapeDigest], shapes: &'a [Shape]) -> Self {
         match shapes {
-            [shape] => Self::Once(told(told_shapes, shape)),
+            [shape] => Self::Once(find_shape(listed, shape)),
             _ => Self::ByChip(shapes),
         }
     }
 
-    pub(super) fn of_class(&self, told_shapes: &[ShapeDigest], chip: Option<&ChipModel>, position: u32) -> ClassLookup {
-        let told = match self {
-            Self::Once(told) => *told,
+    pub(super) fn of_class(&self, listed: &[ShapeDigest], chip: Option<&ChipModel>, position: u32) -> ClassLookup {
+        let lookup = match self {
+            Self::Once(lookup) => *lookup,
             Self::ByChip(shapes) => {
                 let model = chip.map(|chip| &chip.model);
                 let shape = shapes.iter().find(|shape| model.is_some() && shape.model.as_ref() == model);
-                shape.map_or(ShapeLookup::Nothing, |shape| told(told_shapes, shape))
+                shape.map_or(ShapeLookup::Nothing, |shape| find_shape(listed, shape))
             }
         };
-        match told {
+        match lookup {
             ShapeLookup::Nothing => ClassLookup::Nothing,
             ShapeLookup::Exactly(None) => ClassLookup::Full,
             ShapeLookup::Exactly(Some(best)) if u32::from(best.class) == position => ClassLookup::Best(best),
@@ -214,25 +214,29 @@ mod tests {
         let one = STEP_MILLI * 1024;
         assert_eq!([0, 1, one, one + 1, -1, -one].map(steps), [0, 1, 1, 2, 0, -1]);
         assert_eq!([0, 1, -1, 1_000, -1_000].map(term_of), [500, 505, 495, 1_000, 0]);
-        assert_eq!([i64::MIN, i64::MAX].map(|told| term_of(steps(told))), [0, 1_000], "whatever a region tells");
+        assert_eq!(
+            [i64::MIN, i64::MAX].map(|reported| term_of(steps(reported))),
+            [0, 1_000],
+            "whatever a region reports"
+        );
     }
 
     #[test]
     fn an_unknown_shape_is_judged_by_its_nearest_of_the_same_sort() {
         let place = |added| BestPlace { added, left: 0, class: 0 };
-        let told_of = |shape, best| ShapeDigest { shape, asked: 1, best };
+        let digest_of = |shape, best| ShapeDigest { shape, asked: 1, best };
         let shapes = vec![
-            told_of(shape(1_000, 0), Some(place(1))),
-            told_of(shape(4_000, 500), Some(place(2))),
-            told_of(shape(8_000, 1_000), Some(place(3))),
-            told_of(shape(8_000, 2_000), None),
+            digest_of(shape(1_000, 0), Some(place(1))),
+            digest_of(shape(4_000, 500), Some(place(2))),
+            digest_of(shape(8_000, 1_000), Some(place(3))),
+            digest_of(shape(8_000, 2_000), None),
         ];
-        assert_eq!(told(&shapes, &shape(4_000, 500)), ShapeLookup::Exactly(Some(place(2))));
-        assert_eq!(told(&shapes, &shape(8_000, 2_000)), ShapeLookup::Exactly(None));
-        assert_eq!(told(&shapes, &shape(64_000, 800)), ShapeLookup::Nearly(place(2)));
-        assert_eq!(told(&shapes, &shape(8_000, 8_000)), ShapeLookup::Nearly(place(3)));
-        assert_eq!(told(&[], &shape(1, 1)), ShapeLookup::Nothing);
+        assert_eq!(find_shape(&shapes, &shape(4_000, 500)), ShapeLookup::Exactly(Some(place(2))));
+        assert_eq!(find_shape(&shapes, &shape(8_000, 2_000)), ShapeLookup::Exactly(None));
+        assert_eq!(find_shape(&shapes, &shape(64_000, 800)), ShapeLookup::Nearly(place(2)));
+        assert_eq!(find_shape(&shapes, &shape(8_000, 8_000)), ShapeLookup::Nearly(place(3)));
+        assert_eq!(find_shape(&[], &shape(1, 1)), ShapeLookup::Nothing);
         let other = Shape { model: Some("HWA910B3".to_owned()), ..shape(4_000, 500) };
-        assert_eq!(told(&shapes, &other), ShapeLookup::Nothing);
+        assert_eq!(find_shape(&shapes, &other), ShapeLookup::Nothing);
     }
 }

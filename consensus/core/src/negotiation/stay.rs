@@ -58,7 +58,7 @@ impl Stay {
     }
 
     /// The stay of a custodian that is being replaced.
-    pub(super) fn of_seat(task: TaskId, member: MemberId, region: Option<&Region>, at: Timestamp) -> Self {
+    pub(super) fn of_custodian(task: TaskId, member: MemberId, region: Option<&Region>, at: Timestamp) -> Self {
         Self { task, member, place: region.map(|region| region.place.clone()), at, run: None }
     }
 }

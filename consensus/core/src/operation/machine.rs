@@ -71,7 +71,7 @@ enum Step {
     /// Waiting for an earlier operation on the same resource, or not yet on disk.
     Queued,
     Calling(QuestionId),
-    Looking(QuestionId),
+    Polling(QuestionId),
     /// Backing off until the timer triggers a call or a status query.
     Resting {
         call: bool,
@@ -85,7 +85,7 @@ struct Op {
     step: Step,
     on_disk: bool,
     wait_ms: u64,
-    looks: u32,
+    polls: u32,
     until: Monotonic,
     refusal: Option<Reason>,
     /// Restored after a restart, so check the effect of an earlier call first.
@@ -103,7 +103,7 @@ pub struct Operations {
     released_order: VecDeque<TaskId>,
     due: BTreeSet<(Monotonic, TaskId)>,
     out: VecDeque<Action>,
-    questions: u64,
+    last_request_id: u64,
 }
 
 impl Operations {
@@ -117,7 +117,7 @@ impl Operations {
             released_order: VecDeque::new(),
             due: BTreeSet::new(),
             out: VecDeque::new(),
-            questions: seed,
+            last_request_id: seed,
         }
     }
 
@@ -146,7 +146,7 @@ impl Operations {
             step: Step::Queued,
             on_disk: restored,
             wait_ms: self.config.wait_ms_min,
-            looks: 0,
+            polls: 0,
             until: now.mono.plus_ms(self.config.limit_ms),
             refusal: None,
             restored,
@@ -173,10 +173,10 @@ impl Operations {
         match input {
             Input::Begin(record) => self.begin(now, *record),
             Input::Persisted(id, revision) => self.persisted(now, id, revision),
-            Input::Called(id, question, answer) => {
-                let Some(op) = self.ops.get_mut(&id).filter(|op| op.step == Step::Calling(question)) else { return };
-                match answer {
-                    Ok(sight) => self.judge(now, id, Some(sight)),
+            Input::Called(id, request_id, response) => {
+                let Some(op) = self.ops.get_mut(&id).filter(|op| op.step == Step::Calling(request_id)) else { return };
+                match response {
+                    Ok(observation) => self.judge(now, id, Some(observation)),
                     Err((false, reason)) if op.record.verb == Verb::Release && reason.code == ReasonCode::RunLost => {
                         self.end(now, id, OperationPhase::Done);
                     }
@@ -195,10 +195,10 @@ impl Operations {
                     }
                 }
             }
-            Input::Looked(id, question, answer) => {
-                let Some(op) = self.ops.get_mut(&id).filter(|op| op.step == Step::Looking(question)) else { return };
-                match answer {
-                    Ok(sight) => self.judge(now, id, sight),
+            Input::Looked(id, request_id, response) => {
+                let Some(op) = self.ops.get_mut(&id).filter(|op| op.step == Step::Polling(request_id)) else { return };
+                match response {
+                    Ok(observation) => self.judge(now, id, observation),
                     Err((false, reason)) => self.end(now, id, OperationPhase::Failed(reason)),
                     Err((true, reason)) => {
                         op.refusal = Some(reason);
@@ -218,7 +218,7 @@ impl Operations {
             match op.step {
                 Step::Resting { call: true } => self.call(now, id),
                 // After a timeout, check the resource's state before repeating the call.
-                Step::Resting { call: false } | Step::Calling(_) | Step::Looking(_) => self.look(now, id),
+                Step::Resting { call: false } | Step::Calling(_) | Step::Polling(_) => self.poll_status(now, id),
                 Step::Queued | Step::Ending => {}
             }
         }
@@ -254,7 +254,7 @@ impl Operations {
                 }
             }
             Step::Ending => self.over(id),
-            Step::Calling(_) | Step::Looking(_) | Step::Resting { .. } => {}
+            Step::Calling(_) | Step::Polling(_) | Step::Resting { .. } => {}
         }
     }
 
@@ -264,40 +264,40 @@ impl Operations {
         op.record.phase = OperationPhase::Working;
         op.until = now.mono.plus_ms(self.config.limit_ms);
         if op.restored && op.record.verb == Verb::Provision {
-            self.look(now, id);
+            self.poll_status(now, id);
         } else {
             self.call(now, id);
         }
     }
 
-    fn question(&mut self) -> QuestionId {
-        self.questions = self.questions.wrapping_add(1);
-        QuestionId(self.questions)
+    fn next_request_id(&mut self) -> QuestionId {
+        self.last_request_id = self.last_request_id.wrapping_add(1);
+        QuestionId(self.last_request_id)
     }
 
     fn call(&mut self, now: Now, id: TaskId) {
         if self.is_too_late(now, id) {
             return;
         }
-        let question = self.question();
+        let request_id = self.next_request_id();
         let Some(op) = self.ops.get_mut(&id) else { return };
-        (op.step, op.looks) = (Step::Calling(question), 0);
+        (op.step, op.polls) = (Step::Calling(request_id), 0);
         op.record.calls = op.record.calls.saturating_add(1);
-        self.out.push_back(Action::Call(Box::new(op.record.clone()), question));
+        self.out.push_back(Action::Call(Box::new(op.record.clone()), request_id));
         self.arm(id, now.mono.plus_ms(self.config.lost_ms));
     }
 
-    fn look(&mut self, now: Now, id: TaskId) {
+    fn poll_status(&mut self, now: Now, id: TaskId) {
         if self.ops.get(&id).is_some_and(|op| op.record.verb.is_of_capacity()) {
             return self.call(now, id);
         }
         if self.is_too_late(now, id) {
             return;
         }
-        let question = self.question();
+        let request_id = self.next_request_id();
         let Some(op) = self.ops.get_mut(&id) else { return };
-        op.step = Step::Looking(question);
-        self.out.push_back(Action::Look(Box::new(op.record.clone()), question));
+        op.step = Step::Polling(request_id);
+        self.out.push_back(Action::Look(Box::new(op.record.clone()), request_id));
         self.arm(id, now.mono.plus_ms(self.config.lost_ms));
     }
 
@@ -327,10 +327,10 @@ impl Operations {
     }
 
     /// Compares the observed state with the desired one, then finishes the operation or schedules a retry.
-    fn judge(&mut self, now: Now, id: TaskId, sight: Option<Observation>) {
+    fn judge(&mut self, now: Now, id: TaskId, observation: Option<Observation>) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let verb = op.record.verb;
-        let Some(sight) = sight else {
+        let Some(observation) = observation else {
             let lost = || Reason::new(ReasonCode::RunLost, "no machine has this tag");
             return match verb {
                 Verb::Release => self.end(now, id, OperationPhase::Done),
@@ -338,9 +338,9 @@ impl Operations {
                 _ => self.end(now, id, OperationPhase::Failed(lost())),
             };
         };
-        op.record.sight = Some(sight.clone());
+        op.record.sight = Some(observation.clone());
         let gone = || Reason::new(ReasonCode::RunLost, "the machine was deleted");
-        let reached = match (verb, &sight.state) {
+        let reached = match (verb, &observation.state) {
             (Verb::Release | Verb::Unreserve, ObservedState::Released) => true,
             (Verb::Release, ObservedState::Failed(_)) | (_, ObservedState::Pending) => false,
             (_, ObservedState::Released) => return self.end(now, id, OperationPhase::Failed(gone())),
@@ -351,15 +351,15 @@ impl Operations {
             (Verb::Provision | Verb::Reserve, ObservedState::Ready | ObservedState::Stopped) => true,
             (Verb::Start | Verb::Restart, state) => *state == ObservedState::Ready,
             (Verb::Stop, state) => *state == ObservedState::Stopped,
-            (Verb::Modify(need), _) => sight.has == need,
+            (Verb::Modify(need), _) => observation.has == need,
             (Verb::Release | Verb::Unreserve, _) => false,
         };
         if reached {
             return self.end(now, id, OperationPhase::Done);
         }
-        op.looks += 1;
+        op.polls += 1;
         // A call without effect was lost or undone.
-        let call = op.looks >= POLLS_BEFORE_RETRY && sight.state != ObservedState::Pending;
+        let call = op.polls >= POLLS_BEFORE_RETRY && observation.state != ObservedState::Pending;
         self.rest(now, id, call);
     }
 
@@ -417,7 +417,7 @@ impl Operations {
         if let Some(id) = head {
             // Do not interrupt the wait for a repeated call: frequent hints would postpone the call forever.
             if self.ops.get(&id).is_some_and(|op| op.step == (Step::Resting { call: false })) {
-                self.look(now, id);
+                self.poll_status(now, id);
             }
             return;
         }
@@ -430,7 +430,7 @@ impl Operations {
             let op = self.op(now, record, true);
             let id = op.record.id;
             self.ops.insert(id, op);
-            self.look(now, id);
+            self.poll_status(now, id);
         }
     }
 }

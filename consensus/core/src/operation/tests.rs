@@ -43,9 +43,9 @@ fn operation(n: u8, resource: u8, verb: Verb) -> OperationRecord {
 #[derive(Debug, Clone)]
 struct InFlightCall {
     record: OperationRecord,
-    question: QuestionId,
+    request_id: QuestionId,
     sent_ms: u64,
-    look: bool,
+    is_poll: bool,
 }
 
 struct World {
@@ -56,13 +56,13 @@ struct World {
     writing: Vec<OperationRecord>,
     calls: Vec<InFlightCall>,
     /// Undelivered responses and hints, unordered.
-    news: Vec<Input>,
+    inbox: Vec<Input>,
     platform: BTreeMap<TaskId, Observation>,
     /// Whether the platform forgets released resources, so that their tag makes a new one.
     forgetful: bool,
     made: BTreeMap<TaskId, u32>,
     wanted: Vec<(u8, u8, Verb)>,
-    told: BTreeMap<TaskId, OperationRecord>,
+    notified: BTreeMap<TaskId, OperationRecord>,
 }
 
 impl World {
@@ -74,12 +74,12 @@ impl World {
             disk: BTreeMap::new(),
             writing: Vec::new(),
             calls: Vec::new(),
-            news: Vec::new(),
+            inbox: Vec::new(),
             platform: BTreeMap::new(),
             forgetful,
             made: BTreeMap::new(),
             wanted: Vec::new(),
-            told: BTreeMap::new(),
+            notified: BTreeMap::new(),
         }
     }
 
@@ -91,19 +91,16 @@ impl World {
         while let Some(action) = self.machine.poll_action() {
             match action {
                 Action::Persist(record) => self.writing.push(*record),
-                Action::Call(record, question) => {
-                    assert!(
-                        self.disk.contains_key(&record.id),
-                        "the intent is on disk before the platform hears of it"
-                    );
-                    self.calls.push(InFlightCall { record: *record, question, sent_ms: self.now_ms, look: false });
+                Action::Call(record, request_id) => {
+                    assert!(self.disk.contains_key(&record.id), "the intent is on disk before the platform is called");
+                    self.calls.push(InFlightCall { record: *record, request_id, sent_ms: self.now_ms, is_poll: false });
                 }
-                Action::Look(record, question) => {
-                    self.calls.push(InFlightCall { record: *record, question, sent_ms: self.now_ms, look: true });
+                Action::Look(record, request_id) => {
+                    self.calls.push(InFlightCall { record: *record, request_id, sent_ms: self.now_ms, is_poll: true });
                 }
                 Action::Tell(record) => {
                     assert_eq!(self.disk.get(&record.id).map(|kept| kept.revision), Some(record.revision));
-                    self.told.insert(record.id, *record);
+                    self.notified.insert(record.id, *record);
                 }
                 Action::Refuse(_, reason) => panic!("{reason}"),
             }
@@ -139,14 +136,14 @@ impl World {
                 self.carry_out(call);
             }
         }
-        self.news.retain(|news| matches!(news, Input::Hint(_)));
+        self.inbox.retain(|input| matches!(input, Input::Hint(_)));
         self.machine = machine(self.incarnation << 32);
         self.machine.restore(self.now(), self.disk.values().cloned().collect());
         self.perform();
     }
 
     /// Delivers one in-flight call to the platform, optionally twice. It takes effect unless it has timed out.
-    fn hear(&mut self, which: usize, twice: bool) {
+    fn deliver_call(&mut self, which: usize, twice: bool) {
         if self.calls.is_empty() {
             return;
         }
@@ -163,68 +160,68 @@ impl World {
             return;
         }
         let tag = call.record.resource;
-        if call.look {
+        if call.is_poll {
             let seen = self.platform.get(&tag).cloned();
-            self.news.push(Input::Looked(call.record.id, call.question, Ok(seen)));
+            self.inbox.push(Input::Looked(call.record.id, call.request_id, Ok(seen)));
             return;
         }
-        let gone = |sight: &Observation| sight.state == ObservedState::Released;
-        let tombstone = self.platform.get(&tag).filter(|sight| gone(sight)).cloned();
-        let there = self.platform.get_mut(&tag).filter(|sight| !gone(sight));
-        let answer = match (call.record.verb, there) {
+        let gone = |observation: &Observation| observation.state == ObservedState::Released;
+        let tombstone = self.platform.get(&tag).filter(|observation| gone(observation)).cloned();
+        let there = self.platform.get_mut(&tag).filter(|observation| !gone(observation));
+        let response = match (call.record.verb, there) {
             (verb @ (Verb::Reserve | Verb::Unreserve), _) => {
                 let state = if verb == Verb::Reserve { ObservedState::Ready } else { ObservedState::Released };
                 Ok(Observation { state, has: need(1), handle: String::new(), addresses: Vec::new() })
             }
-            (Verb::Provision, Some(sight)) => Ok(sight.clone()),
-            (Verb::Provision, None) if tombstone.is_some() => Ok(tombstone.expect("looked at a moment ago")),
+            (Verb::Provision, Some(observation)) => Ok(observation.clone()),
+            (Verb::Provision, None) if tombstone.is_some() => Ok(tombstone.expect("checked above")),
             (Verb::Provision, None) => {
                 *self.made.entry(tag).or_default() += 1;
-                let sight = Observation {
+                let observation = Observation {
                     state: ObservedState::Pending,
                     has: need(1),
                     handle: String::new(),
                     addresses: Vec::new(),
                 };
-                self.platform.insert(tag, sight.clone());
-                Ok(sight)
+                self.platform.insert(tag, observation.clone());
+                Ok(observation)
             }
-            (Verb::Release, Some(sight)) => {
-                sight.state = ObservedState::Released;
-                let sight = sight.clone();
+            (Verb::Release, Some(observation)) => {
+                observation.state = ObservedState::Released;
+                let observation = observation.clone();
                 if self.forgetful {
                     self.platform.remove(&tag);
                 }
-                Ok(sight)
+                Ok(observation)
             }
             (Verb::Release, None) | (_, None) => {
                 Err((false, cpi::reason::Reason::new(ReasonCode::RunLost, "no machine has this tag")))
             }
-            (Verb::Modify(has), Some(sight)) => {
-                sight.has = has;
-                Ok(sight.clone())
+            (Verb::Modify(has), Some(observation)) => {
+                observation.has = has;
+                Ok(observation.clone())
             }
-            (Verb::Stop, Some(sight)) => {
-                sight.state = ObservedState::Stopped;
-                Ok(sight.clone())
+            (Verb::Stop, Some(observation)) => {
+                observation.state = ObservedState::Stopped;
+                Ok(observation.clone())
             }
-            (Verb::Start | Verb::Restart, Some(sight)) => {
-                sight.state = ObservedState::Pending;
-                Ok(sight.clone())
+            (Verb::Start | Verb::Restart, Some(observation)) => {
+                observation.state = ObservedState::Pending;
+                Ok(observation.clone())
             }
         };
-        self.news.push(Input::Hint(tag));
-        self.news.push(Input::Called(call.record.id, call.question, answer));
+        self.inbox.push(Input::Hint(tag));
+        self.inbox.push(Input::Called(call.record.id, call.request_id, response));
     }
 
     fn learn(&mut self, which: usize, keep: bool, drop_it: bool) {
-        if self.news.is_empty() {
+        if self.inbox.is_empty() {
             return;
         }
-        let which = which % self.news.len();
-        let news = if keep { self.news[which].clone() } else { self.news.swap_remove(which) };
+        let which = which % self.inbox.len();
+        let input = if keep { self.inbox[which].clone() } else { self.inbox.swap_remove(which) };
         if !drop_it {
-            self.feed(news);
+            self.feed(input);
         }
     }
 
@@ -232,9 +229,11 @@ impl World {
     fn progress(&mut self) {
         let tags: Vec<TaskId> = self.platform.keys().copied().collect();
         for tag in tags {
-            if let Some(sight) = self.platform.get_mut(&tag).filter(|sight| sight.state == ObservedState::Pending) {
-                sight.state = ObservedState::Ready;
-                self.news.push(Input::Hint(tag));
+            if let Some(observation) =
+                self.platform.get_mut(&tag).filter(|observation| observation.state == ObservedState::Pending)
+            {
+                observation.state = ObservedState::Ready;
+                self.inbox.push(Input::Hint(tag));
             }
         }
     }
@@ -250,10 +249,10 @@ impl World {
         for _ in 0..2_000 {
             self.sync();
             while !self.calls.is_empty() {
-                self.hear(0, false);
+                self.deliver_call(0, false);
             }
             self.progress();
-            while !self.news.is_empty() {
+            while !self.inbox.is_empty() {
                 self.learn(0, false, false);
             }
             self.sync();
@@ -262,7 +261,7 @@ impl World {
                 self.platform.iter().filter(|(_, s)| s.state != ObservedState::Released).map(|(tag, _)| *tag).collect();
             there.into_iter().for_each(|tag| self.feed(Input::Hint(tag)));
             self.sync();
-            if self.machine.open().count() == 0 && self.calls.is_empty() && self.news.is_empty() {
+            if self.machine.open().count() == 0 && self.calls.is_empty() && self.inbox.is_empty() {
                 return;
             }
             self.wait(LOST_MS / 4);
@@ -276,21 +275,21 @@ impl World {
         for (n, _, verb) in &self.wanted {
             let record = &self.disk[&id(*n)];
             assert!(record.phase.is_over(), "{verb:?}: {:?}", record.phase);
-            assert_eq!(self.told[&id(*n)], *record);
+            assert_eq!(self.notified[&id(*n)], *record);
         }
         for tag in self.made.keys() {
             let last = self.wanted.iter().rev().find(|(_, resource, _)| id(*resource) == *tag).expect("it was wanted");
             let released = self.wanted.iter().any(|(_, r, verb)| id(*r) == *tag && *verb == Verb::Release);
-            let sight = self.platform.get(tag).filter(|sight| sight.state != ObservedState::Released);
-            assert_eq!(sight.is_none(), released, "{last:?}: {sight:?}");
+            let observation = self.platform.get(tag).filter(|observation| observation.state != ObservedState::Released);
+            assert_eq!(observation.is_none(), released, "{last:?}: {observation:?}");
             if !self.forgetful {
                 assert_eq!(self.made[tag], 1, "nothing is made twice");
             }
-            let Some(sight) = sight else { continue };
+            let Some(observation) = observation else { continue };
             match last.2 {
-                Verb::Provision | Verb::Start | Verb::Restart => assert_eq!(sight.state, ObservedState::Ready),
-                Verb::Stop => assert_eq!(sight.state, ObservedState::Stopped),
-                Verb::Modify(has) => assert_eq!(sight.has, has),
+                Verb::Provision | Verb::Start | Verb::Restart => assert_eq!(observation.state, ObservedState::Ready),
+                Verb::Stop => assert_eq!(observation.state, ObservedState::Stopped),
+                Verb::Modify(has) => assert_eq!(observation.has, has),
                 // Reservations create no machines.
                 Verb::Release | Verb::Reserve | Verb::Unreserve => {}
             }
@@ -307,7 +306,7 @@ fn machine(seed: u64) -> Operations {
 #[derive(Debug, Clone)]
 enum Turn {
     Begin(u8, u8),
-    Hear(usize, bool),
+    Deliver(usize, bool),
     LoseCall(usize),
     Learn(usize, bool, bool),
     Sync,
@@ -319,7 +318,7 @@ enum Turn {
 fn turn() -> impl Strategy<Value = Turn> {
     prop_oneof![
         2 => (0..3_u8, 0..6_u8).prop_map(|(resource, verb)| Turn::Begin(resource, verb)),
-        6 => (any::<usize>(), prop::bool::weighted(0.2)).prop_map(|(which, keep)| Turn::Hear(which, keep)),
+        6 => (any::<usize>(), prop::bool::weighted(0.2)).prop_map(|(which, keep)| Turn::Deliver(which, keep)),
         1 => any::<usize>().prop_map(Turn::LoseCall),
         6 => (any::<usize>(), prop::bool::weighted(0.2), prop::bool::weighted(0.2))
             .prop_map(|(which, keep, lose)| Turn::Learn(which, keep, lose)),
@@ -352,7 +351,7 @@ fn play(forgetful: bool, turns: Vec<Turn>) {
                 world.begin(next, resource, verb);
                 next += 1;
             }
-            Turn::Hear(which, keep) => world.hear(which, keep),
+            Turn::Deliver(which, keep) => world.deliver_call(which, keep),
             Turn::LoseCall(which) => {
                 if !world.calls.is_empty() {
                     let which = which % world.calls.len();
@@ -390,12 +389,12 @@ fn a_permanent_error_fails_the_operation_and_a_transient_one_does_not() {
     world.begin(1, 0, Verb::Provision);
     let call = world.calls.pop().expect("it is called");
     let passing = (true, cpi::reason::Reason::new(ReasonCode::NoCapacityNow, "full"));
-    world.feed(Input::Called(call.record.id, call.question, Err(passing)));
+    world.feed(Input::Called(call.record.id, call.request_id, Err(passing)));
     world.wait(100);
     // The machine may have been created despite the error.
-    assert!(world.calls.pop().is_some_and(|call| call.look));
+    assert!(world.calls.pop().is_some_and(|call| call.is_poll));
     let stale = (false, cpi::reason::Reason::new(ReasonCode::ShapeTooLarge, "an answer to an older question"));
-    world.feed(Input::Called(call.record.id, call.question, Err(stale)));
+    world.feed(Input::Called(call.record.id, call.request_id, Err(stale)));
     assert_eq!(world.machine.open().count(), 1);
     world.come_to_rest();
     world.check();
@@ -404,9 +403,9 @@ fn a_permanent_error_fails_the_operation_and_a_transient_one_does_not() {
     world.begin(1, 0, Verb::Provision);
     let call = world.calls.pop().expect("it is called");
     let fatal = cpi::reason::Reason::new(ReasonCode::ShapeTooLarge, "no");
-    world.feed(Input::Called(call.record.id, call.question, Err((false, fatal.clone()))));
+    world.feed(Input::Called(call.record.id, call.request_id, Err((false, fatal.clone()))));
     world.sync();
-    assert_eq!(world.told[&id(1)].phase, OperationPhase::Failed(fatal));
+    assert_eq!(world.notified[&id(1)].phase, OperationPhase::Failed(fatal));
 }
 
 #[test]
@@ -415,10 +414,10 @@ fn a_lost_reservation_call_is_repeated_without_a_lookup() {
     world.begin(1, 0, Verb::Reserve);
     world.calls.clear();
     world.wait(LOST_MS);
-    assert!(matches!(&world.calls[..], [call] if !call.look));
+    assert!(matches!(&world.calls[..], [call] if !call.is_poll));
     world.calls.clear();
     world.crash();
-    assert!(matches!(&world.calls[..], [call] if !call.look), "also after a restart");
+    assert!(matches!(&world.calls[..], [call] if !call.is_poll), "also after a restart");
     world.begin(2, 0, Verb::Unreserve);
     assert_eq!(world.calls.len(), 1, "it waits for the first one's end");
     world.come_to_rest();
@@ -434,7 +433,7 @@ fn a_reservation_fails_immediately_without_capacity() {
         world.begin(1, 0, verb);
         let call = world.calls.pop().expect("it is called");
         let full = cpi::reason::Reason::new(ReasonCode::NoCapacityNow, "full");
-        world.feed(Input::Called(call.record.id, call.question, Err((true, full))));
+        world.feed(Input::Called(call.record.id, call.request_id, Err((true, full))));
         world.sync();
         assert_eq!(world.disk[&id(1)].phase.is_over(), over, "{verb:?}");
     }

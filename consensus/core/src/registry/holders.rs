@@ -43,9 +43,9 @@ pub(super) fn without_consent(kv: &dyn KvRead, codes: &[String], consenting: &BT
     missing.collect()
 }
 
-/// The codes that `motion` would grant, and to which none of their holders among `voters` has agreed.
-pub(super) fn missing_for(kv: &dyn KvRead, motion: &Proposal, voters: &BTreeSet<MemberId>) -> Vec<CodeHolders> {
-    let Proposal::Enterprises { member, enterprises, .. } = motion else { return Vec::new() };
+/// The codes that `proposal` would grant, and to which none of their holders among `voters` has agreed.
+pub(super) fn missing_for(kv: &dyn KvRead, proposal: &Proposal, voters: &BTreeSet<MemberId>) -> Vec<CodeHolders> {
+    let Proposal::Enterprises { member, enterprises, .. } = proposal else { return Vec::new() };
     // A member needs no consent for a code that it holds itself.
     without_consent(kv, enterprises, &voters.iter().chain([member]).copied().collect())
 }

@@ -184,7 +184,7 @@ impl Sums {
             let before: u64 = read(kv, &counter(prefix)).unwrap_or(0);
             self.0.insert(prefix.to_owned(), Pool { before, now: before, cpi: cpi.clone() });
         }
-        self.0.get_mut(prefix).expect("it is there by now")
+        self.0.get_mut(prefix).expect("the row was inserted above")
     }
 
     /// Writes the changed counters, index entries and statistics.
@@ -219,7 +219,7 @@ impl Sums {
 
 fn read<T: serde::de::DeserializeOwned>(kv: &dyn KvWrite, key: &[u8]) -> Option<T> {
     let bytes = kv.get(key)?;
-    Some(codec::decode(keys::ROW_VERSION, &bytes, codec::FRAME_BYTES_MAX).expect("this replica wrote it"))
+    Some(codec::decode(keys::ROW_VERSION, &bytes, codec::FRAME_BYTES_MAX).expect("this replica wrote the row"))
 }
 
 /// Adds an identifier to the indexes and statistics. One that cannot be decoded is indexed only by its text.

@@ -124,8 +124,8 @@ impl Vote {
     }
 }
 
-fn version_of(motion: &Proposal) -> u8 {
-    match motion {
+fn version_of(proposal: &Proposal) -> u8 {
+    match proposal {
         Proposal::Standing { .. } | Proposal::Policy { .. } => VERSION,
         Proposal::Recover { .. } => RECOVER_VERSION,
         Proposal::Enterprises { .. } => ENTERPRISES_VERSION,
@@ -228,22 +228,22 @@ pub(super) fn active_signer(kv: &dyn KvRead, summary: &Summary, key: &[u8; 32]) 
 pub(super) fn tally<'a>(
     kv: &dyn KvRead,
     summary: &Summary,
-    motion: &Proposal,
+    proposal: &Proposal,
     voters: impl Iterator<Item = &'a [u8; 32]>,
 ) -> Tally {
     let policy: FederationPolicy = load(kv, keys::POLICY).unwrap_or_default();
     let mut by: BTreeSet<MemberId> =
         voters.filter_map(|key| active_signer(kv, summary, key)).map(|record| record.member).collect();
     let mut electors = summary.active_members;
-    if let Proposal::Standing { member, standing, .. } = motion {
-        if by.contains(member) && *standing != Standing::Active {
+    if let Proposal::Standing { member, standing: status, .. } = proposal {
+        if by.contains(member) && *status != Standing::Active {
             return Tally { by: BTreeSet::from([*member]), need: 1 };
         }
         by.remove(member);
         let about: Option<MemberRecord> = load(kv, &keys::member(*member));
         electors -= u64::from(about.is_some_and(|record| record.standing == Standing::Active));
     }
-    if let Proposal::Enterprises { member, .. } | Proposal::Location { member, .. } = motion
+    if let Proposal::Enterprises { member, .. } | Proposal::Location { member, .. } = proposal
         && electors > 1
     {
         // A member cannot vote on its own enterprise codes or location, unless it is the only active member.

@@ -41,7 +41,11 @@ fn newer_identifiers_are_refused_before_ring_version_2() {
     assert!(matches!(early, Response::Refused(Refusal::Invalid { .. })), "{early:?}");
     let ItemOutcome::Refused(refusal) = world.register(&founder, &text) else { panic!("taken") };
     let words = Cpi::parse(&text).unwrap_err().to_string();
-    assert_eq!(refusal, Refusal::Invalid { field: "text".to_owned(), expected: words }, "as the first release says it");
+    assert_eq!(
+        refusal,
+        Refusal::Invalid { field: "text".to_owned(), expected: words },
+        "the wording of the first release"
+    );
 }
 
 #[test]

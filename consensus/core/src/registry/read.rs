@@ -172,13 +172,13 @@ impl RegistryReader {
         self.members().into_iter().filter(|member| member.standing != Standing::Expelled).collect()
     }
 
-    /// Counts the votes of the signing keys `voters` for `motion`; `None` before the genesis.
+    /// Counts the votes of the signing keys `voters` for `proposal`; `None` before the genesis.
     ///
     /// Like [`Self::admission_tally`], it requires the votes of code holders in every ring version, so that this node
     /// submits no decision without them even while older replicas would accept it.
-    pub fn tally<'a>(&self, motion: &Proposal, voters: impl Iterator<Item = &'a [u8; 32]>) -> Option<Tally> {
-        let tally = motion::tally(&*self.kv, &self.summary()?, motion, voters);
-        let missing = self.missing_holders(motion, &tally.by);
+    pub fn tally<'a>(&self, proposal: &Proposal, voters: impl Iterator<Item = &'a [u8; 32]>) -> Option<Tally> {
+        let tally = motion::tally(&*self.kv, &self.summary()?, proposal, voters);
+        let missing = self.missing_holders(proposal, &tally.by);
         Some(holders::require(tally, &missing))
     }
 
@@ -197,9 +197,9 @@ impl RegistryReader {
         Some(holders::require(Tally { by, need }, &missing))
     }
 
-    /// The codes that `motion` would grant, and of whose holders none is among `voters`.
-    pub fn missing_holders(&self, motion: &Proposal, voters: &BTreeSet<MemberId>) -> Vec<CodeHolders> {
-        holders::missing_for(&*self.kv, motion, voters)
+    /// The codes that `proposal` would grant, and of whose holders none is among `voters`.
+    pub fn missing_holders(&self, proposal: &Proposal, voters: &BTreeSet<MemberId>) -> Vec<CodeHolders> {
+        holders::missing_for(&*self.kv, proposal, voters)
     }
 
     /// The codes among `codes` that have holders, none of which is in `consenting`.
@@ -240,7 +240,7 @@ impl RegistryReader {
         self.kv.scan(&from, &prefix_end(&from), &mut |_, value| {
             revisions.push(
                 crate::codec::decode(keys::ROW_VERSION, value, crate::codec::FRAME_BYTES_MAX)
-                    .expect("this replica wrote it"),
+                    .expect("this replica wrote the row"),
             );
             true
         });
@@ -260,7 +260,7 @@ impl RegistryReader {
         let mut page = Page { items: Vec::new(), next: None, scanned: 0 };
         let after = query.after.as_deref();
         let prefix = query.prefix.as_deref().map(normal_prefix);
-        let mut look = |place: Vec<u8>, record: Option<IdentifierRecord>| {
+        let mut visit = |place: Vec<u8>, record: Option<IdentifierRecord>| {
             page.scanned += 1;
             if let Some(record) = record
                 && self.matches(query, prefix.as_deref(), dictionary, &record)
@@ -282,11 +282,11 @@ impl RegistryReader {
             match range.of {
                 RangeKind::Records => self.kv.scan(&from, &range.until, &mut |place, value| {
                     let record = crate::codec::decode(keys::ROW_VERSION, value, crate::codec::FRAME_BYTES_MAX).ok();
-                    go_on = look(place.to_vec(), record);
+                    go_on = visit(place.to_vec(), record);
                     go_on
                 }),
                 RangeKind::Texts => self.kv.scan(&from, &range.until, &mut |place, _| {
-                    go_on = look(place.to_vec(), by_key(place));
+                    go_on = visit(place.to_vec(), by_key(place));
                     go_on
                 }),
                 RangeKind::Pools => {
@@ -301,7 +301,7 @@ impl RegistryReader {
                             let from = if text >= from.as_slice() { [text, &[0]].concat() } else { from };
                             if go_on {
                                 self.kv.scan(&from, &until, &mut |place, _| {
-                                    go_on = look([pool, &[0], place].concat(), by_key(place));
+                                    go_on = visit([pool, &[0], place].concat(), by_key(place));
                                     go_on
                                 });
                             }
@@ -390,7 +390,7 @@ impl RegistryReader {
             groups.push(Statistic {
                 value: String::from_utf8_lossy(&key[from.len()..]).into_owned(),
                 totals: crate::codec::decode(keys::ROW_VERSION, value, crate::codec::FRAME_BYTES_MAX)
-                    .expect("this replica wrote it"),
+                    .expect("this replica wrote the row"),
             });
             true
         });
@@ -407,7 +407,7 @@ impl RegistryReader {
         let mut releases = Vec::new();
         self.kv.scan(&[keys::RELEASES], &[keys::RELEASES + 1], &mut |key, value| {
             let stored: (u32, [u8; 32], Timestamp) =
-                crate::codec::decode(keys::ROW_VERSION, value, 256).expect("this replica wrote it");
+                crate::codec::decode(keys::ROW_VERSION, value, 256).expect("this replica wrote the row");
             let number = key[1..].try_into().map_or(0, u32::from_be_bytes);
             releases.push((number, stored.1, stored.2));
             true

@@ -9,14 +9,14 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Reads and decodes the value of `key`.
 pub(super) fn load<T: DeserializeOwned>(kv: &dyn KvRead, key: &[u8]) -> Option<T> {
     let bytes = kv.get(key)?;
-    Some(codec::decode(keys::ROW_VERSION, &bytes, codec::FRAME_BYTES_MAX).expect("this replica wrote it"))
+    Some(codec::decode(keys::ROW_VERSION, &bytes, codec::FRAME_BYTES_MAX).expect("this replica wrote the row"))
 }
 
 /// All rows of a table, by key.
 pub(super) fn rows<T: DeserializeOwned>(kv: &dyn KvRead, table: u8) -> Vec<T> {
     let mut rows = Vec::new();
     kv.scan(&[table], &[table + 1], &mut |_, value| {
-        rows.push(codec::decode(keys::ROW_VERSION, value, codec::FRAME_BYTES_MAX).expect("this replica wrote it"));
+        rows.push(codec::decode(keys::ROW_VERSION, value, codec::FRAME_BYTES_MAX).expect("this replica wrote the row"));
         true
     });
     rows

@@ -135,15 +135,15 @@ impl World {
     }
 
     /// A vote signed with `key`, valid for an hour.
-    pub fn vote(&self, key: &SigningKey, motion: &Proposal) -> Vec<u8> {
+    pub fn vote(&self, key: &SigningKey, proposal: &Proposal) -> Vec<u8> {
         let vote =
-            Vote { motion: motion.clone(), reason: "because".to_owned(), until: Timestamp(self.time + 3_600_000) };
+            Vote { motion: proposal.clone(), reason: "because".to_owned(), until: Timestamp(self.time + 3_600_000) };
         Envelope::seal(StatementKind::Vote, self.federation, key, 0, vote.to_bytes()).to_bytes()
     }
 
-    /// The founder submits `motion` with these members' votes.
-    pub fn decide(&mut self, voters: &[&SigningKey], motion: &Proposal) -> Response {
-        let votes = voters.iter().map(|key| self.vote(key, motion)).collect();
+    /// The founder submits `proposal` with these members' votes.
+    pub fn decide(&mut self, voters: &[&SigningKey], proposal: &Proposal) -> Response {
+        let votes = voters.iter().map(|key| self.vote(key, proposal)).collect();
         let founder = self.founder.clone();
         self.command(&founder, &Command::Decide { votes })
     }
@@ -153,6 +153,6 @@ impl World {
     }
 }
 
-fn standing(member: u64, changes: u64, standing: Standing) -> Proposal {
-    Proposal::Standing { member: MemberId(member), changes, standing }
+fn status_proposal(member: u64, changes: u64, status: Standing) -> Proposal {
+    Proposal::Standing { member: MemberId(member), changes, standing: status }
 }

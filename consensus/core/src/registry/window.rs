@@ -30,7 +30,7 @@ pub(super) struct Window {
 const WORDS: usize = (WINDOW / 64) as usize;
 
 impl Window {
-    pub fn look(&self, sequence: u64) -> SequenceStatus {
+    pub fn status_of(&self, sequence: u64) -> SequenceStatus {
         if self.used.is_empty() || sequence > self.highest {
             return SequenceStatus::New;
         }
@@ -94,7 +94,7 @@ mod tests {
                 let highest = used.last().copied().unwrap_or(sequence);
                 let expected = if used.contains(&sequence) && highest - sequence < WINDOW { SequenceStatus::Before }
                     else if sequence + WINDOW <= highest { SequenceStatus::TooOld } else { SequenceStatus::New };
-                prop_assert_eq!(window.look(sequence), expected);
+                prop_assert_eq!(window.status_of(sequence), expected);
                 if expected == SequenceStatus::New {
                     window.take(sequence);
                     used.insert(sequence);

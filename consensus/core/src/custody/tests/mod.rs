@@ -3,11 +3,11 @@
 mod disk;
 mod laws;
 mod origin;
+mod outsiders;
 mod performing;
 mod rights;
+mod scenarios;
 mod seeds;
-mod stories;
-mod strangers;
 
 use super::{Binding, Custodian, CustodyConfig, CustodyRecord, Durability, EndMark, Input, Message};
 use crate::negotiation::{ChipNeed, Need, PersistId, Record, RunOutcome, Target, TaskRecord, VariantNeed};
@@ -63,7 +63,7 @@ fn outcome(fence: Fence) -> EndMark {
 /// A node: the state machine, its disk, and a stand-in for the origin role that makes the steps.
 struct Node {
     machine: Option<Custodian>,
-    life: u64,
+    incarnation: u64,
     disk: Disk,
     /// The disk including unsynced writes.
     cache: Disk,
@@ -76,9 +76,9 @@ struct Node {
 
 enum Event {
     Deliver { from: usize, to: usize, message: Box<Message> },
-    Wake { node: usize, life: u64 },
-    Persisted { node: usize, life: u64, id: PersistId, records: Vec<Record> },
-    Stored { node: usize, life: u64, task: TaskId, revision: u64, records: Vec<Record> },
+    Wake { node: usize, incarnation: u64 },
+    Persisted { node: usize, incarnation: u64, id: PersistId, records: Vec<Record> },
+    Stored { node: usize, incarnation: u64, task: TaskId, revision: u64, records: Vec<Record> },
 }
 
 /// The nodes and the network between them.
@@ -128,7 +128,7 @@ impl Net {
         for _ in 0..nodes {
             net.nodes.push(Node {
                 machine: None,
-                life: 0,
+                incarnation: 0,
                 disk: Disk::default(),
                 cache: Disk::default(),
                 synced_at_ms: 0,
@@ -160,7 +160,7 @@ impl Net {
     fn start(&mut self, index: usize) {
         let (seed, now) = (self.rng.next_u64(), self.now());
         let node = &mut self.nodes[index];
-        node.life += 1;
+        node.incarnation += 1;
         node.synced = PersistId(0);
         node.cache = node.disk.clone();
         node.held.clear();
@@ -225,13 +225,14 @@ impl Net {
     fn step(&mut self) -> bool {
         let Some(((ms, _), event)) = self.queue.pop_first() else { return false };
         self.now_ms = ms;
-        let alive =
-            |net: &Self, node: usize, life: u64| net.nodes[node].machine.is_some() && net.nodes[node].life == life;
+        let alive = |net: &Self, node: usize, incarnation: u64| {
+            net.nodes[node].machine.is_some() && net.nodes[node].incarnation == incarnation
+        };
         match event {
             Event::Deliver { from, to, message } => {
                 self.feed(to, Input::Message { from: Self::member(from), message: *message });
             }
-            Event::Wake { node, life } if alive(self, node, life) => {
+            Event::Wake { node, incarnation } if alive(self, node, incarnation) => {
                 let now = self.now();
                 let machine = self.nodes[node].machine.as_mut().expect("it is alive");
                 if machine.poll_timeout().is_some_and(|at| at <= now.mono) {
@@ -239,7 +240,7 @@ impl Net {
                     self.perform(node);
                 }
             }
-            Event::Persisted { node, life, id, records } if alive(self, node, life) => {
+            Event::Persisted { node, incarnation, id, records } if alive(self, node, incarnation) => {
                 self.onto_disk(node, &records);
                 self.nodes[node].synced = id;
                 self.feed(node, Input::Persisted { up_to: id });
@@ -248,7 +249,7 @@ impl Net {
                     self.transmit(node, to, message);
                 }
             }
-            Event::Stored { node, life, task, revision, records } if alive(self, node, life) => {
+            Event::Stored { node, incarnation, task, revision, records } if alive(self, node, incarnation) => {
                 self.onto_disk(node, &records);
                 self.feed(node, Input::Stored { task, revision });
             }

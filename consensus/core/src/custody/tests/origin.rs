@@ -21,9 +21,9 @@ impl Net {
         let mut records = vec![Record::Custody(Arc::new(record.clone()))];
         records.extend(task.clone().map(|t| Record::Task(Arc::new(t))));
         self.nodes[index].cache.apply(&records);
-        let (at, life) = (self.sync_at(index), self.nodes[index].life);
+        let (at, incarnation) = (self.sync_at(index), self.nodes[index].incarnation);
         let (id, revision) = (record.task, record.revision);
-        self.at(at, Event::Stored { node: index, life, task: id, revision, records });
+        self.at(at, Event::Stored { node: index, incarnation, task: id, revision, records });
         let step = Input::Step { record: Arc::new(record), task: task.map(Arc::new), events: Vec::new() };
         self.feed(index, step);
     }

@@ -17,8 +17,8 @@ impl Net {
             match action {
                 Action::Persist { id, records } => {
                     self.nodes[index].cache.apply(&records);
-                    let (at, life) = (self.sync_at(index), self.nodes[index].life);
-                    self.at(at, Event::Persisted { node: index, life, id, records });
+                    let (at, incarnation) = (self.sync_at(index), self.nodes[index].incarnation);
+                    self.at(at, Event::Persisted { node: index, incarnation, id, records });
                 }
                 Action::Send { to, message, after } => {
                     let node = &mut self.nodes[index];
@@ -80,8 +80,8 @@ impl Net {
             }
         }
         if let Some(at) = self.nodes[index].machine.as_ref().and_then(Custodian::poll_timeout) {
-            let life = self.nodes[index].life;
-            self.at(at.0.max(self.now_ms), Event::Wake { node: index, life });
+            let incarnation = self.nodes[index].incarnation;
+            self.at(at.0.max(self.now_ms), Event::Wake { node: index, incarnation });
         }
     }
 

@@ -75,12 +75,12 @@ fn live(seed: u64) -> (Net, ContentDigest) {
             net.violations.push(format!("the acknowledged task {task} never ended"));
         }
     }
-    let mut told = Vec::new();
+    let mut transcript = Vec::new();
     for ((task, (epoch, revision)), record) in &net.states {
-        told.extend_from_slice(format!("{task} {epoch:?} {revision} {}\n", record.fence).as_bytes());
+        transcript.extend_from_slice(format!("{task} {epoch:?} {revision} {}\n", record.fence).as_bytes());
     }
-    told.extend_from_slice(&net.sent.to_be_bytes());
-    (net, ContentDigest::of(&told))
+    transcript.extend_from_slice(&net.sent.to_be_bytes());
+    (net, ContentDigest::of(&transcript))
 }
 
 /// Whether any node has stored the task as closed.

@@ -30,9 +30,9 @@ impl ServerFree {
     /// An empty server.
     pub fn empty(server: &Quantity) -> Self {
         let chips = server.chip_milli.div_ceil(u64::from(WHOLE));
-        let told_apart = if chips <= CHIPS_MAX { chips } else { 0 };
+        let tracked = if chips <= CHIPS_MAX { chips } else { 0 };
         let of = |chip: u64| (server.chip_milli - chip * u64::from(WHOLE)).min(u64::from(WHOLE)) as u16;
-        Self { sum: *server, chips: (0..told_apart).map(of).collect() }
+        Self { sum: *server, chips: (0..tracked).map(of).collect() }
     }
 
     /// A copy with the chips sorted in descending order, so servers that differ only in chip numbering compare equal.

@@ -60,7 +60,7 @@ impl<'de> Deserialize<'de> for Seats {
 }
 
 fn slots(first: Slot, others: &[Seat]) -> impl Iterator<Item = Slot> {
-    let other = move |seat: &Seat| Slot { server: seat.server, chips: seat.chips, ..first };
+    let other = move |rank: &Seat| Slot { server: rank.server, chips: rank.chips, ..first };
     std::iter::once(first).chain(others.iter().map(other))
 }
 
@@ -125,7 +125,7 @@ mod tests {
             let several = Seats { chips, others: vec![Seat { server: 300, chips }, Seat { server: 2, chips }] };
             let bytes = encode(1, &several).unwrap();
             assert_eq!(decode::<Seats>(1, &bytes, FRAME_BYTES_MAX).unwrap(), several);
-            assert!(decode::<ChipSet>(1, &bytes, FRAME_BYTES_MAX).is_err(), "an older release says that it cannot");
+            assert!(decode::<ChipSet>(1, &bytes, FRAME_BYTES_MAX).is_err(), "an older release refuses it");
         }
         let without = encode(1, &(5_u64, 2_u32, None::<u8>, Vec::<Seat>::new())).unwrap();
         assert!(decode::<Seats>(1, &without, FRAME_BYTES_MAX).is_err());

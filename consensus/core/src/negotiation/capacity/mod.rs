@@ -170,8 +170,8 @@ impl CapacityTable {
     /// Allocates `need` at a given slot, as after a restart. Returns false if it does not fit or the server does not
     /// exist.
     pub fn take_at(&mut self, slot: Slot, need: &Quantity) -> bool {
-        let book = self.pools.get_mut(slot.pool as usize).and_then(|p| p.classes.get_mut(slot.class as usize));
-        book.is_some_and(|book| book.take(slot.server, need, slot.chips))
+        let table = self.pools.get_mut(slot.pool as usize).and_then(|p| p.classes.get_mut(slot.class as usize));
+        table.is_some_and(|table| table.take(slot.server, need, slot.chips))
     }
 
     /// Accounts for other users' usage of a server on a shared platform. Allocates `left` on `server` or, if Causeway's
@@ -200,15 +200,15 @@ impl CapacityTable {
             let slot = if part == Quantity::default() { None } else { self.take(pool, class, &part) };
             let Some(slot) = slot else { return taken };
             taken.push((slot, part));
-            *left = left.checked_sub(&part).expect("it is a part of what is left");
+            *left = left.checked_sub(&part).expect("the part does not exceed the remainder");
         }
     }
 
     /// Releases an allocation at `slot`.
     pub fn give_back(&mut self, slot: Slot, quantity: &Quantity) {
-        let book = self.pools.get_mut(slot.pool as usize).and_then(|p| p.classes.get_mut(slot.class as usize));
-        if let Some(book) = book {
-            book.give_back(slot.server, quantity, slot.chips);
+        let table = self.pools.get_mut(slot.pool as usize).and_then(|p| p.classes.get_mut(slot.class as usize));
+        if let Some(table) = table {
+            table.give_back(slot.server, quantity, slot.chips);
         }
     }
 

@@ -75,7 +75,7 @@ impl Origin {
         task.unwritten.push(Record::Stay(Box::new(stay)));
         let target = Some(accepted.target.clone());
         let detail = format!("lease {}, {} ms after the first ask", accepted.lease, took_ms);
-        task.tell(
+        task.record_event(
             now,
             Actor::Provider(from),
             EventKind::Accepted,
@@ -86,7 +86,7 @@ impl Origin {
             detail,
         );
         let me = self.me;
-        task.tell(
+        task.record_event(
             now,
             Actor::Origin(me),
             EventKind::Bound,
@@ -131,12 +131,12 @@ impl Origin {
         if from != self.me {
             self.stats.placed_elsewhere += 1;
         }
-        self.let_go(id, &round, Some(from), out);
+        self.release_round(id, &round, Some(from), out);
         self.rearm(id);
     }
 
     /// Sends a release to every region of the round that may have reserved capacity, except `but`.
-    pub(crate) fn let_go(&mut self, id: TaskId, round: &Round, but: Option<MemberId>, out: &mut Outbox) {
+    pub(crate) fn release_round(&mut self, id: TaskId, round: &Round, but: Option<MemberId>, out: &mut Outbox) {
         for member in round.entangled(but) {
             if Some(member) != but {
                 out.send(member, Message::Release(Attempt { task: id, fence: round.fence }));

@@ -142,7 +142,7 @@ impl Origin {
             let Some((claims, region)) = self.claims.by_place.get(place).zip(self.directory.get_mut(place.0)) else {
                 continue;
             };
-            let room = class_at(region, &place.1).map(|(class, _)| class.largest_fit).unwrap_or_default();
+            let largest_fit = class_at(region, &place.1).map(|(class, _)| class.largest_fit).unwrap_or_default();
             let mut reserved = Quantity::default();
             for claim in claims.values().filter(is_ahead) {
                 let age_ms = if claim.grows { now.since_ms(claim.since) } else { 0 };
@@ -151,7 +151,7 @@ impl Origin {
                     if project == rank.2 { 1 } else { self.waiting.len_of(project) + self.ready.len_of(project) };
                 let tasks = u32::try_from(backlog / claim.regions).unwrap_or(u32::MAX);
                 reserved = most(&reserved, &reservation(&claim.size, tasks, age_ms));
-                woken.extend(room.fits(&claim.size).then_some(claim.rank));
+                woken.extend(largest_fit.fits(&claim.size).then_some(claim.rank));
             }
             if reserved != Quantity::default() {
                 before.entry(place.0).or_insert_with(|| region.digest.clone());

@@ -36,7 +36,7 @@ impl Origin {
         let state = task.state;
         let (principal, member) = split_requester(&principal);
         let actor = Actor::Principal(principal.to_owned());
-        task.tell(
+        task.record_event(
             now,
             actor,
             EventKind::CancelRequested,
@@ -114,7 +114,7 @@ impl Origin {
             _ => binding.map(|b| (b.provider, Attempt { task: id, fence: b.fence })),
         };
         let actor = Actor::Origin(self.me);
-        task.tell(now, actor, EventKind::Ended, state, end.reason.clone(), member, target, String::new());
+        task.record_event(now, actor, EventKind::Ended, state, end.reason.clone(), member, target, String::new());
         task.custody.closed = true;
         let persist = out.persist(task.take_records());
         if let Some((to, attempt)) = ack {
@@ -148,7 +148,7 @@ impl Origin {
                 self.placing -= 1;
                 task.counts_at(None, &mut self.directory);
                 task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
-                self.let_go(id, &round, None, out);
+                self.release_round(id, &round, None, out);
             }
             Phase::Binding(bound, _) | Phase::Bound(bound) | Phase::Collecting(bound, _) => {
                 self.unbind(id, &bound);

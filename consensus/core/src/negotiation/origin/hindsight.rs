@@ -54,7 +54,7 @@ pub struct WaitCalibrator {
 impl WaitCalibrator {
     /// Records a region's estimate that `task` starts `low_ms` to `high_ms` after `now`. Returns the calibrated
     /// interval.
-    pub fn tell(&mut self, now: Monotonic, task: TaskId, low_ms: u64, high_ms: u64) -> (u64, u64) {
+    pub fn record_estimate(&mut self, now: Monotonic, task: TaskId, low_ms: u64, high_ms: u64) -> (u64, u64) {
         let corrected = self.corrected(now, low_ms, high_ms);
         if high_ms >= ESTIMATE_MS_MIN && self.waiting.len() < WAITING_MAX {
             self.waiting.entry(task).or_insert(FirstEstimate { at: now, middle_ms: middle(low_ms, high_ms) });
@@ -72,16 +72,16 @@ impl WaitCalibrator {
         self.learn(now, task, true);
     }
 
-    fn learn(&mut self, now: Monotonic, task: TaskId, in_vain: bool) {
-        let Some(told) = self.waiting.remove(&task) else { return };
+    fn learn(&mut self, now: Monotonic, task: TaskId, gave_up: bool) {
+        let Some(estimate) = self.waiting.remove(&task) else { return };
         if self.outcomes.len() == OUTCOMES_MAX {
             self.outcomes.pop_front();
         }
-        self.outcomes.push_back((told.waited_permille(now), in_vain));
+        self.outcomes.push_back((estimate.waited_permille(now), gave_up));
     }
 
     fn corrected(&self, now: Monotonic, low_ms: u64, high_ms: u64) -> (u64, u64) {
-        if self.outcomes.iter().filter(|(_, in_vain)| !in_vain).count() < OUTCOMES_MIN {
+        if self.outcomes.iter().filter(|(_, gave_up)| !gave_up).count() < OUTCOMES_MIN {
             return (low_ms, high_ms.max(low_ms));
         }
         let at = |permille: u64| {
@@ -95,7 +95,7 @@ impl WaitCalibrator {
     /// The interval that contains most waits, in permille of the estimate.
     fn most(&self, now: Monotonic) -> (u64, u64) {
         // The flag marks censored waits, which sort after completed waits of the same length.
-        let waiting = self.waiting.values().map(|told| (told.waited_permille(now), true));
+        let waiting = self.waiting.values().map(|estimate| (estimate.waited_permille(now), true));
         let mut waits: Vec<(u64, bool)> = self.outcomes.iter().copied().chain(waiting).collect();
         waits.sort_unstable();
         let (mut low, mut longer_ppm) = (None, ALL_PPM);
@@ -124,8 +124,8 @@ mod tests {
     }
 
     /// Records a task estimated at `told_ms` at time 0 that starts after `waited_ms`.
-    fn outcome(hindsight: &mut WaitCalibrator, told_ms: u64, waited_ms: u64) {
-        hindsight.tell(Monotonic(0), task(0), told_ms, told_ms);
+    fn outcome(hindsight: &mut WaitCalibrator, estimate_ms: u64, waited_ms: u64) {
+        hindsight.record_estimate(Monotonic(0), task(0), estimate_ms, estimate_ms);
         hindsight.placed(Monotonic(waited_ms), task(0));
     }
 
@@ -135,18 +135,18 @@ mod tests {
         for _ in 1..OUTCOMES_MIN {
             outcome(&mut hindsight, 15_000, 90_000);
         }
-        assert_eq!(hindsight.tell(Monotonic(0), task(1), 10_000, 20_000), (10_000, 20_000));
+        assert_eq!(hindsight.record_estimate(Monotonic(0), task(1), 10_000, 20_000), (10_000, 20_000));
         outcome(&mut hindsight, 15_000, 90_000);
-        assert_eq!(hindsight.tell(Monotonic(0), task(1), 10_000, 20_000), (90_000, 90_000));
-        let far = hindsight.tell(Monotonic(0), task(1), u64::MAX, u64::MAX);
-        assert_eq!(far, (u64::MAX, u64::MAX), "what a peer says does not overflow");
+        assert_eq!(hindsight.record_estimate(Monotonic(0), task(1), 10_000, 20_000), (90_000, 90_000));
+        let far = hindsight.record_estimate(Monotonic(0), task(1), u64::MAX, u64::MAX);
+        assert_eq!(far, (u64::MAX, u64::MAX), "a peer's estimate cannot cause an overflow");
     }
 
     #[test]
     fn very_short_estimates_are_not_learned_from() {
         let mut hindsight = WaitCalibrator::default();
         (0..50).for_each(|_| outcome(&mut hindsight, ESTIMATE_MS_MIN - 1, 90_000));
-        assert_eq!(hindsight.tell(Monotonic(0), task(1), 10_000, 20_000), (10_000, 20_000));
+        assert_eq!(hindsight.record_estimate(Monotonic(0), task(1), 10_000, 20_000), (10_000, 20_000));
     }
 
     #[test]
@@ -154,7 +154,7 @@ mod tests {
         let mut hindsight = WaitCalibrator::default();
         (0..1_000).for_each(|_| outcome(&mut hindsight, 100_000, 5_000_000));
         (0..OUTCOMES_MAX as u64).for_each(|waited_s| outcome(&mut hindsight, 100_000, waited_s * 1000));
-        let (low, high) = hindsight.tell(Monotonic(0), task(1), 100_000, 100_000);
+        let (low, high) = hindsight.record_estimate(Monotonic(0), task(1), 100_000, 100_000);
         let within = (0..OUTCOMES_MAX as u64).filter(|waited_s| (low..=high).contains(&(waited_s * 1000))).count();
         assert_eq!(within, OUTCOMES_MAX - 2 - 5);
     }
@@ -164,19 +164,23 @@ mod tests {
         let mut hindsight = WaitCalibrator::default();
         (0..20).for_each(|_| outcome(&mut hindsight, 100_000, 100_000));
         for n in 1..=20 {
-            hindsight.tell(Monotonic(0), task(n), 100_000, 100_000);
+            hindsight.record_estimate(Monotonic(0), task(n), 100_000, 100_000);
         }
         let minutes = Monotonic(600_000);
-        assert_eq!(hindsight.tell(minutes, task(21), 100_000, 100_000), (100_000, 600_000));
+        assert_eq!(hindsight.record_estimate(minutes, task(21), 100_000, 100_000), (100_000, 600_000));
         (1..=20).for_each(|n| hindsight.left(minutes, task(n)));
-        assert_eq!(hindsight.tell(minutes, task(22), 100_000, 100_000), (100_000, 600_000), "and those that gave up");
+        assert_eq!(
+            hindsight.record_estimate(minutes, task(22), 100_000, 100_000),
+            (100_000, 600_000),
+            "and those that gave up"
+        );
     }
 
     #[test]
     fn tracked_waiting_tasks_are_bounded() {
         let mut hindsight = WaitCalibrator::default();
         for n in 0..10_000 {
-            hindsight.tell(Monotonic(n), task(n), 100_000, 100_000);
+            hindsight.record_estimate(Monotonic(n), task(n), 100_000, 100_000);
         }
         assert_eq!(hindsight.waiting.len(), WAITING_MAX);
     }

@@ -64,7 +64,7 @@ impl Origin {
             failed_at: Vec::new(),
             evictions: 0,
             sought: false,
-            reseated: false,
+            custodians_changed: false,
             expected: None,
             counted_at: None,
             inquired: None,
@@ -88,7 +88,16 @@ impl Origin {
         };
         task.unwritten.push(Record::Task(Arc::new(record)));
         let actor = Actor::Principal(submission.principal);
-        task.tell(now, actor, EventKind::Submitted, TaskState::Pending, None, Some(self.me), None, String::new());
+        task.record_event(
+            now,
+            actor,
+            EventKind::Submitted,
+            TaskState::Pending,
+            None,
+            Some(self.me),
+            None,
+            String::new(),
+        );
         let persist = out.persist(task.take_records());
         out.push(Action::Admitted { task: id, result: Ok(persist) });
         self.stats.submitted += 1;
@@ -119,9 +128,9 @@ impl Origin {
         });
         let RestoredTask { record, custody, events, state } = task;
         let read = record.read();
-        let unreadable = read.as_ref().err().map(|error| Reason::new(ReasonCode::InvalidTask, in_words(error)));
-        let (deadline, retry, wishes) = match read {
-            Ok((spec, wishes)) => (spec.deadline, spec.retry, wishes),
+        let unreadable = read.as_ref().err().map(|error| Reason::new(ReasonCode::InvalidTask, describe_error(error)));
+        let (deadline, retry, preferences) = match read {
+            Ok((spec, preferences)) => (spec.deadline, spec.retry, preferences),
             // Without a readable document there can be no further attempt.
             Err(_) => (None, Retry { max_attempts: 0, on_exit: Vec::new() }, Preferences::default()),
         };
@@ -133,7 +142,7 @@ impl Origin {
         let mut task = Box::new(Task {
             need: record.need,
             need_digest,
-            wishes,
+            wishes: preferences,
             document: record.document,
             retry,
             deadline_at,
@@ -152,7 +161,7 @@ impl Origin {
             failed_at: Vec::new(),
             evictions: 0,
             sought: false,
-            reseated: false,
+            custodians_changed: false,
             expected: None,
             counted_at: None,
             inquired: None,
@@ -172,7 +181,7 @@ impl Origin {
             out.send(binding.provider, Message::Adopt(task.adoption(binding.fence)));
             let state = if state == TaskState::Placing { TaskState::Staging } else { state };
             let member = Some(binding.provider);
-            task.tell(now, Actor::Origin(me), EventKind::Resumed, state, None, member, None, detail);
+            task.record_event(now, Actor::Origin(me), EventKind::Resumed, state, None, member, None, detail);
             let bound = Bound {
                 provider: binding.provider,
                 fence: binding.fence,
@@ -195,7 +204,7 @@ impl Origin {
         } else {
             // The next fence may have been used by a round that was never persisted, so skip it.
             task.custody.fence.attempt = task.custody.fence.attempt.saturating_add(1);
-            task.tell(now, Actor::Origin(me), EventKind::Resumed, TaskState::Pending, None, None, None, detail);
+            task.record_event(now, Actor::Origin(me), EventKind::Resumed, TaskState::Pending, None, None, None, detail);
             self.ready.insert(task.rank());
             self.timers.arm(Due::Pump, now.mono);
         }
@@ -210,7 +219,7 @@ impl Origin {
 }
 
 /// The error with its cause, for a reason's detail.
-fn in_words(error: &UnreadableTaskError) -> String {
+fn describe_error(error: &UnreadableTaskError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),

@@ -32,7 +32,7 @@ use super::event::{Actor, EventKind, TaskState};
 use super::message::Message;
 use super::outbox::Outbox;
 use super::ranking::judge::{VariantShapes, judge};
-use super::ranking::question::Question;
+use super::ranking::request::RankingRequest;
 use super::record::Record;
 use super::stay::Stay;
 use super::timers::Timers;
@@ -226,15 +226,15 @@ impl Origin {
     pub fn wake(&mut self, now: Now, member: MemberId, out: &mut Outbox) {
         let Some(region) = self.directory.get(member) else { return };
         let mut woken: Vec<Rank> = Vec::new();
-        let mut room = u32::MAX;
+        let mut headroom = u32::MAX;
         for rank in &self.waiting.front(WOKEN_BY_DIGEST) {
             let Some(task) = self.tasks.get(&rank.1) else { continue };
-            let question = question(&self.directory, &self.config, self.me, task, now, false);
-            let Ok(fit) = judge(&question, &VariantShapes::default(), member, region) else { continue };
-            room = room.min(fit.slots.max(1));
+            let request = ranking_request(&self.directory, &self.config, self.me, task, now, false);
+            let Ok(fit) = judge(&request, &VariantShapes::default(), member, region) else { continue };
+            headroom = headroom.min(fit.slots.max(1));
             woken.push(*rank);
             // Each project gets enough tasks woken to fill the room; the order of `ready` then divides it.
-            if woken.len() / self.waiting.projects() >= room as usize {
+            if woken.len() / self.waiting.projects() >= headroom as usize {
                 break;
             }
         }
@@ -286,7 +286,7 @@ impl Origin {
     }
 
     /// Changes the custodians of a held task.
-    pub fn reseat(
+    pub fn set_custodians(
         &mut self,
         now: Now,
         id: TaskId,
@@ -296,12 +296,12 @@ impl Origin {
     ) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         for member in task.custody.custodians.iter().filter(|member| !custodians.contains(member)) {
-            let stay = Stay::of_seat(id, *member, self.directory.get(*member), now.wall);
+            let stay = Stay::of_custodian(id, *member, self.directory.get(*member), now.wall);
             task.unwritten.push(Record::Stay(Box::new(stay)));
         }
         task.custody.custodians = custodians;
         task.custody.former = former;
-        task.reseated = true;
+        task.custodians_changed = true;
         out.persist(task.take_records());
         if let Phase::Bound(bound) = &task.phase {
             out.send(bound.provider, Message::Adopt(task.adoption(bound.fence)));
@@ -333,7 +333,7 @@ impl Origin {
         } else {
             task.shown = Some(reason.code);
             let me = self.me;
-            task.tell(
+            task.record_event(
                 now,
                 Actor::Origin(me),
                 EventKind::Waiting,
@@ -371,15 +371,15 @@ impl Origin {
 }
 
 /// Builds the ranking request for a task.
-pub(super) fn question<'a>(
+pub(super) fn ranking_request<'a>(
     directory: &'a Directory,
     config: &'a NegotiationConfig,
     me: MemberId,
     task: &'a Task,
     now: Now,
     verbose: bool,
-) -> Question<'a> {
-    Question {
+) -> RankingRequest<'a> {
+    RankingRequest {
         need: &task.need,
         wishes: &task.wishes,
         weights: &config.weights,

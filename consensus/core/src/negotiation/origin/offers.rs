@@ -19,7 +19,7 @@ impl Origin {
     /// Handles an offer for a task or a plan.
     pub(crate) fn offered(&mut self, now: Now, from: MemberId, offer: Offer, out: &mut Outbox) {
         let id = offer.task;
-        self.heard(now, from, id);
+        self.record_late_reply(now, from, id);
         let Some(task) = self.tasks.get_mut(&id) else {
             if !self.plan_offered(now, from, offer.clone(), out) {
                 out.send(from, Message::Release(Attempt { task: id, fence: offer.fence }));
@@ -58,7 +58,7 @@ impl Origin {
                 let detail = format!("{} millionths of {} per hour", offer.price_hour_micro, offer.currency);
                 asked.standing = Standing::Offered(Box::new(offer));
                 round.note(from, Answer::Offered);
-                task.tell(
+                task.record_event(
                     now,
                     Actor::Provider(from),
                     EventKind::Offered,
@@ -76,7 +76,7 @@ impl Origin {
     }
 
     /// Records the response time of a reply that arrived after its round ended.
-    fn heard(&mut self, now: Now, from: MemberId, id: TaskId) {
+    fn record_late_reply(&mut self, now: Now, from: MemberId, id: TaskId) {
         if let Some(region) = self.directory.get_mut(from) {
             region.answered_afterwards(id, now.mono, self.config.ask_deadline_ms_max);
         }
@@ -104,7 +104,7 @@ impl Origin {
             custodians: task.custody.custodians.clone(),
         };
         let me = self.me;
-        task.tell(
+        task.record_event(
             now,
             Actor::Origin(me),
             EventKind::Awarded,
@@ -115,22 +115,22 @@ impl Origin {
             String::new(),
         );
         out.send(member, Message::Award(Box::new(award)));
-        let patience = self.directory.get(member).map_or(0, |r| r.answers.patience_ms(r.rtt_ms));
-        let ms = patience.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
+        let timeout_ms = self.directory.get(member).map_or(0, |r| r.answers.timeout_ms(r.rtt_ms));
+        let ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         self.arm_round(now, id, ms + self.config.award_grace_ms);
     }
 
     /// Handles a decline for a task or a plan.
     pub(crate) fn declined(&mut self, now: Now, from: MemberId, decline: Decline, out: &mut Outbox) {
         let id = decline.task;
-        self.heard(now, from, id);
+        self.record_late_reply(now, from, id);
         let Some(task) = self.tasks.get_mut(&id).map(Box::as_mut) else {
             self.plan_declined(now, from, decline, out);
             return;
         };
         task.note_start(now.mono, from, decline.counter.as_ref(), &mut self.hindsight);
         if matches!(task.phase, Phase::Waiting) {
-            task.hear_why(now, self.me, from, &decline, out);
+            task.show_decline(now, self.me, from, &decline, out);
             if let Some(region) = self.directory.get_mut(from) {
                 region.update(&decline.status);
             }
@@ -155,8 +155,8 @@ impl Origin {
             counter,
         };
         if decline.counter.is_some() {
-            round.say(line(Side::Origin, limit, None, None));
-            round.say(line(Side::Provider, None, Some(decline.reason.code), decline.counter.clone()));
+            round.add_line(line(Side::Origin, limit, None, None));
+            round.add_line(line(Side::Provider, None, Some(decline.reason.code), decline.counter.clone()));
         }
         if let Some(Counter::Later { low_ms, .. }) = decline.counter {
             round.again_in_ms = Some(round.again_in_ms.map_or(low_ms, |other| other.min(low_ms)));
@@ -185,13 +185,13 @@ impl Origin {
             }
         }
         if let Some(counter) = decline.counter.filter(|_| !compare && round_of_it < ROUNDS_MAX)
-            && self.comes_back(now, id, from, mode, (round_of_it, limit), counter, out)
+            && self.reply_to_counter(now, id, from, mode, (round_of_it, limit), counter, out)
         {
             return;
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let reason = Some(decline.reason);
-        task.tell(
+        task.record_event(
             now,
             Actor::Provider(from),
             EventKind::Declined,
@@ -207,7 +207,7 @@ impl Origin {
     /// Replies to a counter-offer if the task's limits allow it, with a higher price limit (never a lower one) or
     /// another variant. Returns whether a new ask was sent.
     #[allow(clippy::too_many_arguments, reason = "the facts of one proposal")]
-    fn comes_back(
+    fn reply_to_counter(
         &mut self,
         now: Now,
         id: TaskId,
@@ -217,7 +217,7 @@ impl Origin {
         counter: Counter,
         out: &mut Outbox,
     ) -> bool {
-        let dearer_max = u64::from(self.config.dearer_permille_max);
+        let markup_max = u64::from(self.config.dearer_permille_max);
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let Phase::Placing(round) = &mut task.phase else { return false };
         if round.planned {
@@ -242,7 +242,7 @@ impl Origin {
             Counter::Later { .. } => return false,
             Counter::Less { target } => (vec![target], limit_before),
             Counter::Dearer { price_hour_micro } => {
-                let most = candidate.price_hour_micro.saturating_mul(1000 + dearer_max) / 1000;
+                let most = candidate.price_hour_micro.saturating_mul(1000 + markup_max) / 1000;
                 let most = affordable(&task.wishes, &task.need, &candidate.currency).map_or(0, |may| may.min(most));
                 let before = limit_before.unwrap_or(0);
                 let limit = price_hour_micro.min(most).max(before);
@@ -255,8 +255,8 @@ impl Origin {
             }
         };
         candidate.answer = Answer::Asked;
-        let patience = self.directory.get(member).map_or(0, |r| r.answers.patience_ms(r.rtt_ms));
-        let ttl_ms = patience.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
+        let timeout_ms = self.directory.get(member).map_or(0, |r| r.answers.timeout_ms(r.rtt_ms));
+        let ttl_ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         let ask = Ask {
             task: id,
             fence: round.fence,
@@ -287,9 +287,9 @@ impl Origin {
 }
 
 /// The refusal of an offer at which a run of the maximum duration would exceed the task's budget.
-pub(super) fn over_budget(wishes: &Preferences, need: &Need, offer: &Offer) -> Option<Reason> {
+pub(super) fn over_budget(preferences: &Preferences, need: &Need, offer: &Offer) -> Option<Reason> {
     let Offer { price_hour_micro, currency, .. } = offer;
-    let is_over = affordable(wishes, need, currency).is_none_or(|most| *price_hour_micro > most);
+    let is_over = affordable(preferences, need, currency).is_none_or(|most| *price_hour_micro > most);
     is_over.then(|| {
         Reason::new(ReasonCode::BudgetExceeded, format!("{price_hour_micro} millionths of {currency} per hour"))
     })
@@ -297,8 +297,8 @@ pub(super) fn over_budget(wishes: &Preferences, need: &Need, offer: &Offer) -> O
 
 /// The highest hourly price, in millionths, that the budget allows for a run of the maximum duration. `None` if the
 /// currencies differ.
-fn affordable(wishes: &Preferences, need: &Need, currency: &str) -> Option<u64> {
-    let Some(budget) = &wishes.budget else { return Some(u64::MAX) };
+fn affordable(preferences: &Preferences, need: &Need, currency: &str) -> Option<u64> {
+    let Some(budget) = &preferences.budget else { return Some(u64::MAX) };
     // Costs are rounded down to millionths.
     let most =
         ((u128::from(budget.amount_minor) * 10_000 + 1) * 3_600_000 - 1) / u128::from(need.max_runtime_ms.max(1));

@@ -5,13 +5,13 @@ use super::queueing::is_full;
 use super::round::{Asked, Round, Standing};
 use super::spread::Spreader;
 use super::task::{Phase, Task};
-use super::{Due, Origin, question};
+use super::{Due, Origin, ranking_request};
 use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Ask, AskMode, Limits, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::rank::{Ranking, rank};
-use crate::negotiation::ranking::verdict::{counted, for_good};
+use crate::negotiation::ranking::verdict::{counted, permanent_reason};
 use crate::negotiation::record::Record;
 use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
@@ -44,7 +44,7 @@ impl Origin {
         let yields = !unreserved.is_empty() && ranking.candidates.is_empty();
         task.stopped_by = yields.then(|| Reason::new(ReasonCode::NoCapacityNow, RESERVED));
         if ranking.candidates.is_empty() {
-            self.nobody(now, id, ranking, out);
+            self.on_no_candidates(now, id, ranking, out);
             self.unreserve(unreserved);
             return;
         }
@@ -67,15 +67,17 @@ impl Origin {
 
     /// Handles a ranking without candidates: the task waits if an obstacle is retryable and fails otherwise. Details
     /// are formatted only for a new obstacle, because most rechecks find the same one.
-    fn nobody(&mut self, now: Now, id: TaskId, ranking: Ranking, out: &mut Outbox) {
+    fn on_no_candidates(&mut self, now: Now, id: TaskId, ranking: Ranking, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let known = task.shown.is_some();
         let round = Round::new(task.custody.fence, now.mono, Vec::new(), ranking.refusals);
         let obstacle = round.obstacle().map(|reason| reason.code);
         let full = round.full();
         // A reason reported by a region takes precedence over one inferred from digests.
-        let told = task.inquired.is_some() && task.shown.is_some_and(is_full);
-        if let Some(code) = obstacle.filter(|code| task.shown == Some(*code) || (told && is_full(*code))) {
+        let region_reported_full = task.inquired.is_some() && task.shown.is_some_and(is_full);
+        if let Some(code) =
+            obstacle.filter(|code| task.shown == Some(*code) || (region_reported_full && is_full(*code)))
+        {
             let code = task.shown.unwrap_or(code);
             self.wait(now, id, code.into(), None, out);
             self.inquire(now, id, &full, out);
@@ -86,7 +88,7 @@ impl Origin {
         let obstacle = round.obstacle();
         let hopeless = obstacle.is_none() && !self.directory.is_empty();
         let reason = if hopeless {
-            for_good(&round.refusals)
+            permanent_reason(&round.refusals)
         } else {
             obstacle.unwrap_or_else(|| Reason::new(ReasonCode::PeerUnreachable, "no region is known yet"))
         };
@@ -176,12 +178,12 @@ impl Origin {
 
     /// Sends one wave of asks.
     pub(crate) fn ask(&mut self, now: Now, id: TaskId, members: &[MemberId], mode: AskMode, out: &mut Outbox) {
-        let mut patience_ms = 0;
+        let mut timeout_ms = 0;
         for member in members {
             let region = self.directory.get(*member);
-            patience_ms = patience_ms.max(region.map_or(0, |r| r.answers.patience_ms(r.rtt_ms)));
+            timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
         }
-        let mut ttl_ms = patience_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
+        let mut ttl_ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         if mode == AskMode::CommitIf {
             ttl_ms += self.config.award_grace_ms;
         }
@@ -210,8 +212,8 @@ impl Origin {
             if let (Some(region), Some((target, quantity))) = (self.directory.get_mut(member), &taken) {
                 region.take(target, quantity);
             }
-            let standing = Standing::Waiting;
-            round.asked.insert(member, Asked { at: now.mono, mode, standing, taken, round: 1, limit });
+            let status = Standing::Waiting;
+            round.asked.insert(member, Asked { at: now.mono, mode, standing: status, taken, round: 1, limit });
             self.stats.asks += 1;
             out.send(member, Message::Ask(Box::new(ask)));
         }
@@ -224,7 +226,7 @@ impl Origin {
         };
         let me = self.me;
         let member = (members.len() == 1).then(|| members[0]);
-        task.tell(now, Actor::Origin(me), EventKind::Asked, TaskState::Placing, None, member, None, detail);
+        task.record_event(now, Actor::Origin(me), EventKind::Asked, TaskState::Placing, None, member, None, detail);
         self.arm_round(now, id, ttl_ms);
     }
 
@@ -264,7 +266,7 @@ impl Origin {
             let me = self.me;
             let Some(task) = self.tasks.get_mut(&id) else { return };
             let reason = Some(ReasonCode::PeerTimeout.into());
-            task.tell(
+            task.record_event(
                 now,
                 Actor::Origin(me),
                 EventKind::TimedOut,
@@ -305,7 +307,7 @@ impl Origin {
         if task.shown != Some(reason.code) {
             task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
         }
-        self.let_go(id, &round, None, out);
+        self.release_round(id, &round, None, out);
         self.charge(id, None);
         self.claim(now.mono, id, &full);
         self.wait(now, id, reason, round.again_in_ms, out);
@@ -350,7 +352,7 @@ pub(super) fn ranked(
     now: Now,
     verbose: bool,
 ) -> Ranking {
-    let mut ranking = rank(&question(directory, config, me, task, now, verbose), directory.iter());
+    let mut ranking = rank(&ranking_request(directory, config, me, task, now, verbose), directory.iter());
     projects.all[task.charge.project].keep_budgeted(directory, &task.need, &mut ranking);
     ranking
 }

@@ -22,7 +22,7 @@ pub(crate) struct Plan {
     pub holding: Option<MemberId>,
     pub fence: Fence,
     pub ready: Option<(Ranked, Offer)>,
-    pub told: bool,
+    pub reported: bool,
 }
 
 impl Plan {

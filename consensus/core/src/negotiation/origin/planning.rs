@@ -13,8 +13,8 @@ use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::{Choice, PlanResult, PlannedOffer};
-use crate::negotiation::ranking::question::Question;
 use crate::negotiation::ranking::rank::rank;
+use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::negotiation::region::Region;
 use crate::time::Now;
@@ -40,7 +40,7 @@ impl Origin {
         if self.plans.len() >= PLANS_MAX {
             self.plans.pop_first();
         }
-        let question = Question {
+        let ranking_input = RankingRequest {
             need: &request.need,
             wishes: &request.wishes,
             weights: &self.config.weights,
@@ -52,7 +52,7 @@ impl Origin {
             egress_gib_micro: self.config.egress_gib_micro,
             verbose: true,
         };
-        let mut ranking = rank(&question, self.directory.iter());
+        let mut ranking = rank(&ranking_input, self.directory.iter());
         if let Some(project) = project.and_then(|name| self.projects.find(name)) {
             self.projects.all[project].keep_budgeted(&self.directory, &request.need, &mut ranking);
         }
@@ -60,7 +60,7 @@ impl Origin {
         ranking.candidates.truncate(ASKED_MAX);
         let id = request.plan;
         let fence = self.plan_fence(1);
-        let mut patience_ms = self.config.ask_deadline_ms_min;
+        let mut timeout_ms = self.config.ask_deadline_ms_min;
         let mut waiting = BTreeMap::new();
         for candidate in &ranking.candidates {
             if candidate.member != self.me && !request.wishes.inputs.is_empty() {
@@ -71,7 +71,7 @@ impl Origin {
             out.send(candidate.member, Message::Ask(Box::new(ask)));
             waiting.insert(candidate.member, now.mono);
             let region = self.directory.get(candidate.member);
-            patience_ms = patience_ms.max(region.map_or(0, |r| r.answers.patience_ms(r.rtt_ms)));
+            timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
         }
         let plan = Plan {
             request,
@@ -84,10 +84,10 @@ impl Origin {
             holding: None,
             fence,
             ready: None,
-            told: false,
+            reported: false,
         };
         self.plans.insert(id, plan);
-        self.timers.arm(Due::Plan(id), now.mono.plus_ms(patience_ms.min(self.config.ask_deadline_ms_max)));
+        self.timers.arm(Due::Plan(id), now.mono.plus_ms(timeout_ms.min(self.config.ask_deadline_ms_max)));
         self.plan_advance(now, id, out);
     }
 
@@ -96,7 +96,7 @@ impl Origin {
         let id = PlanId(offer.task.0);
         let weights = self.config.weights;
         let Some(plan) = self.plans.get_mut(&id) else { return false };
-        if plan.told {
+        if plan.reported {
             return plan.ready.as_ref().is_some_and(|(_, held)| held.offer == offer.offer);
         }
         if plan.holding == Some(from) && offer.fence == plan.fence {
@@ -110,7 +110,7 @@ impl Origin {
                 return false;
             }
             plan.ready = Some((candidate.clone(), offer));
-            self.plan_tell(now, id, out);
+            self.report_plan(now, id, out);
             return true;
         }
         let Some(asked_at) = plan.waiting.remove(&from) else { return true };
@@ -144,7 +144,7 @@ impl Origin {
     pub(crate) fn plan_declined(&mut self, now: Now, from: MemberId, decline: Decline, out: &mut Outbox) {
         let id = PlanId(decline.task.0);
         let Some(plan) = self.plans.get_mut(&id) else { return };
-        if plan.told {
+        if plan.reported {
             return;
         }
         let asked = plan.waiting.remove(&from).is_some();
@@ -166,7 +166,7 @@ impl Origin {
     /// Handles a plan's timer: the quote timeout, the hold timeout or the plan's expiry.
     pub(crate) fn plan_due(&mut self, now: Now, id: PlanId, out: &mut Outbox) {
         let Some(plan) = self.plans.get_mut(&id) else { return };
-        if plan.told {
+        if plan.reported {
             self.plans.remove(&id);
             return;
         }
@@ -182,9 +182,9 @@ impl Origin {
 
     fn plan_advance(&mut self, now: Now, id: PlanId, out: &mut Outbox) {
         let fence = self.plan_fence(2);
-        let (ttl_ms, patience_ms) = (self.config.plan_ttl_ms.min(60_000), self.config.ask_deadline_ms_max);
+        let (ttl_ms, timeout_ms) = (self.config.plan_ttl_ms.min(60_000), self.config.ask_deadline_ms_max);
         let Some(plan) = self.plans.get_mut(&id) else { return };
-        if !plan.waiting.is_empty() || plan.holding.is_some() || plan.told {
+        if !plan.waiting.is_empty() || plan.holding.is_some() || plan.reported {
             return;
         }
         plan.offers.sort_by_key(|o| (o.score, o.member));
@@ -196,20 +196,20 @@ impl Origin {
                 out.send(candidate.member, Message::Ask(Box::new(ask)));
                 plan.holding = Some(candidate.member);
                 plan.fence = fence;
-                self.timers.arm(Due::Plan(id), now.mono.plus_ms(patience_ms));
+                self.timers.arm(Due::Plan(id), now.mono.plus_ms(timeout_ms));
             }
             Some(candidate) => {
                 let offer = plan.offers.first().map(|o| o.offer.clone());
                 plan.ready = offer.map(|offer| (candidate.clone(), offer));
-                self.plan_tell(now, id, out);
+                self.report_plan(now, id, out);
             }
-            None => self.plan_tell(now, id, out),
+            None => self.report_plan(now, id, out),
         }
     }
 
-    fn plan_tell(&mut self, now: Now, id: PlanId, out: &mut Outbox) {
+    fn report_plan(&mut self, now: Now, id: PlanId, out: &mut Outbox) {
         let Some(plan) = self.plans.get_mut(&id) else { return };
-        plan.told = true;
+        plan.reported = true;
         plan.refusals.sort_by_key(|r| r.member);
         let choice = plan.ready.as_ref().map(|(candidate, offer)| Choice {
             member: candidate.member,
@@ -246,7 +246,7 @@ impl Origin {
                 "the plan is unknown to this node, already used, or older than ten minutes",
             ));
         };
-        if plan.ready.is_none() || !plan.told {
+        if plan.ready.is_none() || !plan.reported {
             return Err(Reason::new(ReasonCode::PlanChanged, "the plan found no region"));
         }
         if plan.request.document != submission.document {
@@ -293,8 +293,8 @@ impl Origin {
         let size = offer.quantity;
         let taken = Some((offer.target.clone(), size));
         let limit = Some(offer.price_hour_micro);
-        let standing = Standing::Awarded(Box::new(offer));
-        let asked = Asked { at: now.mono, mode, standing, taken, round: 1, limit };
+        let status = Standing::Awarded(Box::new(offer));
+        let asked = Asked { at: now.mono, mode, standing: status, taken, round: 1, limit };
         let mut round = Round::new(task.custody.fence, now.mono, vec![candidate], plan.refusals);
         round.planned = true;
         round.asked.insert(member, asked);
@@ -303,8 +303,8 @@ impl Origin {
         self.placing += 1;
         self.charge(id, Some(size));
         out.send(member, Message::Award(Box::new(award)));
-        let patience = self.config.ask_deadline_ms_max + self.config.award_grace_ms;
-        self.timers.arm(Due::Task(id), now.mono.plus_ms(patience));
+        let timeout_ms = self.config.ask_deadline_ms_max + self.config.award_grace_ms;
+        self.timers.arm(Due::Task(id), now.mono.plus_ms(timeout_ms));
     }
 }
 

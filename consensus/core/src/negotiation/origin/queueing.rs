@@ -52,10 +52,10 @@ impl Task {
             // No run has ended there yet, so the region has no estimate.
             return;
         }
-        let (low_ms, high_ms) = hindsight.tell(now, self.id(), *low_ms, *high_ms);
-        let said = Expected { member, position: *position, low: now.plus_ms(low_ms), high: now.plus_ms(high_ms) };
-        if self.expected.is_none_or(|known| known.member == member || said.low < known.low || known.high < now) {
-            self.expected = Some(said);
+        let (low_ms, high_ms) = hindsight.record_estimate(now, self.id(), *low_ms, *high_ms);
+        let estimate = Expected { member, position: *position, low: now.plus_ms(low_ms), high: now.plus_ms(high_ms) };
+        if self.expected.is_none_or(|known| known.member == member || estimate.low < known.low || known.high < now) {
+            self.expected = Some(estimate);
         }
     }
 }
@@ -137,13 +137,13 @@ impl Origin {
 
 impl Task {
     /// Shows a region's own reason for declining a waiting task, replacing the one inferred from digests.
-    pub(crate) fn hear_why(&mut self, now: Now, me: MemberId, from: MemberId, decline: &Decline, out: &mut Outbox) {
+    pub(crate) fn show_decline(&mut self, now: Now, me: MemberId, from: MemberId, decline: &Decline, out: &mut Outbox) {
         let code = decline.reason.code;
         if is_full(code) && self.shown != Some(code) && self.shown.is_some_and(is_full) {
             self.shown = Some(code);
             let reason = Some(decline.reason.clone());
             let (actor, state) = (Actor::Origin(me), TaskState::Pending);
-            self.tell(now, actor, EventKind::Waiting, state, reason, Some(from), None, String::new());
+            self.record_event(now, actor, EventKind::Waiting, state, reason, Some(from), None, String::new());
             out.persist(self.take_records());
         }
     }

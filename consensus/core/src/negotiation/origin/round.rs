@@ -158,7 +158,7 @@ impl Round {
     }
 
     /// Adds a line to the transcript.
-    pub fn say(&mut self, line: Line) {
+    pub fn add_line(&mut self, line: Line) {
         if self.transcript.len() < LINES_MAX {
             self.transcript.push(line);
         }

@@ -35,7 +35,7 @@ impl Origin {
         let attempt = Attempt { task: id, fence: bound.fence };
         let stopping = task.custody.cancel.is_some() || task.expired;
         out.send(bound.provider, if stopping { Message::Cancel(attempt) } else { Message::Bound(attempt) });
-        if task.reseated {
+        if task.custodians_changed {
             // The ask listed the previous custodians, and the provider accepts an adoption only from those it knows.
             out.send(bound.provider, Message::Adopt(task.adoption(bound.fence)));
         }
@@ -66,7 +66,7 @@ impl Origin {
                             task.shown = Some(ReasonCode::PeerUnreachable);
                             let state = task.state;
                             let reason = Some(ReasonCode::PeerUnreachable.into());
-                            task.tell(
+                            task.record_event(
                                 now,
                                 Actor::Origin(me),
                                 EventKind::Waiting,
@@ -125,7 +125,7 @@ impl Origin {
         match progress {
             Progress::Staged => {
                 if inputs && !bound.started {
-                    task.tell(
+                    task.record_event(
                         now,
                         Actor::Provider(from),
                         EventKind::Staged,
@@ -150,7 +150,7 @@ impl Origin {
                     bound.lease_until = bound.lease_until.max(now.mono.plus_ms(lease_ms));
                     // Do not trust a start time earlier than the binding.
                     let began = Timestamp(now.wall.0.saturating_sub(since_ms)).max(bound_wall).min(now.wall);
-                    task.tell(
+                    task.record_event(
                         Now { wall: began, ..now },
                         Actor::Provider(from),
                         EventKind::Started,
@@ -166,7 +166,7 @@ impl Origin {
             Progress::Frozen => {
                 let state = task.state;
                 let reason = Some(ReasonCode::PeerUnreachable.into());
-                task.tell(
+                task.record_event(
                     now,
                     Actor::Provider(from),
                     EventKind::Frozen,
@@ -277,10 +277,10 @@ impl Origin {
             }
         }
         let target = task.custody.binding.as_ref().map(|b| b.target.clone());
-        let detail = in_words(&outcome);
+        let detail = describe_outcome(&outcome);
         let reason = outcome.reason.clone();
         let kind = EventKind::RunEnded;
-        task.tell(now, Actor::Provider(from), kind, TaskState::Finishing, reason, Some(from), target, detail);
+        task.record_event(now, Actor::Provider(from), kind, TaskState::Finishing, reason, Some(from), target, detail);
         if outcome.has_files() {
             out.persist(task.take_records());
             bound.repeat_at = now.mono.plus_ms(10 * self.config.resend_every_ms);
@@ -318,7 +318,7 @@ impl Origin {
             Ok(()) => {
                 let provider = bound.provider;
                 let me = self.me;
-                task.tell(
+                task.record_event(
                     now,
                     Actor::Origin(me),
                     EventKind::Collected,
@@ -357,7 +357,7 @@ impl Origin {
         let stopping = task.custody.cancel.is_some() || task.expired;
         let evicted = outcome.reason.as_ref().is_some_and(is_eviction) && task.evictions < EVICTIONS_MAX;
         task.evictions += u32::from(evicted);
-        if let Some(reason) = outcome.reason.clone().filter(|_| !stopping && may_cure(task, &outcome))
+        if let Some(reason) = outcome.reason.clone().filter(|_| !stopping && is_retryable(task, &outcome))
             && task.has_attempts_left()
         {
             task.note_run(now, reason.clone(), true);
@@ -368,7 +368,7 @@ impl Origin {
             Some(task.stop_reason())
         } else {
             outcome.reason.clone().map(|reason| {
-                if task.custody.runs > 1 && may_cure(task, &outcome) {
+                if task.custody.runs > 1 && is_retryable(task, &outcome) {
                     Reason::new(
                         ReasonCode::AttemptsExhausted,
                         format!("{} runs; the last: {reason}", task.custody.runs),
@@ -431,7 +431,7 @@ impl Origin {
         task.last_failure = Some(why.clone());
         task.shown = None;
         task.custody.unbind();
-        task.tell(
+        task.record_event(
             now,
             Actor::Origin(me),
             EventKind::AttemptEnded,
@@ -457,7 +457,7 @@ impl Origin {
 }
 
 /// Whether the failure is retryable: a provider, network or federation fault, or an exit code in `retry.on_exit`.
-fn may_cure(task: &Task, outcome: &RunOutcome) -> bool {
+fn is_retryable(task: &Task, outcome: &RunOutcome) -> bool {
     let Some(reason) = &outcome.reason else { return false };
     let by_code = outcome.exit_code.is_some_and(|code| task.retry.on_exit.contains(&code));
     by_code || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
@@ -468,7 +468,7 @@ fn fetch(id: TaskId, fence: cpi::ids::Fence, from: MemberId, outcome: &RunOutcom
     out.push(Action::Fetch { attempt: Attempt { task: id, fence }, from, files });
 }
 
-fn in_words(outcome: &RunOutcome) -> String {
+fn describe_outcome(outcome: &RunOutcome) -> String {
     let RunOutcome { wall_ms, cpu_ms, .. } = outcome;
     match (outcome.exit_code, outcome.signal) {
         (Some(code), _) => format!("exit code {code} after {wall_ms} ms, {cpu_ms} ms of processor time"),

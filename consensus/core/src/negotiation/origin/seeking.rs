@@ -33,18 +33,18 @@ impl Origin {
             // The best candidate needs no transfer, so do not spend time asking.
             return false;
         }
-        let mut patience_ms = self.config.ask_deadline_ms_min;
+        let mut timeout_ms = self.config.ask_deadline_ms_min;
         let mut asked = false;
         for member in ranking.candidates.iter().take(ASKED_MAX).map(|candidate| candidate.member) {
             let Some(region) = self.directory.get(member).filter(|_| !has_all(member)) else { continue };
-            patience_ms = patience_ms.max(region.answers.patience_ms(region.rtt_ms));
+            timeout_ms = timeout_ms.max(region.answers.timeout_ms(region.rtt_ms));
             out.send(member, seek(Attempt { task: id, fence: task.custody.fence }, &task.wishes));
             asked = true;
         }
         if !asked {
             return false;
         }
-        let mut until = now.mono.plus_ms(patience_ms.min(self.config.ask_deadline_ms_max));
+        let mut until = now.mono.plus_ms(timeout_ms.min(self.config.ask_deadline_ms_max));
         if let Some(deadline) = task.deadline_at {
             until = until.min(deadline);
         }
@@ -78,6 +78,6 @@ impl Origin {
 }
 
 /// Builds a `Seek` for the task's large inputs.
-pub(crate) fn seek(about: Attempt, wishes: &Preferences) -> Message {
-    Message::Seek(about, wishes.inputs.iter().map(|(digest, _)| *digest).collect())
+pub(crate) fn seek(about: Attempt, preferences: &Preferences) -> Message {
+    Message::Seek(about, preferences.inputs.iter().map(|(digest, _)| *digest).collect())
 }

@@ -122,7 +122,7 @@ pub struct Task {
     /// Whether regions were asked which of its inputs they have.
     pub sought: bool,
     /// Whether its custodians changed in this incarnation. A region asked earlier knows only the previous ones.
-    pub reseated: bool,
+    pub custodians_changed: bool,
     /// The current start estimate while it waits.
     pub expected: Option<Expected>,
     /// When an estimate was last requested.
@@ -170,7 +170,7 @@ impl Task {
 
     /// Appends an event to the history and sets the state.
     #[allow(clippy::too_many_arguments, reason = "the fields of one event")]
-    pub fn tell(
+    pub fn record_event(
         &mut self,
         now: Now,
         actor: Actor,

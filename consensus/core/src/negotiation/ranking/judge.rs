@@ -1,7 +1,7 @@
 //! Checks a task against one region's capacity digest, returning the targets that fit or the reason that none does.
 
-use super::question::Question;
-use super::score::{raw_terms, slots_of, spoilt, total_micro};
+use super::request::RankingRequest;
+use super::score::{fragmentation_of, raw_terms, slots_of, total_micro};
 use crate::negotiation::amount::{in_words_for, share_of};
 use crate::negotiation::decision::{Answer, Clause, Ranked};
 use crate::negotiation::digest::PoolDigest;
@@ -19,8 +19,8 @@ use std::cell::OnceCell;
 /// Which clause keeps a region out, and why.
 pub(crate) type Refusal = (Clause, Reason);
 
-fn refuse(question: &Question<'_>, clause: Clause, code: ReasonCode, detail: impl FnOnce() -> String) -> Refusal {
-    (clause, if question.verbose { Reason::new(code, detail()) } else { code.into() })
+fn refuse(request: &RankingRequest<'_>, clause: Clause, code: ReasonCode, detail: impl FnOnce() -> String) -> Refusal {
+    (clause, if request.verbose { Reason::new(code, detail()) } else { code.into() })
 }
 
 /// The shapes of each variant, computed once for all regions and only if some digest lists shapes.
@@ -35,16 +35,16 @@ impl VariantShapes {
 
 /// The region's best targets, or the refusal of the pool that came closest.
 pub(crate) fn judge(
-    question: &Question<'_>,
+    request: &RankingRequest<'_>,
     ways: &VariantShapes,
     member: MemberId,
     region: &Region,
 ) -> Result<Ranked, Refusal> {
-    let wishes = question.wishes;
+    let preferences = request.wishes;
     let place = &region.place;
-    let residency = &question.need.residency;
+    let residency = &request.need.residency;
     if !admits(residency, member, &place.country, &place.city) {
-        return Err(refuse(question, Clause::Residency, ReasonCode::ResidencyViolated, || {
+        return Err(refuse(request, Clause::Residency, ReasonCode::ResidencyViolated, || {
             if cleared(residency).next().is_some() {
                 return format!("{} is not cleared for the task's classification inside its residency", place.region);
             }
@@ -52,24 +52,24 @@ pub(crate) fn judge(
             format!("{} is in {area}, but the task must stay in {}", place.region, residency.join(", "))
         }));
     }
-    if wishes.exclude_regions.contains(&place.region) {
-        return Err(refuse(question, Clause::Regions, ReasonCode::RegionExcluded, || {
+    if preferences.exclude_regions.contains(&place.region) {
+        return Err(refuse(request, Clause::Regions, ReasonCode::RegionExcluded, || {
             format!("{} is among the regions the task excludes", place.region)
         }));
     }
-    if !wishes.regions.is_empty() && !wishes.regions.contains(&place.region) {
-        return Err(refuse(question, Clause::Regions, ReasonCode::RegionExcluded, || {
-            let allowed: Vec<&str> = wishes.regions.iter().map(|region| region.as_str()).collect();
+    if !preferences.regions.is_empty() && !preferences.regions.contains(&place.region) {
+        return Err(refuse(request, Clause::Regions, ReasonCode::RegionExcluded, || {
+            let allowed: Vec<&str> = preferences.regions.iter().map(|region| region.as_str()).collect();
             format!("{} is not among the regions the task allows: {}", place.region, allowed.join(", "))
         }));
     }
-    if !wishes.cities.is_empty() && !wishes.cities.contains(&place.city) {
-        return Err(refuse(question, Clause::Cities, ReasonCode::RegionExcluded, || {
-            format!("{} is in city {}, the task asks for {}", place.region, place.city, wishes.cities.join(", "))
+    if !preferences.cities.is_empty() && !preferences.cities.contains(&place.city) {
+        return Err(refuse(request, Clause::Cities, ReasonCode::RegionExcluded, || {
+            format!("{} is in city {}, the task asks for {}", place.region, place.city, preferences.cities.join(", "))
         }));
     }
     let Some(digest) = &region.digest else {
-        return Err(refuse(question, Clause::Region, ReasonCode::PeerUnreachable, || {
+        return Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
             format!("{} has not reported its capacity yet", place.region)
         }));
     };
@@ -77,23 +77,23 @@ pub(crate) fn judge(
     let mut best: Option<Ranked> = None;
     let mut best_is_down = false;
     // Regions without accelerators usually list no shapes, so skip the lookup and the allocation.
-    let told_of: Vec<VariantLookup<'_>> = if digest.shapes.is_empty() {
+    let lookups: Vec<VariantLookup<'_>> = if digest.shapes.is_empty() {
         Vec::new()
     } else {
-        ways.of(question.need).iter().map(|shapes| VariantLookup::new(&digest.shapes, shapes)).collect()
+        ways.of(request.need).iter().map(|shapes| VariantLookup::new(&digest.shapes, shapes)).collect()
     };
     let mut position = 0u32;
     for pool in &digest.pools {
         for class in &pool.classes {
-            let class_told = |way: &VariantLookup<'_>| way.of_class(&digest.shapes, class.chip.as_ref(), position);
-            for (variant, way) in question.need.variants.iter().enumerate() {
-                let known = told_of.get(variant).map_or(ClassLookup::Nothing, class_told);
+            let class_lookup = |way: &VariantLookup<'_>| way.of_class(&digest.shapes, class.chip.as_ref(), position);
+            for (variant, way) in request.need.variants.iter().enumerate() {
+                let known = lookups.get(variant).map_or(ClassLookup::Nothing, class_lookup);
                 let wanted = Wanted { pool, class, way };
-                match fit(question, region, &wanted, known) {
+                match fit(request, region, &wanted, known) {
                     Ok((quantity, price)) => {
                         let target =
                             Target { variant: variant as u16, pool: pool.name.clone(), class: class.name.clone() };
-                        let (fragmentation, left) = spoilt(&wanted, &share_of(&quantity, way.ranks), known);
+                        let (fragmentation, left) = fragmentation_of(&wanted, &share_of(&quantity, way.ranks), known);
                         let slots = slots_of(&class.free, &quantity);
                         match &mut best {
                             Some(ranked) => {
@@ -108,10 +108,10 @@ pub(crate) fn judge(
                                     ranked.targets.insert(0, target);
                                     ranked.quantity = quantity;
                                     ranked.price_hour_micro = price;
-                                    ranked.total_micro = total_micro(question, member, region, price);
+                                    ranked.total_micro = total_micro(request, member, region, price);
                                     ranked.currency = pool.price.currency.as_str().into();
                                     ranked.firmness = pool.firmness;
-                                    ranked.terms = raw_terms(question, member, region, &wanted, fragmentation);
+                                    ranked.terms = raw_terms(request, member, region, &wanted, fragmentation);
                                     ranked.left = left;
                                 } else {
                                     ranked.targets.push(target);
@@ -126,14 +126,14 @@ pub(crate) fn judge(
                                     targets: vec![target],
                                     quantity,
                                     score: 0,
-                                    terms: raw_terms(question, member, region, &wanted, fragmentation),
+                                    terms: raw_terms(request, member, region, &wanted, fragmentation),
                                     left,
                                     price_hour_micro: price,
                                     currency: pool.price.currency.as_str().into(),
-                                    rtt_ms: if member == question.me { 0 } else { region.rtt_ms.unwrap_or(0) },
+                                    rtt_ms: if member == request.me { 0 } else { region.rtt_ms.unwrap_or(0) },
                                     firmness: pool.firmness,
                                     slots,
-                                    total_micro: total_micro(question, member, region, price),
+                                    total_micro: total_micro(request, member, region, price),
                                     answer: Answer::NotAsked,
                                 });
                             }
@@ -151,70 +151,70 @@ pub(crate) fn judge(
     }
     match best {
         // Availability is checked last, so that reasons why the task does not fit are reported first.
-        Some(_) if !region.active => Err(refuse(question, Clause::Region, ReasonCode::MemberSuspended, || {
+        Some(_) if !region.active => Err(refuse(request, Clause::Region, ReasonCode::MemberSuspended, || {
             format!("{} is suspended", place.region)
         })),
         Some(_) if digest.draining && digest.pools.iter().any(PoolDigest::is_disk_full) => {
-            Err(refuse(question, Clause::Region, ReasonCode::DiskFull, || {
+            Err(refuse(request, Clause::Region, ReasonCode::DiskFull, || {
                 format!("{} has no disk space for new work", place.region)
             }))
         }
-        Some(_) if digest.draining => Err(refuse(question, Clause::Region, ReasonCode::RegionDraining, || {
+        Some(_) if digest.draining => Err(refuse(request, Clause::Region, ReasonCode::RegionDraining, || {
             format!("{} is being drained", place.region)
         })),
-        Some(_) if member != question.me && region.rtt_ms.is_none() => {
-            Err(refuse(question, Clause::Region, ReasonCode::PeerUnreachable, || {
+        Some(_) if member != request.me && region.rtt_ms.is_none() => {
+            Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
                 format!("{} is not connected", place.region)
             }))
         }
-        Some(_) if member != question.me && region.breaker.left_ms(question.now) > 0 => {
-            Err(refuse(question, Clause::Region, ReasonCode::PeerTimeout, || {
+        Some(_) if member != request.me && region.breaker.left_ms(request.now) > 0 => {
+            Err(refuse(request, Clause::Region, ReasonCode::PeerTimeout, || {
                 format!(
                     "{} timed out {} times in a row; retrying in {} ms",
                     place.region,
                     region.breaker.misses(),
-                    region.breaker.left_ms(question.now)
+                    region.breaker.left_ms(request.now)
                 )
             }))
         }
-        Some(_) if question.now.since_ms(region.digest_at) > question.digest_age_ms_max.max(digest.ttl_ms) => {
-            Err(refuse(question, Clause::Region, ReasonCode::PeerUnreachable, || {
+        Some(_) if request.now.since_ms(region.digest_at) > request.digest_age_ms_max.max(digest.ttl_ms) => {
+            Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
                 format!(
                     "{} has not reported its capacity for {} s",
                     place.region,
-                    question.now.since_ms(region.digest_at) / 1000
+                    request.now.since_ms(region.digest_at) / 1000
                 )
             }))
         }
         Some(ranked) => Ok(ranked),
         None => Err(closest.unwrap_or_else(|| {
-            refuse(question, Clause::Chips, ReasonCode::ChipUnavailable, || format!("{} shares no pool", place.region))
+            refuse(request, Clause::Chips, ReasonCode::ChipUnavailable, || format!("{} shares no pool", place.region))
         })),
     }
 }
 
 /// Checks one variant against one server class. Returns the total quantity and the hourly price.
 fn fit(
-    question: &Question<'_>,
+    request: &RankingRequest<'_>,
     region: &Region,
     wanted: &Wanted<'_>,
     known: ClassLookup,
 ) -> Result<(Quantity, u64), Refusal> {
     let Wanted { pool, class, way } = wanted;
     let place = &region.place.region;
-    if let Some(prefix) = &question.wishes.prefix
+    if let Some(prefix) = &request.wishes.prefix
         && !region.has_prefix(pool, prefix)
     {
-        return Err(refuse(question, Clause::Prefix, ReasonCode::FilterMismatch, || {
+        return Err(refuse(request, Clause::Prefix, ReasonCode::FilterMismatch, || {
             format!("no identifier of {place}/{} begins with {prefix}", pool.name)
         }));
     }
-    if let Some(filter) = &question.wishes.filter
-        && !region.matches(pool, filter, question.dictionary)
+    if let Some(filter) = &request.wishes.filter
+        && !region.matches(pool, filter, request.dictionary)
     {
-        let failed = if question.verbose { region.refusing(pool, filter, question.dictionary) } else { 0 };
+        let failed = if request.verbose { region.refusing(pool, filter, request.dictionary) } else { 0 };
         let clause = if failed == 0 { Clause::Filter } else { Clause::FilterClauses(failed) };
-        return Err(refuse(question, clause, ReasonCode::FilterMismatch, || {
+        return Err(refuse(request, clause, ReasonCode::FilterMismatch, || {
             let clauses = filter.clauses().enumerate().filter(|(at, _)| (failed >> at) & 1 == 1);
             let clauses: Vec<String> = clauses.map(|(_, clause)| format!("`{clause}`")).collect();
             let wanted = if clauses.is_empty() { format!("`{filter}`") } else { clauses.join(" and ") };
@@ -222,50 +222,50 @@ fn fit(
         }));
     }
     if if way.image { !pool.images } else { !pool.commands } {
-        return Err(refuse(question, Clause::Payload, ReasonCode::BackendUnsupported, || {
+        return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
             let what = if way.image { "images" } else { "commands" };
             format!("{place}/{} does not run {what}", pool.name)
         }));
     }
     let volumes = class.volumes();
     if way.lacks_volumes(volumes) {
-        return Err(refuse(question, Clause::Volumes, ReasonCode::BackendUnsupported, || {
+        return Err(refuse(request, Clause::Volumes, ReasonCode::BackendUnsupported, || {
             format!("{place}/{} does not provide volumes", pool.name)
         }));
     }
     if way.lacks_gangs(class.gangs()) {
-        return Err(refuse(question, Clause::Payload, ReasonCode::BackendUnsupported, || {
+        return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
             format!("{place}/{} does not support multi-server tasks", pool.name)
         }));
     }
-    if question.need.lacks_stop(class.stops_on_lapse()) {
-        return Err(refuse(question, Clause::Partition, ReasonCode::BackendUnsupported, || {
+    if request.need.lacks_stop(class.stops_on_lapse()) {
+        return Err(refuse(request, Clause::Partition, ReasonCode::BackendUnsupported, || {
             format!("runs of {place}/{} do not stop by themselves when their lease expires", pool.name)
         }));
     }
     let Some(each) = way.at(class.chip.as_ref(), volumes) else {
-        return Err(refuse(question, Clause::Chips, ReasonCode::ChipUnavailable, || {
+        return Err(refuse(request, Clause::Chips, ReasonCode::ChipUnavailable, || {
             let has = class.chip.as_ref().map_or("no chips", |c| c.model.as_str());
             format!("{place}/{} has {has}", pool.name)
         }));
     };
     if !class.per_server.fits(&each) {
-        return Err(refuse(question, Clause::Shape, ReasonCode::ShapeTooLarge, || {
+        return Err(refuse(request, Clause::Shape, ReasonCode::ShapeTooLarge, || {
             let has = in_words_for(&class.per_server, &each);
             format!("one empty server of {place}/{}/{} has {has}", pool.name, class.name)
         }));
     }
     if way.ranks > 1 && class.servers < way.ranks {
-        return Err(refuse(question, Clause::Shape, ReasonCode::ShapeTooLarge, || {
+        return Err(refuse(request, Clause::Shape, ReasonCode::ShapeTooLarge, || {
             format!("{place}/{}/{} has {} servers for {} ranks", pool.name, class.name, class.servers, way.ranks)
         }));
     }
     let quantity = way.in_all(&each);
     let price = pool.price.hour_micro(&quantity);
-    if let Some(budget) = &question.wishes.budget {
-        let cost_micro = u128::from(price) * u128::from(question.need.max_runtime_ms) / 3_600_000;
+    if let Some(budget) = &request.wishes.budget {
+        let cost_micro = u128::from(price) * u128::from(request.need.max_runtime_ms) / 3_600_000;
         if budget.currency != pool.price.currency || cost_micro > u128::from(budget.amount_minor) * 10_000 {
-            return Err(refuse(question, Clause::Budget, ReasonCode::BudgetExceeded, || {
+            return Err(refuse(request, Clause::Budget, ReasonCode::BudgetExceeded, || {
                 let other = if budget.currency == pool.price.currency {
                     String::new()
                 } else {
@@ -282,7 +282,7 @@ fn fit(
         }
     }
     if pool.cordoned {
-        return Err(refuse(question, Clause::Capacity, ReasonCode::PoolCordoned, || {
+        return Err(refuse(request, Clause::Capacity, ReasonCode::PoolCordoned, || {
             format!("{place}/{} is cordoned", pool.name)
         }));
     }
@@ -295,7 +295,7 @@ fn fit(
     };
     if !room {
         let code = if class.free.fits(&quantity) { ReasonCode::Fragmented } else { ReasonCode::NoCapacityNow };
-        return Err(refuse(question, Clause::Capacity, code, || {
+        return Err(refuse(request, Clause::Capacity, code, || {
             let has = in_words_for(&class.largest_fit, &each);
             format!("{place}/{}/{} has {has} on its freest server", pool.name, class.name)
         }));

@@ -4,7 +4,7 @@
 //! the sum of the weights. Every term is kept with the decision, so that `explain` and `plan` can show it.
 
 use super::judge::{VariantShapes, judge};
-use super::question::Question;
+use super::request::RankingRequest;
 use super::score::score;
 use crate::negotiation::decision::{DECISION_REGIONS_MAX, Ranked, Refused};
 use crate::negotiation::region::Region;
@@ -20,17 +20,17 @@ pub struct Ranking {
 }
 
 /// Ranks `regions` for the task in `question`.
-pub fn rank<'a>(question: &Question<'_>, regions: impl Iterator<Item = (&'a MemberId, &'a Region)>) -> Ranking {
+pub fn rank<'a>(request: &RankingRequest<'_>, regions: impl Iterator<Item = (&'a MemberId, &'a Region)>) -> Ranking {
     let mut ranking = Ranking::default();
     let ways = VariantShapes::default();
     ranking.candidates.reserve(regions.size_hint().0.min(DECISION_REGIONS_MAX));
     for (&member, region) in regions {
-        match judge(question, &ways, member, region) {
+        match judge(request, &ways, member, region) {
             Ok(ranked) => ranking.candidates.push(ranked),
             Err((clause, reason)) => ranking.refusals.push(Refused { member, reason, clause }),
         }
     }
-    score(question, &mut ranking.candidates);
+    score(request, &mut ranking.candidates);
     // Sort by cached keys, because candidates are large and expensive to move.
     ranking.candidates.sort_by_cached_key(|c| (c.score, c.left, c.member));
     ranking

@@ -1,6 +1,6 @@
 //! The terms of a score and their weighted mean.
 
-use super::question::Question;
+use super::request::RankingRequest;
 use crate::negotiation::config::Weights;
 use crate::negotiation::decision::{Ranked, Terms};
 use crate::negotiation::digest::ClassDigest;
@@ -34,7 +34,7 @@ fn permille(part: u64, whole: u64) -> u32 {
 
 /// The fragmentation term and the leftover capacity, from the digest's entry for the shape. Without an entry they are
 /// estimated from totals, and never beat a placement known to add no fragmentation.
-pub(crate) fn spoilt(wanted: &Wanted<'_>, quantity: &Quantity, known: ClassLookup) -> (u32, u8) {
+pub(crate) fn fragmentation_of(wanted: &Wanted<'_>, quantity: &Quantity, known: ClassLookup) -> (u32, u8) {
     match known {
         ClassLookup::Best(best) | ClassLookup::Near(best) => (term_of(i64::from(best.added)), best.left),
         ClassLookup::Second(best) => (term_of(i64::from(best.added)), u8::MAX),
@@ -79,28 +79,33 @@ fn left_over_permille(class: &ClassDigest, chip_milli: u64) -> u32 {
 }
 
 /// Bytes of the inputs that would leave this region.
-fn moved_bytes(question: &Question<'_>, member: MemberId, region: &Region) -> u64 {
-    if member == question.me { 0 } else { region.missing_bytes(question.need, question.wishes, question.now) }
+fn moved_bytes(request: &RankingRequest<'_>, member: MemberId, region: &Region) -> u64 {
+    if member == request.me { 0 } else { region.missing_bytes(request.need, request.wishes, request.now) }
 }
 
 /// A run's maximum cost: its time limit at this price, plus input egress.
-pub(crate) fn total_micro(question: &Question<'_>, member: MemberId, region: &Region, price_hour_micro: u64) -> u64 {
-    let run = match price_hour_micro.checked_mul(question.need.max_runtime_ms) {
+pub(crate) fn total_micro(
+    request: &RankingRequest<'_>,
+    member: MemberId,
+    region: &Region,
+    price_hour_micro: u64,
+) -> u64 {
+    let run = match price_hour_micro.checked_mul(request.need.max_runtime_ms) {
         Some(product) => u128::from(product / HOUR_MS),
-        None => u128::from(price_hour_micro) * u128::from(question.need.max_runtime_ms) / u128::from(HOUR_MS),
+        None => u128::from(price_hour_micro) * u128::from(request.need.max_runtime_ms) / u128::from(HOUR_MS),
     };
-    let egress = u128::from(moved_bytes(question, member, region)) * u128::from(question.egress_gib_micro) / (1 << 30);
+    let egress = u128::from(moved_bytes(request, member, region)) * u128::from(request.egress_gib_micro) / (1 << 30);
     u64::try_from(run + egress).unwrap_or(u64::MAX)
 }
 
 /// Updates a candidate's terms with the price, start and fragmentation of its offer.
 pub(crate) fn offered(terms: &Terms, offer: &Offer, listed_hour_micro: u64) -> Terms {
-    let dearer = offer.price_hour_micro.saturating_sub(listed_hour_micro);
+    let markup = offer.price_hour_micro.saturating_sub(listed_hour_micro);
     let discount = permille(listed_hour_micro.saturating_sub(offer.price_hour_micro), listed_hour_micro);
     // Each second until the start adds 10 to the term.
     let start = u64::from(terms.start) + offer.start_in_ms / 100;
     Terms {
-        price: (terms.price + permille(dearer, offer.price_hour_micro)).saturating_sub(discount).min(1000),
+        price: (terms.price + permille(markup, offer.price_hour_micro)).saturating_sub(discount).min(1000),
         start: start.min(1000) as u32,
         fragmentation: term_of(steps(offer.fragmentation_milli)),
         ..*terms
@@ -109,14 +114,14 @@ pub(crate) fn offered(terms: &Terms, offer: &Offer, listed_hour_micro: u64) -> T
 
 /// The terms that do not depend on other candidates.
 pub(crate) fn raw_terms(
-    question: &Question<'_>,
+    request: &RankingRequest<'_>,
     member: MemberId,
     region: &Region,
     wanted: &Wanted<'_>,
     fragmentation: u32,
 ) -> Terms {
     let Wanted { pool, class, .. } = wanted;
-    let own = member == question.me;
+    let own = member == request.me;
     let whole = class.total();
     let scarce = if whole.chip_milli > 0 {
         permille(whole.chip_milli.saturating_sub(class.free.chip_milli), whole.chip_milli)
@@ -128,16 +133,16 @@ pub(crate) fn raw_terms(
     Terms {
         price: 0,
         start: (scarce + queued).min(1000),
-        data: region.data_term(moved_bytes(question, member, region)),
+        data: region.data_term(moved_bytes(request, member, region)),
         latency: (rtt * 2).min(1000),
         carbon: pool.carbon_g_per_kwh.unwrap_or(500).min(1000),
         keep: region.broken_permille(),
         fragmentation,
-        affinity: region.affinity_term(pool, question.wishes, question.dictionary),
+        affinity: region.affinity_term(pool, request.wishes, request.dictionary),
         waiting: region.learned.waiting_term(),
         running: region.learned.running_term(),
         failure: region.learned.failure_term(),
-        external: question.scores.of(member),
+        external: request.scores.of(member),
     }
 }
 
@@ -145,8 +150,8 @@ pub(crate) fn raw_terms(
 const PRICE_ALONE: u32 = 500;
 
 /// Fills in the terms that compare candidates, and the scores.
-pub(crate) fn score(question: &Question<'_>, candidates: &mut [Ranked]) {
-    let weights = weights_for(question.weights, question.wishes.objective);
+pub(crate) fn score(request: &RankingRequest<'_>, candidates: &mut [Ranked]) {
+    let weights = weights_for(request.weights, request.wishes.objective);
     set_price_terms(candidates);
     for candidate in candidates {
         candidate.score = weighted(&weights, &candidate.terms);

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 /// Why no region takes a task: the most relevant retryable reason or, if there is none, why it can never fit.
 pub fn verdict(refusals: &[Refused]) -> Reason {
     let passing = refusals.iter().map(|refused| &refused.reason).filter(|reason| reason.code.is_retryable());
-    passing.min_by_key(|reason| reason.code.precedence()).cloned().unwrap_or_else(|| for_good(refusals))
+    passing.min_by_key(|reason| reason.code.precedence()).cloned().unwrap_or_else(|| permanent_reason(refusals))
 }
 
 /// Why no region can ever take a task, using the code of the region that came closest: one that fits but is
 /// unavailable, otherwise the one that passed the most clauses. If different location clauses exclude all regions
 /// between them, no region is closest and the code is `NoCandidates`.
-pub(crate) fn for_good(refusals: &[Refused]) -> Reason {
+pub(crate) fn permanent_reason(refusals: &[Refused]) -> Reason {
     let closest = refusals.iter().max_by_key(|r| (r.clause == Clause::Region, r.reason.code.precedence()));
     let about_place = |r: &Refused| matches!(r.clause, Clause::Residency | Clause::Regions | Clause::Cities);
     let code = match closest {

@@ -10,9 +10,9 @@ use serde::Serialize;
 /// Makes a plan with `scores` at an origin without servers, for two identical regions.
 fn planned(scores: Scores) -> PlanResult {
     let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], NegotiationConfig::default());
-    let Submission { document, need, wishes, .. } = submission(1, &task());
+    let Submission { document, need, wishes: preferences, .. } = submission(1, &task());
     let plan = PlanId(task_id(1).0);
-    let request = PlanRequest { plan, document, need, wishes, deadline_ms: None, hold: true, scores };
+    let request = PlanRequest { plan, document, need, wishes: preferences, deadline_ms: None, hold: true, scores };
     net.feed(0, Input::Plan(Box::new(request)));
     net.settle();
     net.plans.remove(0)
@@ -27,8 +27,8 @@ fn external_score_decides_tasks_and_plans() {
         net.feed(0, Input::Submit(Box::new(Submission { scores: scores.clone(), ..submission(1, &task()) })));
         net.settle();
         assert_eq!(net.holder(0, task_id(1)), Some(holder));
-        let told: Vec<_> = planned(scores).offers.iter().map(|offer| (offer.member, offer.terms.external)).collect();
-        assert_eq!(told, [(member(holder), External::Term(0)), (member(other), External::Term(1000))]);
+        let terms: Vec<_> = planned(scores).offers.iter().map(|offer| (offer.member, offer.terms.external)).collect();
+        assert_eq!(terms, [(member(holder), External::Term(0)), (member(other), External::Term(1000))]);
     }
 }
 
@@ -40,8 +40,8 @@ fn missing_scores_do_not_affect_ranking() {
     assert!(missing.offers.iter().all(|offer| offer.terms.external == External::Missing));
     // A region that the scorer omits gets a neutral term.
     let given = planned(Scores::Given([(MemberId(2), 1000)].into()));
-    let told: Vec<_> = given.offers.iter().map(|offer| (offer.member, offer.terms.external)).collect();
-    assert_eq!(told, [(MemberId(3), External::Term(500)), (MemberId(2), External::Term(1000))]);
+    let terms: Vec<_> = given.offers.iter().map(|offer| (offer.member, offer.terms.external)).collect();
+    assert_eq!(terms, [(MemberId(3), External::Term(500)), (MemberId(2), External::Term(1000))]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn sought(net: &Net) -> Vec<usize> {
 }
 
 /// Delivers both regions' replies; only `holder` has the data set.
-fn tell(net: &mut Net, holder: usize, id: TaskId) {
+fn deliver_replies(net: &mut Net, holder: usize, id: TaskId) {
     let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 0 };
     for region in [1, 2] {
         let message = Message::Has(Attempt { task: id, fence }, vec![(data(), region == holder)]);
@@ -49,7 +49,7 @@ fn the_region_that_has_the_inputs_is_asked_for_them_and_wins() {
         }
         let asked = net.mail.iter().any(|(.., message)| matches!(message, Message::Ask(_)));
         assert!(!asked, "a region that is back does not end the wait for the answers");
-        tell(&mut net, holder, task_id(1));
+        deliver_replies(&mut net, holder, task_id(1));
         net.settle();
         net.wait(2_000);
         net.settle();
@@ -86,13 +86,13 @@ fn task_without_large_inputs_sends_no_seek() {
 #[test]
 fn plan_reports_the_bytes_to_transfer_per_region() {
     let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], NegotiationConfig::default());
-    let Submission { document, need, wishes, .. } = submission(1, &with_data());
+    let Submission { document, need, wishes: preferences, .. } = submission(1, &with_data());
     let plan = PlanId(task_id(1).0);
     let scores = Scores::NotAsked;
-    let request = PlanRequest { plan, document, need, wishes, deadline_ms: None, hold: true, scores };
+    let request = PlanRequest { plan, document, need, wishes: preferences, deadline_ms: None, hold: true, scores };
     net.feed(0, Input::Plan(Box::new(request)));
     assert_eq!(sought(&net), [1, 2]);
-    tell(&mut net, 2, task_id(1));
+    deliver_replies(&mut net, 2, task_id(1));
     net.settle();
     let offers = &net.plans[0].offers;
     let moves: Vec<_> = offers.iter().map(|offer| (offer.member, offer.data_bytes, offer.terms.data)).collect();
@@ -104,12 +104,12 @@ fn region_with_the_inputs_wins_unless_it_costs_half_as_much_again() {
     for (percent, winner) in [(145, 2), (155, 1)] {
         let config = NegotiationConfig { tie_permille: 0, ..NegotiationConfig::default() };
         let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], config);
-        let mut dear = super::pool(4, 0);
-        dear.spec.price.cpu_core_hour_micro = dear.spec.price.cpu_core_hour_micro * percent / 100;
-        net.feed(2, Input::Pools(vec![dear]));
+        let mut expensive = super::pool(4, 0);
+        expensive.spec.price.cpu_core_hour_micro = expensive.spec.price.cpu_core_hour_micro * percent / 100;
+        net.feed(2, Input::Pools(vec![expensive]));
         net.gossip();
         net.feed(0, Input::Submit(Box::new(submission(1, &with_data()))));
-        tell(&mut net, 2, task_id(1));
+        deliver_replies(&mut net, 2, task_id(1));
         net.wait(2_000);
         net.settle();
         assert_eq!(net.holder(0, task_id(1)), Some(winner), "at {percent} % of the other's price");

@@ -9,13 +9,13 @@ use cpi::task::{Budget, TaskSpec};
 
 /// Places a task in a region whose digest lists 200,000 but whose price is `list`. Returns the bound price and all
 /// counter-offers.
-fn haggle(list: u64, discount_permille_max: u32, spec: &TaskSpec) -> (Option<u64>, Vec<u64>) {
+fn negotiate_price(list: u64, discount_permille_max: u32, spec: &TaskSpec) -> (Option<u64>, Vec<u64>) {
     let mut config = NegotiationConfig::default();
     config.provider.discount_permille_max = discount_permille_max;
     let mut net = Net::of(&[(0, 0), (2, 0)], config);
-    let mut dearer = super::pool(2, 0);
-    dearer.spec.price.cpu_core_hour_micro = list;
-    net.feed(1, Input::Pools(vec![dearer]));
+    let mut expensive = super::pool(2, 0);
+    expensive.spec.price.cpu_core_hour_micro = list;
+    net.feed(1, Input::Pools(vec![expensive]));
     net.feed(0, Input::Submit(Box::new(submission(1, spec))));
     net.settle();
     let disk = &net.nodes[0].disk;
@@ -28,23 +28,23 @@ fn haggle(list: u64, discount_permille_max: u32, spec: &TaskSpec) -> (Option<u64
 
 #[test]
 fn small_price_rise_is_accepted_and_large_one_is_not() {
-    assert_eq!(haggle(220_000, 0, &task()), (Some(220_000), vec![220_000]));
-    assert_eq!(haggle(330_000, 0, &task()), (None, vec![330_000, 330_000]));
+    assert_eq!(negotiate_price(220_000, 0, &task()), (Some(220_000), vec![220_000]));
+    assert_eq!(negotiate_price(330_000, 0, &task()), (None, vec![330_000, 330_000]));
 }
 
 #[test]
 fn provider_discounts_only_as_much_as_needed() {
-    assert_eq!(haggle(250_000, 200, &task()), (Some(225_000), vec![225_000]));
-    assert_eq!(haggle(290_000, 200, &task()), (Some(240_000), vec![261_000, 232_000]));
-    assert_eq!(haggle(310_000, 200, &task()), (None, vec![279_000, 248_000]));
+    assert_eq!(negotiate_price(250_000, 200, &task()), (Some(225_000), vec![225_000]));
+    assert_eq!(negotiate_price(290_000, 200, &task()), (Some(240_000), vec![261_000, 232_000]));
+    assert_eq!(negotiate_price(310_000, 200, &task()), (None, vec![279_000, 248_000]));
 }
 
 #[test]
 fn budget_caps_every_counter_offer() {
     let spec = TaskSpec { budget: Some(Budget { amount_minor: 21, currency: "CNY".to_owned() }), ..task() };
-    assert_eq!(haggle(210_000, 0, &spec).0, Some(210_000));
-    assert_eq!(haggle(210_001, 0, &spec).0, None);
-    assert_eq!(haggle(250_000, 200, &spec).0, Some(210_000));
+    assert_eq!(negotiate_price(210_000, 0, &spec).0, Some(210_000));
+    assert_eq!(negotiate_price(210_001, 0, &spec).0, None);
+    assert_eq!(negotiate_price(250_000, 200, &spec).0, Some(210_000));
 }
 
 #[test]

@@ -10,13 +10,13 @@ mod lapse;
 mod net;
 mod persisting;
 mod places;
+mod preferences;
 mod pricing;
 mod random;
+mod scenarios;
 mod shared;
 mod silence;
-mod stories;
 mod volumes;
-mod wishes;
 
 use super::*;
 use cpi::dictionary::Dictionary;

@@ -148,7 +148,7 @@ impl Net {
                 Action::Custody { .. } | Action::Load { .. } | Action::Durable { .. } => {}
                 Action::Persist { id, records } => self.nodes[index].disk.unsynced.push((id, records)),
                 Action::Send { to, message, after } => {
-                    self.may_say(index, &message, after);
+                    self.assert_persisted(index, &message, after);
                     let node = &mut self.nodes[index];
                     match after.filter(|after| *after > node.disk.synced) {
                         Some(after) => node.held.push((after, to, message)),
@@ -183,7 +183,7 @@ impl Net {
     }
 
     /// Asserts that the record behind a message is on disk or in a persist that the message waits for.
-    fn may_say(&self, index: usize, message: &Message, after: Option<PersistId>) {
+    fn assert_persisted(&self, index: usize, message: &Message, after: Option<PersistId>) {
         let disk = &self.nodes[index].disk;
         let written = |found: &dyn Fn(&Record) -> bool| {
             let up_to = after.unwrap_or_default();
@@ -272,10 +272,10 @@ impl Net {
             self.keep(index, record);
         }
         let node = &mut self.nodes[index];
-        let (said, held) = std::mem::take(&mut node.held).into_iter().partition(|(after, ..)| *after <= up_to);
+        let (released, held) = std::mem::take(&mut node.held).into_iter().partition(|(after, ..)| *after <= up_to);
         node.held = held;
-        let said: Vec<(PersistId, MemberId, Message)> = said;
-        self.mail.extend(said.into_iter().map(|(_, to, message)| (index, to.0 as usize - 1, message)));
+        let released: Vec<(PersistId, MemberId, Message)> = released;
+        self.mail.extend(released.into_iter().map(|(_, to, message)| (index, to.0 as usize - 1, message)));
         self.feed(index, Input::Persisted { up_to });
         let node = &mut self.nodes[index];
         let (ready, orders) = std::mem::take(&mut node.orders).into_iter().partition(|(after, _)| *after <= up_to);

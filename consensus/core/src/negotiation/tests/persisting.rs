@@ -27,7 +27,7 @@ fn an_acceptance_waits_for_its_lease_and_a_start_for_its_binding() {
     net.feed(0, Input::Submit(Box::new(submission(1, &task()))));
     // The ask arrives while the provider's disk is stalled.
     net.deliver(0, false);
-    assert!(net.mail.is_empty(), "it said something before its lease was on disk");
+    assert!(net.mail.is_empty(), "it sent a message before its lease was on disk");
     assert!(net.nodes[1].runs.is_empty(), "it prepared a run before its lease was on disk");
     net.sync(1, usize::MAX);
     assert!(matches!(net.mail.as_slice(), [(1, 0, Message::Accepted(_))]));
@@ -285,7 +285,7 @@ fn provider_learns_of_custodians_changed_after_the_ask() {
     let custodians = vec![MemberId(1), MemberId(2), MemberId(3)];
     let now = net.now();
     let origin = net.nodes[0].machine.as_mut().unwrap();
-    origin.origin.reseat(now, task_id(1), custodians.clone(), None, &mut origin.out);
+    origin.origin.set_custodians(now, task_id(1), custodians.clone(), None, &mut origin.out);
     net.deliver(0, false);
     net.sync(1, usize::MAX);
     net.deliver(0, false);

@@ -29,8 +29,8 @@ fn replaced_custodian_is_recorded_once() {
     let now = net.now();
     let machine = net.nodes[0].machine.as_mut().expect("it runs");
     let set = vec![MemberId(2)];
-    machine.origin.reseat(now, task_id(1), set.clone(), Some(vec![MemberId(1)]), &mut machine.out);
-    machine.origin.reseat(now, task_id(1), set, None, &mut machine.out);
+    machine.origin.set_custodians(now, task_id(1), set.clone(), Some(vec![MemberId(1)]), &mut machine.out);
+    machine.origin.set_custodians(now, task_id(1), set, None, &mut machine.out);
     let mut noted = Vec::new();
     while let Some(action) = machine.poll_action() {
         let Action::Persist { records, .. } = action else { continue };
@@ -46,8 +46,19 @@ fn a_planned_region_that_has_left_the_residency_does_not_get_the_document() {
     let mut spec = task();
     spec.placement.residency = vec!["CN".to_owned()];
     let plan = cpi::ids::PlanId(task_id(1).0);
-    let Submission { document, need, wishes, deadline_ms, scores, .. } = submission(1, &spec);
-    net.feed(0, Input::Plan(Box::new(PlanRequest { plan, document, need, wishes, deadline_ms, hold: true, scores })));
+    let Submission { document, need, wishes: preferences, deadline_ms, scores, .. } = submission(1, &spec);
+    net.feed(
+        0,
+        Input::Plan(Box::new(PlanRequest {
+            plan,
+            document,
+            need,
+            wishes: preferences,
+            deadline_ms,
+            hold: true,
+            scores,
+        })),
+    );
     net.settle();
     assert!(net.plans[0].choice.is_some());
     net.feed(0, Input::Member { member: MemberId(2), place: place(3), active: true });

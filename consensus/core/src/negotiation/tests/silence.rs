@@ -12,9 +12,9 @@ const EXPENSIVE: usize = 2;
 fn comparing() -> Net {
     let config = NegotiationConfig { commit_if: false, ..NegotiationConfig::default() };
     let mut net = Net::of(&[(0, 0), (8, 0), (8, 0)], config);
-    let mut dear = pool(8, 0);
-    dear.spec.price.cpu_core_hour_micro *= 4;
-    net.feed(EXPENSIVE, Input::Pools(vec![dear]));
+    let mut expensive = pool(8, 0);
+    expensive.spec.price.cpu_core_hour_micro *= 4;
+    net.feed(EXPENSIVE, Input::Pools(vec![expensive]));
     net.gossip();
     net
 }
@@ -24,7 +24,7 @@ fn cheap(net: &Net) -> &Region {
 }
 
 /// Submits a task and delivers everything except the ask to the cheap region, which is returned.
-fn submit_unheard(net: &mut Net, n: u64) -> (usize, usize, Message) {
+fn submit_withholding_ask(net: &mut Net, n: u64) -> (usize, usize, Message) {
     net.feed(0, Input::Submit(Box::new(submission(n, &task()))));
     let ask = net.mail.remove(net.mail.iter().position(|(_, to, _)| *to == CHEAP).unwrap());
     net.settle();
@@ -40,7 +40,7 @@ fn pass(net: &mut Net, ms: u64) {
 fn brief_delay_neither_blocks_other_offers_nor_opens_the_breaker() {
     let mut net = comparing();
     for n in 1..=5 {
-        submit_unheard(&mut net, n);
+        submit_withholding_ask(&mut net, n);
     }
     assert_eq!(net.holder(0, task_id(1)), None, "a better offer may come");
     pass(&mut net, 50);
@@ -52,7 +52,7 @@ fn brief_delay_neither_blocks_other_offers_nor_opens_the_breaker() {
 fn a_region_that_has_grown_slower_is_waited_for_the_next_time() {
     let mut net = comparing();
     for (n, holder) in [(1, EXPENSIVE), (2, CHEAP)] {
-        let ask = submit_unheard(&mut net, n);
+        let ask = submit_withholding_ask(&mut net, n);
         pass(&mut net, 80);
         net.mail.push(ask);
         net.settle();
@@ -66,7 +66,7 @@ fn breaker_opens_for_a_passed_over_region_that_never_replies() {
     let deadline_ms = net.config.ask_deadline_ms_max;
     for n in 1..=4 {
         pass(&mut net, deadline_ms);
-        submit_unheard(&mut net, n);
+        submit_withholding_ask(&mut net, n);
         pass(&mut net, 50);
     }
     assert!(cheap(&net).breaker.left_ms(net.now().mono) > 0);
@@ -88,7 +88,7 @@ fn ignoring_an_award_counts_as_a_broken_commitment() {
 #[test]
 fn start_estimate_received_after_binding_is_ignored() {
     let mut net = comparing();
-    let (.., Message::Ask(ask)) = submit_unheard(&mut net, 1) else { panic!("it is asked first") };
+    let (.., Message::Ask(ask)) = submit_withholding_ask(&mut net, 1) else { panic!("it is asked first") };
     pass(&mut net, 50);
     let decline = message::Decline {
         task: ask.task,

@@ -96,19 +96,19 @@ impl PendingTable {
     pub fn missing(&self, now: Now, theirs: &[StatementId]) -> RepairResponse {
         let theirs: std::collections::BTreeSet<StatementId> = theirs.iter().copied().collect();
         let lacking: Vec<StatementId> = self.ids().filter(|id| !theirs.contains(id)).collect();
-        let wanted = theirs.into_iter().filter(|id| self.is_news(id)).collect();
+        let wanted = theirs.into_iter().filter(|id| self.is_unseen(id)).collect();
         RepairResponse::Missing { items: self.items(now, &lacking), wanted }
     }
 
     /// The statements of `ids` that are pending here, as many as fit into one frame.
     pub fn items(&self, now: Now, ids: &[StatementId]) -> Vec<RepairItem> {
-        let mut room = REPAIR_BYTES_MAX;
+        let mut remaining = REPAIR_BYTES_MAX;
         let mut items = Vec::new();
         for item in ids.iter().filter_map(|id| self.item(now, id)) {
-            if item.envelope.len() > room && !items.is_empty() {
+            if item.envelope.len() > remaining && !items.is_empty() {
                 break;
             }
-            room = room.saturating_sub(item.envelope.len());
+            remaining = remaining.saturating_sub(item.envelope.len());
             items.push(item);
         }
         items

@@ -176,7 +176,7 @@ impl PendingTable {
     ) -> Result<Taken, ClaimRefused> {
         let claims = claim::claims_of(&statement)?;
         let id = StatementId::of(&statement.digest);
-        if !self.is_news(&id) {
+        if !self.is_unseen(&id) {
             return Ok(Taken::Known);
         }
         if age_ms >= self.limits.lifetime_ms {
@@ -185,7 +185,7 @@ impl PendingTable {
         let issuer = claim::judge(&Signed::from(&statement), &claims, registry).inspect_err(|refused| {
             // Only `Settled` is final. Other refusals may change once this replica catches up.
             if *refused == ClaimRefused::Settled {
-                self.entomb(id);
+                self.add_tombstone(id);
             }
         })?;
         self.make_room(issuer, statement.sequence, &statement)?;
@@ -289,13 +289,13 @@ impl PendingTable {
         }
         self.bytes -= held.envelope.len();
         self.by_id.remove(&place.2);
-        self.entomb(place.2);
+        self.add_tombstone(place.2);
         if place.0 != self.me {
             self.actions.push_back(PendingAction::Drop { id: place.2 });
         }
     }
 
-    fn entomb(&mut self, id: StatementId) {
+    fn add_tombstone(&mut self, id: StatementId) {
         if self.gone.insert(id) {
             self.gone_order.push_back(id);
         }
@@ -334,10 +334,11 @@ impl PendingTable {
         if !self.leads {
             return;
         }
-        let mut room = self.limits.proposals_max.saturating_sub(self.held.values().filter(|h| h.in_flight).count());
+        let mut free_slots =
+            self.limits.proposals_max.saturating_sub(self.held.values().filter(|h| h.in_flight).count());
         let issuers: BTreeSet<MemberId> = self.held.keys().map(|place| place.0).filter(|who| *who != self.me).collect();
         for issuer in issuers {
-            if room == 0 || self.of_issuer(issuer).any(|(_, held)| held.in_flight) {
+            if free_slots == 0 || self.of_issuer(issuer).any(|(_, held)| held.in_flight) {
                 continue;
             }
             let due: Vec<EntryKey> =
@@ -352,7 +353,7 @@ impl PendingTable {
                     continue;
                 }
                 held.in_flight = true;
-                room -= 1;
+                free_slots -= 1;
                 self.actions.push_back(PendingAction::Propose { id: place.2, envelope: held.envelope.clone() });
                 break;
             }
@@ -439,8 +440,14 @@ impl PendingTable {
     }
 
     /// Whether a statement is neither pending nor tombstoned.
-    pub fn is_news(&self, id: &StatementId) -> bool {
+    pub fn is_unseen(&self, id: &StatementId) -> bool {
         !self.by_id.contains_key(id) && !self.gone.contains(id)
+    }
+
+    /// The name of [`Self::is_unseen`] in release 0.1.0.
+    #[deprecated(note = "renamed to `is_unseen`")]
+    pub fn is_news(&self, id: &StatementId) -> bool {
+        self.is_unseen(id)
     }
 
     /// A statement with its age. This member's own statements are sent with age 0, so they do not expire at peers.

@@ -69,64 +69,64 @@ impl Fixture {
 
 #[test]
 fn a_registration_is_pending_until_it_is_committed() {
-    let mut story = Fixture::new();
-    let statement = story.by_dalian(1, &register(&[DALIAN]));
+    let mut fixture = Fixture::new();
+    let statement = fixture.by_dalian(1, &register(&[DALIAN]));
     let id = StatementId::of(&statement.digest);
-    assert_eq!(story.offer(statement.clone()), Ok(Taken::New));
-    assert_eq!(story.offer(statement.clone()), Ok(Taken::Known));
+    assert_eq!(fixture.offer(statement.clone()), Ok(Taken::New));
+    assert_eq!(fixture.offer(statement.clone()), Ok(Taken::Known));
     let kept = Kept { since: Timestamp(FIRST), envelope: statement.envelope.clone() };
-    assert_eq!(story.actions(), [PendingAction::Keep { id, kept }], "it survives a restart of this node");
-    let views = story.here.of_key(&key_of(DALIAN));
+    assert_eq!(fixture.actions(), [PendingAction::Keep { id, kept }], "it survives a restart of this node");
+    let views = fixture.here.of_key(&key_of(DALIAN));
     assert_eq!((views.len(), views[0].issuer, views[0].change), (1, MemberId(2), Change::Register));
-    assert!(story.world.reader().identifier(&key_of(DALIAN)).is_none(), "pending is not registered");
+    assert!(fixture.world.reader().identifier(&key_of(DALIAN)).is_none(), "pending is not registered");
 
-    story.world.submit(statement.envelope.clone());
-    story.here.settle(&story.world.reader());
-    assert!(story.here.is_empty() && story.here.of_key(&key_of(DALIAN)).is_empty());
-    assert_eq!(story.here.bytes(), 0);
-    assert_eq!(story.actions(), [PendingAction::Drop { id }]);
-    assert_eq!(story.offer(statement), Ok(Taken::Known), "what is over does not come back");
+    fixture.world.submit(statement.envelope.clone());
+    fixture.here.settle(&fixture.world.reader());
+    assert!(fixture.here.is_empty() && fixture.here.of_key(&key_of(DALIAN)).is_empty());
+    assert_eq!(fixture.here.bytes(), 0);
+    assert_eq!(fixture.actions(), [PendingAction::Drop { id }]);
+    assert_eq!(fixture.offer(statement), Ok(Taken::Known), "what is over does not come back");
 }
 
 #[test]
 fn stateless_refusals_are_distinguished_from_state_dependent_ones() {
-    let mut story = Fixture::new();
-    let stranger = SigningKey::from_bytes(&[77; 32]);
+    let mut fixture = Fixture::new();
+    let non_member = SigningKey::from_bytes(&[77; 32]);
     let reject = [
-        story.by_dalian(1, &Command::RaiseRingVersion { version: 1 }),
-        story.by_dalian(1, &register(&[])),
-        story.by_dalian(1, &register(&["nonsense"])),
-        story.by_dalian(1, &register(&[&DALIAN.to_lowercase()])),
-        story.by_dalian(
+        fixture.by_dalian(1, &Command::RaiseRingVersion { version: 1 }),
+        fixture.by_dalian(1, &register(&[])),
+        fixture.by_dalian(1, &register(&["nonsense"])),
+        fixture.by_dalian(1, &register(&[&DALIAN.to_lowercase()])),
+        fixture.by_dalian(
             1,
             &Command::Revise { key: key_of(BEIJING), expected_revision: 1, text: DALIAN.to_owned(), release: 1 },
         ),
     ];
     for statement in reject {
-        let refused = story.offer(statement.clone()).expect_err("refused");
+        let refused = fixture.offer(statement.clone()).expect_err("refused");
         assert!(refused.is_wrong_by_itself(), "{refused}");
     }
     let ignore = [
-        (story.statement(&stranger, 1, &register(&[DALIAN])), "unknown_signer"),
-        (story.by_dalian(1, &register(&[BEIJING])), "foreign_enterprise"),
+        (fixture.statement(&non_member, 1, &register(&[DALIAN])), "unknown_signer"),
+        (fixture.by_dalian(1, &register(&[BEIJING])), "foreign_enterprise"),
     ];
     for (statement, name) in ignore {
-        let refused = story.offer(statement).expect_err("refused");
+        let refused = fixture.offer(statement).expect_err("refused");
         assert!(!refused.is_wrong_by_itself(), "{refused}");
         assert_eq!(refused.name(), name);
     }
-    assert!(story.here.is_empty());
-    assert!(story.actions().is_empty());
+    assert!(fixture.here.is_empty());
+    assert!(fixture.actions().is_empty());
 }
 
 #[test]
 fn invalid_envelopes_map_to_named_refusals() {
-    let story = Fixture::new();
-    let envelope = story.world.signed(&story.dalian, 1, &register(&[DALIAN]));
+    let fixture = Fixture::new();
+    let envelope = fixture.world.signed(&fixture.dalian, 1, &register(&[DALIAN]));
     let name = |bytes: Vec<u8>, federation: &Federation| {
         ClaimRefused::from(&Statement::open(bytes, federation).expect_err("does not open")).name()
     };
-    let federation = story.world.federation;
+    let federation = fixture.world.federation;
     let mut forged = envelope.clone();
     let last = forged.len() - 1;
     forged[last] ^= 1;
@@ -136,210 +136,211 @@ fn invalid_envelopes_map_to_named_refusals() {
     let mut later = envelope;
     later[0] = 9;
     assert_eq!(name(later, &federation), "format");
-    let offer = Envelope::seal(StatementKind::Offer, federation, &story.dalian, 1, Vec::new()).to_bytes();
+    let offer = Envelope::seal(StatementKind::Offer, federation, &fixture.dalian, 1, Vec::new()).to_bytes();
     assert_eq!(name(offer, &federation), "kind");
 }
 
 #[test]
 fn somebody_elses_identifier_and_a_stale_revision_are_not_pending() {
-    let mut story = Fixture::new();
-    let dalian = story.dalian.clone();
+    let mut fixture = Fixture::new();
+    let dalian = fixture.dalian.clone();
     assert!(matches!(
-        story.world.command(&dalian, &register(&[DALIAN])),
+        fixture.world.command(&dalian, &register(&[DALIAN])),
         Response::Registered(items) if matches!(items[0], ItemOutcome::Registered { .. })
     ));
-    let (key, founder) = (key_of(DALIAN), story.world.founder.clone());
+    let (key, founder) = (key_of(DALIAN), fixture.world.founder.clone());
     let retire = |expected_revision| Command::Retire { key, expected_revision, successor: None };
-    let foreign = story.statement(&founder, 900, &retire(1));
-    assert!(matches!(story.offer(foreign), Err(ClaimRefused::ForeignIdentifier { owner: MemberId(2), .. })));
-    let stale = story.by_dalian(901, &retire(0));
-    assert!(matches!(story.offer(stale), Err(ClaimRefused::Stale { found: 1, .. })));
-    let right = story.by_dalian(902, &retire(1));
-    assert_eq!(story.offer(right), Ok(Taken::New));
-    assert_eq!(story.here.of_key(&key)[0].change, Change::Retire);
+    let foreign = fixture.statement(&founder, 900, &retire(1));
+    assert!(matches!(fixture.offer(foreign), Err(ClaimRefused::ForeignIdentifier { owner: MemberId(2), .. })));
+    let stale = fixture.by_dalian(901, &retire(0));
+    assert!(matches!(fixture.offer(stale), Err(ClaimRefused::Stale { found: 1, .. })));
+    let right = fixture.by_dalian(902, &retire(1));
+    assert_eq!(fixture.offer(right), Ok(Taken::New));
+    assert_eq!(fixture.here.of_key(&key)[0].change, Change::Retire);
     // Another statement retires the identifier first.
-    story.world.command(&dalian, &retire(1));
-    story.here.settle(&story.world.reader());
-    assert!(story.here.is_empty());
+    fixture.world.command(&dalian, &retire(1));
+    fixture.here.settle(&fixture.world.reader());
+    assert!(fixture.here.is_empty());
 }
 
 #[test]
 fn a_replayed_statement_and_a_reused_sequence_are_refused() {
-    let mut story = Fixture::new();
-    let first = story.by_dalian(7, &register(&[DALIAN]));
-    let other = story.by_dalian(7, &register(&[&chip(1)]));
-    story.world.submit(first.envelope.clone());
-    assert_eq!(story.offer(first), Err(ClaimRefused::Settled));
-    assert_eq!(story.offer(other), Err(ClaimRefused::Equivocation { sequence: 7 }));
-    let one = story.by_dalian(8, &register(&[&chip(2)]));
-    let two = story.by_dalian(8, &register(&[&chip(3)]));
-    assert_eq!(story.offer(one), Ok(Taken::New));
-    assert_eq!(story.offer(two), Err(ClaimRefused::Equivocation { sequence: 8 }), "before any of them is committed");
+    let mut fixture = Fixture::new();
+    let first = fixture.by_dalian(7, &register(&[DALIAN]));
+    let other = fixture.by_dalian(7, &register(&[&chip(1)]));
+    fixture.world.submit(first.envelope.clone());
+    assert_eq!(fixture.offer(first), Err(ClaimRefused::Settled));
+    assert_eq!(fixture.offer(other), Err(ClaimRefused::Equivocation { sequence: 7 }));
+    let one = fixture.by_dalian(8, &register(&[&chip(2)]));
+    let two = fixture.by_dalian(8, &register(&[&chip(3)]));
+    assert_eq!(fixture.offer(one), Ok(Taken::New));
+    assert_eq!(fixture.offer(two), Err(ClaimRefused::Equivocation { sequence: 8 }), "before any of them is committed");
 }
 
 #[test]
 fn two_members_may_claim_one_key_and_both_are_flagged() {
-    let mut story = Fixture::new();
-    let (rival, admitted) = story.world.admit("jinhua", 3, &[DALIANS]);
+    let mut fixture = Fixture::new();
+    let (rival, admitted) = fixture.world.admit("jinhua", 3, &[DALIANS]);
     assert!(matches!(admitted, Response::Admitted { .. }));
-    let (mine, theirs) = (story.by_dalian(1, &register(&[DALIAN])), story.statement(&rival, 1, &register(&[DALIAN])));
-    assert_eq!(story.offer(mine), Ok(Taken::New));
-    assert_eq!(story.offer(theirs.clone()), Ok(Taken::New));
-    let issuers: Vec<MemberId> = story.here.of_key(&key_of(DALIAN)).iter().map(|view| view.issuer).collect();
+    let (mine, theirs) =
+        (fixture.by_dalian(1, &register(&[DALIAN])), fixture.statement(&rival, 1, &register(&[DALIAN])));
+    assert_eq!(fixture.offer(mine), Ok(Taken::New));
+    assert_eq!(fixture.offer(theirs.clone()), Ok(Taken::New));
+    let issuers: Vec<MemberId> = fixture.here.of_key(&key_of(DALIAN)).iter().map(|view| view.issuer).collect();
     assert_eq!(issuers, [MemberId(2), MemberId(3)]);
-    story.world.submit(theirs.envelope);
-    story.here.settle(&story.world.reader());
-    assert!(story.here.is_empty(), "the first committed holds; the other's claim cannot");
+    fixture.world.submit(theirs.envelope);
+    fixture.here.settle(&fixture.world.reader());
+    assert!(fixture.here.is_empty(), "the first committed holds; the other's claim cannot");
 }
 
 #[test]
 fn each_author_has_a_quota() {
-    let mut story = Fixture::new();
+    let mut fixture = Fixture::new();
     let limits = PendingLimits { author_statements_max: 3, statements_max: 4, ..PendingLimits::default() };
-    story.here = PendingTable::new(MemberId(9), limits, 1);
+    fixture.here = PendingTable::new(MemberId(9), limits, 1);
     for number in 1..=3 {
-        let statement = story.by_dalian(number, &register(&[&chip(number)]));
-        assert_eq!(story.offer(statement), Ok(Taken::New));
+        let statement = fixture.by_dalian(number, &register(&[&chip(number)]));
+        assert_eq!(fixture.offer(statement), Ok(Taken::New));
     }
-    let fourth = story.by_dalian(4, &register(&[&chip(4)]));
-    assert_eq!(story.offer(fourth), Err(ClaimRefused::Full { of_author: true }));
-    let founder = story.world.founder.clone();
-    let other = story.statement(&founder, 800, &register(&[BEIJING]));
-    assert_eq!(story.offer(other), Ok(Taken::New), "one author's share leaves the others theirs");
+    let fourth = fixture.by_dalian(4, &register(&[&chip(4)]));
+    assert_eq!(fixture.offer(fourth), Err(ClaimRefused::Full { of_author: true }));
+    let founder = fixture.world.founder.clone();
+    let other = fixture.statement(&founder, 800, &register(&[BEIJING]));
+    assert_eq!(fixture.offer(other), Ok(Taken::New), "one author's share leaves the others theirs");
     let limits = PendingLimits { author_bytes_max: 10, ..PendingLimits::default() };
-    story.here = PendingTable::new(MemberId(9), limits, 1);
-    let large = story.by_dalian(5, &register(&[DALIAN]));
-    assert_eq!(story.offer(large), Err(ClaimRefused::Full { of_author: true }));
+    fixture.here = PendingTable::new(MemberId(9), limits, 1);
+    let large = fixture.by_dalian(5, &register(&[DALIAN]));
+    assert_eq!(fixture.offer(large), Err(ClaimRefused::Full { of_author: true }));
 }
 
 #[test]
 fn a_statement_expires_seven_days_after_it_first_became_pending() {
     const DAY: u64 = 24 * 3_600 * 1_000;
-    let mut story = Fixture::new();
-    let statement = story.by_dalian(1, &register(&[DALIAN]));
-    let reader = story.world.reader();
-    assert_eq!(story.here.offer(at(0), statement.clone(), 6 * DAY, &reader), Ok(Taken::New));
-    let items = story.here.items(at(DAY / 2), &story.here.ids().collect::<Vec<_>>());
-    assert_eq!(items[0].age_ms, 6 * DAY + DAY / 2, "it tells its age when it travels on");
-    assert_eq!(story.here.poll_timeout(at(0)), Some(Monotonic(DAY)));
-    story.here.handle_timeout(at(DAY - 1), &reader, |_| false);
-    assert_eq!(story.here.len(), 1);
-    story.here.handle_timeout(at(DAY), &reader, |_| false);
-    assert!(story.here.is_empty());
-    assert_eq!(story.there.offer(at(0), statement, 7 * DAY, &reader), Err(ClaimRefused::Expired));
+    let mut fixture = Fixture::new();
+    let statement = fixture.by_dalian(1, &register(&[DALIAN]));
+    let reader = fixture.world.reader();
+    assert_eq!(fixture.here.offer(at(0), statement.clone(), 6 * DAY, &reader), Ok(Taken::New));
+    let items = fixture.here.items(at(DAY / 2), &fixture.here.ids().collect::<Vec<_>>());
+    assert_eq!(items[0].age_ms, 6 * DAY + DAY / 2, "a forwarded claim carries its age");
+    assert_eq!(fixture.here.poll_timeout(at(0)), Some(Monotonic(DAY)));
+    fixture.here.handle_timeout(at(DAY - 1), &reader, |_| false);
+    assert_eq!(fixture.here.len(), 1);
+    fixture.here.handle_timeout(at(DAY), &reader, |_| false);
+    assert!(fixture.here.is_empty());
+    assert_eq!(fixture.there.offer(at(0), statement, 7 * DAY, &reader), Err(ClaimRefused::Expired));
 }
 
 #[test]
 fn the_leader_proposes_after_a_while_in_order_one_at_a_time() {
-    let mut story = Fixture::new();
-    let statements: Vec<Statement> = (1..=2).map(|n| story.by_dalian(n, &register(&[&chip(n)]))).collect();
+    let mut fixture = Fixture::new();
+    let statements: Vec<Statement> = (1..=2).map(|n| fixture.by_dalian(n, &register(&[&chip(n)]))).collect();
     for statement in statements.iter().rev().cloned() {
-        assert_eq!(story.offer(statement), Ok(Taken::New));
+        assert_eq!(fixture.offer(statement), Ok(Taken::New));
     }
-    story.actions();
-    let reader = story.world.reader();
-    story.here.handle_timeout(at(60_000), &reader, |_| false);
-    assert!(story.actions().is_empty(), "only the leader does");
-    story.here.lead(at(60_000), true);
-    story.here.handle_timeout(at(61_999), &reader, |_| false);
-    assert!(story.actions().is_empty(), "the owner comes first");
+    fixture.actions();
+    let reader = fixture.world.reader();
+    fixture.here.handle_timeout(at(60_000), &reader, |_| false);
+    assert!(fixture.actions().is_empty(), "only the leader does");
+    fixture.here.lead(at(60_000), true);
+    fixture.here.handle_timeout(at(61_999), &reader, |_| false);
+    assert!(fixture.actions().is_empty(), "the owner comes first");
     let propose = |at: usize| PendingAction::Propose {
         id: StatementId::of(&statements[at].digest),
         envelope: statements[at].envelope.clone(),
     };
-    story.here.handle_timeout(at(63_000), &reader, |digest| *digest == statements[0].digest);
-    assert_eq!(story.actions(), [propose(1)], "the first is in flight by its owner's hand");
-    story.here.handle_timeout(at(70_000), &reader, |_| false);
-    assert!(story.actions().is_empty(), "one at a time");
-    story.here.returned(at(70_000), &StatementId::of(&statements[1].digest));
-    story.here.handle_timeout(at(70_001), &reader, |_| false);
-    assert_eq!(story.actions(), [propose(0)], "what failed waits longer");
-    story.world.submit(statements[0].envelope.clone());
-    story.here.settle(&story.world.reader());
-    assert_eq!(story.here.len(), 1);
+    fixture.here.handle_timeout(at(63_000), &reader, |digest| *digest == statements[0].digest);
+    assert_eq!(fixture.actions(), [propose(1)], "the first is in flight by its owner's hand");
+    fixture.here.handle_timeout(at(70_000), &reader, |_| false);
+    assert!(fixture.actions().is_empty(), "one at a time");
+    fixture.here.returned(at(70_000), &StatementId::of(&statements[1].digest));
+    fixture.here.handle_timeout(at(70_001), &reader, |_| false);
+    assert_eq!(fixture.actions(), [propose(0)], "what failed waits longer");
+    fixture.world.submit(statements[0].envelope.clone());
+    fixture.here.settle(&fixture.world.reader());
+    assert_eq!(fixture.here.len(), 1);
 }
 
 #[test]
 fn a_revision_waits_for_the_registration_before_it() {
-    let mut story = Fixture::new();
+    let mut fixture = Fixture::new();
     let other = Cpi::seal(&DALIAN.rsplit_once('~').expect("a check").0.replace("400G", "800G")).expect("valid");
     let text = other.as_str().to_owned();
-    let (key, registered) = (key_of(&text), story.by_dalian(1, &register(&[DALIAN])));
-    let revised = story.by_dalian(2, &Command::Revise { key, expected_revision: 1, text, release: 1 });
-    assert_eq!(story.offer(revised.clone()), Ok(Taken::New), "what it replaces may be pending elsewhere");
-    story.actions();
-    story.here.lead(at(0), true);
-    story.here.handle_timeout(at(10_000), &story.world.reader(), |_| false);
-    assert!(story.actions().is_empty(), "proposed now it would be refused for good");
-    story.world.submit(registered.envelope);
-    story.here.handle_timeout(at(20_000), &story.world.reader(), |_| false);
-    assert_eq!(story.actions().len(), 1);
+    let (key, registered) = (key_of(&text), fixture.by_dalian(1, &register(&[DALIAN])));
+    let revised = fixture.by_dalian(2, &Command::Revise { key, expected_revision: 1, text, release: 1 });
+    assert_eq!(fixture.offer(revised.clone()), Ok(Taken::New), "what it replaces may be pending elsewhere");
+    fixture.actions();
+    fixture.here.lead(at(0), true);
+    fixture.here.handle_timeout(at(10_000), &fixture.world.reader(), |_| false);
+    assert!(fixture.actions().is_empty(), "proposed now it would be refused for good");
+    fixture.world.submit(registered.envelope);
+    fixture.here.handle_timeout(at(20_000), &fixture.world.reader(), |_| false);
+    assert_eq!(fixture.actions().len(), 1);
 }
 
 #[test]
 fn own_statements_are_left_to_the_driver() {
-    let mut story = Fixture::new();
-    let founder = story.world.founder.clone();
-    let own = story.statement(&founder, 700, &register(&[BEIJING]));
-    assert_eq!(story.offer(own), Ok(Taken::New));
-    story.here.lead(at(0), true);
-    story.here.handle_timeout(at(30 * 24 * 3_600 * 1_000), &story.world.reader(), |_| false);
-    assert!(story.actions().is_empty(), "neither kept, proposed nor forgotten");
-    assert_eq!(story.here.len(), 1);
-    let items = story.here.items(at(1_000_000), &story.here.ids().collect::<Vec<_>>());
+    let mut fixture = Fixture::new();
+    let founder = fixture.world.founder.clone();
+    let own = fixture.statement(&founder, 700, &register(&[BEIJING]));
+    assert_eq!(fixture.offer(own), Ok(Taken::New));
+    fixture.here.lead(at(0), true);
+    fixture.here.handle_timeout(at(30 * 24 * 3_600 * 1_000), &fixture.world.reader(), |_| false);
+    assert!(fixture.actions().is_empty(), "neither kept, proposed nor forgotten");
+    assert_eq!(fixture.here.len(), 1);
+    let items = fixture.here.items(at(1_000_000), &fixture.here.ids().collect::<Vec<_>>());
     assert_eq!(items[0].age_ms, 0, "its owner vouches for it");
 }
 
 #[test]
 fn an_expelled_members_statements_are_dropped() {
-    let mut story = Fixture::new();
-    let statement = story.by_dalian(1, &register(&[DALIAN]));
-    assert_eq!(story.offer(statement.clone()), Ok(Taken::New));
-    let founder = story.world.founder.clone();
+    let mut fixture = Fixture::new();
+    let statement = fixture.by_dalian(1, &register(&[DALIAN]));
+    assert_eq!(fixture.offer(statement.clone()), Ok(Taken::New));
+    let founder = fixture.world.founder.clone();
     let expel = Proposal::Standing { member: MemberId(2), changes: 0, standing: Standing::Expelled };
-    assert!(story.world.decide(&[&founder], &expel).refusal().is_none());
-    story.here.settle(&story.world.reader());
-    assert!(story.here.is_empty());
-    let again = story.by_dalian(2, &register(&[DALIAN]));
-    assert_eq!(story.offer(again), Err(ClaimRefused::NotActive { member: MemberId(2) }));
+    assert!(fixture.world.decide(&[&founder], &expel).refusal().is_none());
+    fixture.here.settle(&fixture.world.reader());
+    assert!(fixture.here.is_empty());
+    let again = fixture.by_dalian(2, &register(&[DALIAN]));
+    assert_eq!(fixture.offer(again), Err(ClaimRefused::NotActive { member: MemberId(2) }));
 }
 
 #[test]
 fn a_suspended_members_statements_wait_until_it_is_resumed() {
-    let mut story = Fixture::new();
-    let founder = story.world.founder.clone();
-    let statement = story.by_dalian(1, &register(&[DALIAN]));
-    assert_eq!(story.offer(statement.clone()), Ok(Taken::New));
-    let standing = |changes, standing| Proposal::Standing { member: MemberId(2), changes, standing };
-    assert!(story.world.decide(&[&founder], &standing(0, Standing::Suspended)).refusal().is_none());
-    story.here.settle(&story.world.reader());
-    assert_eq!(story.here.len(), 1, "a suspension passes");
-    story.actions();
-    story.here.lead(at(0), true);
-    story.here.handle_timeout(at(60_000), &story.world.reader(), |_| false);
-    assert!(story.actions().is_empty(), "the registry would remember its refusal");
-    assert!(story.world.decide(&[&founder], &standing(1, Standing::Active)).refusal().is_none());
-    story.here.handle_timeout(at(120_000), &story.world.reader(), |_| false);
-    assert!(matches!(story.actions().as_slice(), [PendingAction::Propose { .. }]));
-    assert!(story.world.submit(statement.envelope).refusals().next().is_none());
+    let mut fixture = Fixture::new();
+    let founder = fixture.world.founder.clone();
+    let statement = fixture.by_dalian(1, &register(&[DALIAN]));
+    assert_eq!(fixture.offer(statement.clone()), Ok(Taken::New));
+    let status = |changes, status| Proposal::Standing { member: MemberId(2), changes, standing: status };
+    assert!(fixture.world.decide(&[&founder], &status(0, Standing::Suspended)).refusal().is_none());
+    fixture.here.settle(&fixture.world.reader());
+    assert_eq!(fixture.here.len(), 1, "a suspension passes");
+    fixture.actions();
+    fixture.here.lead(at(0), true);
+    fixture.here.handle_timeout(at(60_000), &fixture.world.reader(), |_| false);
+    assert!(fixture.actions().is_empty(), "the registry would remember its refusal");
+    assert!(fixture.world.decide(&[&founder], &status(1, Standing::Active)).refusal().is_none());
+    fixture.here.handle_timeout(at(120_000), &fixture.world.reader(), |_| false);
+    assert!(matches!(fixture.actions().as_slice(), [PendingAction::Propose { .. }]));
+    assert!(fixture.world.submit(statement.envelope).refusals().next().is_none());
 }
 
 #[test]
 fn refusals_are_reported_per_claim() {
-    let mut story = Fixture::new();
+    let mut fixture = Fixture::new();
     let change = |text: &str| crate::registry::IdentifierChange::Register {
         items: vec![Registration { text: text.to_owned() }],
         release: 1,
     };
     let key = Cpi::parse(DALIAN).unwrap().stable_key();
     let retire = crate::registry::IdentifierChange::Retire { key, expected_revision: 5, successor: None };
-    let batch = story.by_dalian(1, &Command::Batch(vec![change(DALIAN), change(BEIJING), retire]));
-    let response = story.world.submit(batch.envelope.clone());
+    let batch = fixture.by_dalian(1, &Command::Batch(vec![change(DALIAN), change(BEIJING), retire]));
+    let response = fixture.world.submit(batch.envelope.clone());
     let refused = refused_claims(&batch, &response);
     let found: Vec<_> = refused.iter().map(|(claim, refusal)| (claim.change, refusal.name())).collect();
     assert_eq!(found, [(Change::Register, "foreign_enterprise"), (Change::Retire, "stale")]);
-    let single = story.by_dalian(2, &register(&[DALIAN, BEIJING]));
-    let response = story.world.submit(single.envelope.clone());
+    let single = fixture.by_dalian(2, &register(&[DALIAN, BEIJING]));
+    let response = fixture.world.submit(single.envelope.clone());
     assert_eq!(refused_claims(&single, &response).len(), 1);
     let whole = Response::Refused(crate::registry::Refusal::UnknownSigner);
     assert_eq!(refused_claims(&single, &whole).len(), 2);
@@ -347,14 +348,14 @@ fn refusals_are_reported_per_claim() {
 
 #[test]
 fn statements_are_restored_from_disk_unless_committed() {
-    let mut story = Fixture::new();
-    let statement = story.by_dalian(1, &register(&[DALIAN]));
-    story.there.restore(at(5_000), statement.clone(), Timestamp(FIRST), &story.world.reader());
-    assert_eq!(story.there.all().next().expect("pending").since, Timestamp(FIRST));
-    story.world.submit(statement.envelope.clone());
-    story.here.restore(at(5_000), statement.clone(), Timestamp(FIRST), &story.world.reader());
+    let mut fixture = Fixture::new();
+    let statement = fixture.by_dalian(1, &register(&[DALIAN]));
+    fixture.there.restore(at(5_000), statement.clone(), Timestamp(FIRST), &fixture.world.reader());
+    assert_eq!(fixture.there.all().next().expect("pending").since, Timestamp(FIRST));
+    fixture.world.submit(statement.envelope.clone());
+    fixture.here.restore(at(5_000), statement.clone(), Timestamp(FIRST), &fixture.world.reader());
     let dropped = PendingAction::Drop { id: StatementId::of(&statement.digest) };
-    assert_eq!(story.actions(), [dropped], "committed while the node was down");
+    assert_eq!(fixture.actions(), [dropped], "committed while the node was down");
 }
 
 /// Runs one anti-entropy round over encoded messages, like the driver. Returns whether the tables were already equal.
@@ -366,15 +367,15 @@ fn round(asker: &mut PendingTable, peer: &mut PendingTable, world: &World) -> bo
             let _ = table.offer(at(0), statement, item.age_ms, &registry);
         }
     };
-    let pass = |question: RepairRequest| RepairRequest::from_bytes(&question.to_bytes()).expect("a question");
+    let pass = |request: RepairRequest| RepairRequest::from_bytes(&request.to_bytes()).expect("a question");
     let RepairRequest::Compare { sum } = pass(RepairRequest::Compare { sum: asker.sum() }) else { unreachable!() };
     if sum == peer.sum() {
         return true;
     }
     let RepairRequest::Have { ids } = pass(RepairRequest::Have { ids: asker.ids().collect() }) else { unreachable!() };
-    let answer = peer.missing(at(0), &ids).to_bytes();
-    assert!(answer.len() <= 2 << 20);
-    let RepairResponse::Missing { items, wanted } = RepairResponse::from_bytes(&answer).expect("an answer") else {
+    let response = peer.missing(at(0), &ids).to_bytes();
+    assert!(response.len() <= 2 << 20);
+    let RepairResponse::Missing { items, wanted } = RepairResponse::from_bytes(&response).expect("an answer") else {
         unreachable!()
     };
     take(asker, items);
@@ -392,49 +393,49 @@ proptest! {
         there in proptest::collection::btree_set(1u64..40, 0..20),
         committed in proptest::collection::btree_set(1u64..40, 0..5),
     ) {
-        let mut story = Fixture::new();
+        let mut fixture = Fixture::new();
         let statements: Vec<Statement> =
-            (0..40).map(|n| story.by_dalian(n, &register(&[&chip(n)]))).collect();
-        let reader = story.world.reader();
+            (0..40).map(|n| fixture.by_dalian(n, &register(&[&chip(n)]))).collect();
+        let reader = fixture.world.reader();
         for n in &here {
-            let _ = story.here.offer(at(0), statements[*n as usize].clone(), 0, &reader);
+            let _ = fixture.here.offer(at(0), statements[*n as usize].clone(), 0, &reader);
         }
         for n in &there {
-            let _ = story.there.offer(at(0), statements[*n as usize].clone(), 0, &reader);
+            let _ = fixture.there.offer(at(0), statements[*n as usize].clone(), 0, &reader);
         }
         for n in &committed {
-            story.world.submit(statements[*n as usize].envelope.clone());
+            fixture.world.submit(statements[*n as usize].envelope.clone());
         }
         // only one of them has seen the commits yet
-        story.here.settle(&story.world.reader());
+        fixture.here.settle(&fixture.world.reader());
         for _ in 0..3 {
-            round(&mut story.here, &mut story.there, &story.world);
+            round(&mut fixture.here, &mut fixture.there, &fixture.world);
         }
-        story.there.settle(&story.world.reader());
+        fixture.there.settle(&fixture.world.reader());
         let wanted: BTreeSet<u64> = here.union(&there).copied().filter(|n| !committed.contains(n)).collect();
         let found = |table: &PendingTable| table.all().map(|view| view.sequence).collect::<BTreeSet<u64>>();
-        prop_assert_eq!(found(&story.here), wanted.clone());
-        prop_assert_eq!(found(&story.there), wanted);
-        prop_assert!(round(&mut story.here, &mut story.there, &story.world), "they say so themselves");
+        prop_assert_eq!(found(&fixture.here), wanted.clone());
+        prop_assert_eq!(found(&fixture.there), wanted);
+        prop_assert!(round(&mut fixture.here, &mut fixture.there, &fixture.world), "they say so themselves");
     }
 }
 
 #[test]
 fn a_large_repair_uses_bounded_frames() {
-    let mut story = Fixture::new();
-    let reader = story.world.reader();
+    let mut fixture = Fixture::new();
+    let reader = fixture.world.reader();
     for n in 0..20u64 {
         let texts: Vec<String> = (0..500).map(|at| chip(1_000 * n + at)).collect();
         let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-        let statement = story.by_dalian(n + 1, &register(&texts));
-        assert_eq!(story.there.offer(at(0), statement, 0, &reader), Ok(Taken::New));
+        let statement = fixture.by_dalian(n + 1, &register(&texts));
+        assert_eq!(fixture.there.offer(at(0), statement, 0, &reader), Ok(Taken::New));
     }
-    assert!(story.there.bytes() > REPAIR_BYTES_MAX);
+    assert!(fixture.there.bytes() > REPAIR_BYTES_MAX);
     let mut rounds = 0;
-    while !round(&mut story.here, &mut story.there, &story.world) {
+    while !round(&mut fixture.here, &mut fixture.there, &fixture.world) {
         rounds += 1;
         assert!(rounds < 10);
     }
     assert!(rounds > 1, "more than one frame");
-    assert_eq!(story.here.len(), 20);
+    assert_eq!(fixture.here.len(), 20);
 }

@@ -163,7 +163,7 @@ impl CommandContext<'_, '_> {
     }
 
     fn remove_from_index(&mut self, present: &IdentifierRecord) {
-        let before = Relayed::parse(&present.text).expect("it was parsed when it was stored");
+        let before = Relayed::parse(&present.text).expect("the identifier was validated when it was stored");
         index::remove(self.kv, &mut self.sums, &present.key, &before);
     }
 

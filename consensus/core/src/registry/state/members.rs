@@ -175,22 +175,22 @@ impl CommandContext<'_, '_> {
         let opened: Vec<SignedVote> =
             opened.collect::<Result<_, _>>().map_err(|error| invalid("votes", format!("signed votes ({error})")))?;
         let Some(first) = opened.first() else { return Err(invalid("votes", format!("1 to {VOTES_MAX}"))) };
-        let motion = first.vote.motion.clone();
-        if opened.iter().any(|one| one.vote.motion != motion) {
+        let proposal = first.vote.motion.clone();
+        if opened.iter().any(|one| one.vote.motion != proposal) {
             return Err(invalid("votes", "votes on one motion"));
         }
         let now = self.summary.time;
         let in_time = || opened.iter().filter(|one| now < one.vote.until);
-        let mut tally = motion::tally(self.kv, self.summary, &motion, in_time().map(|one| &one.key));
+        let mut tally = motion::tally(self.kv, self.summary, &proposal, in_time().map(|one| &one.key));
         if self.guards_codes() {
-            let missing = holders::missing_for(self.kv, &motion, &tally.by);
+            let missing = holders::missing_for(self.kv, &proposal, &tally.by);
             tally = holders::require(tally, &missing);
         }
-        let decided = match &motion {
-            Proposal::Standing { member, changes, standing } => {
-                let record = self.standing_of(*member, *changes)?;
+        let decided = match &proposal {
+            Proposal::Standing { member, changes, standing: status } => {
+                let record = self.member_at_change(*member, *changes)?;
                 let reason = in_time().map(|one| one.vote.reason.as_str()).find(|reason| !reason.is_empty());
-                tally.is_enough().then(|| self.set_standing(record, *standing, reason.unwrap_or_default()))
+                tally.is_enough().then(|| self.set_status(record, *status, reason.unwrap_or_default()))
             }
             Proposal::Policy { expected_revision, policy } => {
                 check_revision(*expected_revision, self.summary.policy_revision)?;
@@ -238,7 +238,7 @@ impl CommandContext<'_, '_> {
         Ok(record)
     }
 
-    fn standing_of(&self, member: MemberId, changes: u64) -> Result<MemberRecord, Refusal> {
+    fn member_at_change(&self, member: MemberId, changes: u64) -> Result<MemberRecord, Refusal> {
         let record: MemberRecord = load(self.kv, &keys::member(member))
             .ok_or_else(|| Refusal::NotFound { what: format!("member {member}") })?;
         if record.standing == Standing::Expelled {
@@ -248,17 +248,12 @@ impl CommandContext<'_, '_> {
         Ok(record)
     }
 
-    fn set_standing(
-        &mut self,
-        mut record: MemberRecord,
-        standing: Standing,
-        reason: &str,
-    ) -> Result<Response, Refusal> {
-        if record.standing == standing {
-            return Err(invalid("standing", format!("another than {}, which it is", standing.name())));
+    fn set_status(&mut self, mut record: MemberRecord, status: Standing, reason: &str) -> Result<Response, Refusal> {
+        if record.standing == status {
+            return Err(invalid("standing", format!("another than {}, which it is", status.name())));
         }
         let was_active = record.standing == Standing::Active;
-        let is_active = standing == Standing::Active;
+        let is_active = status == Standing::Active;
         if was_active && !is_active && self.summary.active_members == 1 {
             return Err(Refusal::LastMember);
         }
@@ -267,10 +262,10 @@ impl CommandContext<'_, '_> {
             (false, true) => self.summary.active_members += 1,
             _ => {}
         }
-        record.standing = standing;
+        record.standing = status;
         record.standing_changes += 1;
         reason.clone_into(&mut record.standing_reason);
-        let region_freed = standing == Standing::Expelled;
+        let region_freed = status == Standing::Expelled;
         let place = record.place.region.clone();
         let response = self.change_member(record);
         if region_freed {

@@ -142,7 +142,7 @@ impl KvWrite for HashingKv<'_> {
 /// Looks up the outcome for a signing key and sequence number.
 pub(super) fn settled(kv: &dyn KvRead, key: &[u8; 32], sequence: u64) -> Settled {
     let window: Window = load(kv, &keys::join(keys::WINDOWS, &[key])).unwrap_or_default();
-    match window.look(sequence) {
+    match window.status_of(sequence) {
         SequenceStatus::New => Settled::No,
         SequenceStatus::TooOld => Settled::Forgotten,
         SequenceStatus::Before => match load(kv, &keys::outcome(key, sequence)) {
@@ -226,7 +226,7 @@ fn execute(
     let window_key = keys::join(keys::WINDOWS, &[&statement.key]);
     let mut window: Window = load(kv, &window_key).unwrap_or_default();
     let outcome_key = keys::outcome(&statement.key, statement.sequence);
-    match window.look(statement.sequence) {
+    match window.status_of(statement.sequence) {
         SequenceStatus::TooOld => {
             return Response::Refused(Refusal::SequenceTooOld { sequence: statement.sequence, window: WINDOW });
         }

@@ -44,12 +44,12 @@ impl Recovery {
     /// Counts the votes among the members in `kv`.
     pub(in crate::registry) fn check(&self, kv: &dyn KvRead, summary: &Summary) -> Result<(), Refusal> {
         let epoch = self.epoch.checked_sub(1).ok_or_else(|| invalid("epoch", "1 or more"))?;
-        let (before, motion) = (Federation { epoch, ..summary.federation }, self.motion());
+        let (before, proposal) = (Federation { epoch, ..summary.federation }, self.motion());
         let mut keys = Vec::new();
         for vote in self.votes.iter().take(VOTES_MAX) {
             let signed = SignedVote::open(vote.clone(), &before);
             let signed = signed.map_err(|error| invalid("votes", format!("signed votes ({error})")))?;
-            if signed.vote.motion != motion {
+            if signed.vote.motion != proposal {
                 return Err(invalid("votes", "votes on this recovery"));
             }
             let left_ms = signed.vote.until.0.saturating_sub(self.at.0);
@@ -60,7 +60,7 @@ impl Recovery {
                 keys.push(signed.key);
             }
         }
-        let tally = motion::tally(kv, summary, &motion, keys.iter());
+        let tally = motion::tally(kv, summary, &proposal, keys.iter());
         if tally.is_enough() { Ok(()) } else { Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need }) }
     }
 }

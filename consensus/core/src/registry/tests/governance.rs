@@ -60,9 +60,9 @@ fn a_vote_that_grants_a_code_in_use_needs_a_holder() {
 #[test]
 fn a_suspension_does_not_free_a_code_but_an_expulsion_does() {
     let (mut world, [founder, ..]) = three(GOVERNANCE_FROM);
-    assert_eq!(world.decide(&[&founder], &standing(2, 0, Standing::Suspended)).refusal(), None);
+    assert_eq!(world.decide(&[&founder], &status_proposal(2, 0, Standing::Suspended)).refusal(), None);
     assert_eq!(world.admit("fourth", 4, &[CODE]).1, needs(1, 2));
-    assert_eq!(world.decide(&[&founder], &standing(2, 1, Standing::Expelled)).refusal(), None);
+    assert_eq!(world.decide(&[&founder], &status_proposal(2, 1, Standing::Expelled)).refusal(), None);
     assert_eq!(world.admit("fourth", 4, &[CODE]).1.refusal(), None);
 }
 
@@ -82,10 +82,10 @@ fn a_majority_follows_the_number_of_active_members() {
     let (mut world, [founder, dalian, jinhua]) = three(GOVERNANCE_FROM);
     assert_eq!(world.decide(&[&founder], &majority()), Response::PolicySet { revision: 1 });
     assert_eq!(world.admit("fourth", 4, &[]).1, needs(1, 2));
-    assert_eq!(world.decide(&[&jinhua], &standing(1, 0, Standing::Suspended)), needs(1, 2));
+    assert_eq!(world.decide(&[&jinhua], &status_proposal(1, 0, Standing::Suspended)), needs(1, 2));
     assert_eq!(world.admit_with("fourth", 4, &[], &[&dalian]).1.refusal(), None);
     assert_eq!(world.admit_with("fifth", 5, &[], &[&dalian]).1, needs(2, 3));
-    let suspend = standing(4, 0, Standing::Suspended);
+    let suspend = status_proposal(4, 0, Standing::Suspended);
     assert_eq!(world.decide(&[&founder, &dalian], &suspend), needs(2, 3));
     assert_eq!(world.decide(&[&founder, &dalian, &jinhua], &suspend).refusal(), None);
     assert_eq!(world.admit_with("fifth", 5, &[], &[&dalian]).1.refusal(), None, "two of three active members");
@@ -156,7 +156,7 @@ fn old_keys_work_until_they_are_retired_and_never_again() {
     assert!(matches!(retired, Response::MemberChanged { revision: 3, .. }), "{retired:?}");
     assert_eq!(world.command(&new, &retire), retired, "a retry changes nothing");
     assert_eq!(world.command(&old, &retire), Response::Refused(Refusal::UnknownSigner));
-    assert_eq!(world.decide(&[&old], &standing(3, 0, Standing::Suspended)), needs(0, 1));
+    assert_eq!(world.decide(&[&old], &status_proposal(3, 0, Standing::Suspended)), needs(0, 1));
     assert!(matches!(world.register(&new, DALIAN), ItemOutcome::Unchanged { .. }));
     let record = world.reader().member(MemberId(2)).unwrap();
     assert_eq!(record.transport_keys, [KeySpan { key: transport.verifying_key().to_bytes(), until: None }]);

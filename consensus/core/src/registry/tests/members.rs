@@ -17,7 +17,7 @@ fn an_expelled_member_changes_nothing_and_frees_its_name() {
     let mut world = World::new();
     let founder = world.founder.clone();
     let (dalian, _) = world.admit("dalian", 2, &["C91210231MA00CP027A"]);
-    let expel = standing(2, 0, Standing::Expelled);
+    let expel = status_proposal(2, 0, Standing::Expelled);
     let expelled = world.decide(&[&founder], &expel);
     assert!(matches!(expelled, Response::MemberChanged { revision: 2, .. }), "{expelled:?}");
     assert_eq!(world.reader().member(MemberId(2)).unwrap().standing_reason, "because");
@@ -25,8 +25,8 @@ fn an_expelled_member_changes_nothing_and_frees_its_name() {
     assert_eq!(world.command(&dalian, &command), Response::Refused(Refusal::SignerNotActive { member: MemberId(2) }));
     assert_eq!(world.admit("dalian", 4, &[]).1, Response::Admitted { member: MemberId(3), raft_id: 3 });
     assert_eq!(world.reader().roster().len(), 2);
-    world.decide(&[&founder], &standing(3, 0, Standing::Suspended));
-    let own = world.decide(&[&founder], &standing(1, 0, Standing::Suspended));
+    world.decide(&[&founder], &status_proposal(3, 0, Standing::Suspended));
+    let own = world.decide(&[&founder], &status_proposal(1, 0, Standing::Suspended));
     assert_eq!(own, Response::Refused(Refusal::LastMember));
 }
 
@@ -36,19 +36,19 @@ fn a_rejoined_region_takes_over_its_expelled_members_identifiers() {
     let founder = world.founder.clone();
     let (lost, _) = world.admit("dalian", 2, &["C91210231MA00CP027A"]);
     world.register(&lost, DALIAN);
-    let (anew, _) = world.admit("dalian-anew", 3, &["C91210231MA00CP027A"]);
-    let early = world.register(&anew, DALIAN);
+    let (readmitted, _) = world.admit("dalian-anew", 3, &["C91210231MA00CP027A"]);
+    let early = world.register(&readmitted, DALIAN);
     assert!(matches!(early, ItemOutcome::Refused(Refusal::OwnedByOther { .. })), "{early:?}");
-    world.decide(&[&founder], &standing(2, 0, Standing::Expelled));
-    let early = world.register(&anew, DALIAN);
+    world.decide(&[&founder], &status_proposal(2, 0, Standing::Expelled));
+    let early = world.register(&readmitted, DALIAN);
     assert!(
         matches!(early, ItemOutcome::Refused(Refusal::OwnedByOther { .. })),
-        "as replicas before say it: {early:?}"
+        "the wording of older replicas: {early:?}"
     );
     for version in 2..=3 {
         assert_eq!(world.command(&founder, &Command::RaiseRingVersion { version }), Response::RingVersion { version });
     }
-    let again = world.register(&anew, DALIAN);
+    let again = world.register(&readmitted, DALIAN);
     assert!(matches!(again, ItemOutcome::Registered { revision: 2, .. }), "{again:?}");
     let reader = world.reader();
     let present = reader.identifier(&Cpi::parse(DALIAN).unwrap().stable_key()).unwrap();

@@ -94,7 +94,7 @@ fn an_unsupported_ring_version_halts_the_replica() {
     let mut world = World::new();
     let founder = world.founder.clone();
     let again = world.command(&founder, &Command::RaiseRingVersion { version: 1 });
-    assert!(matches!(again.refusal(), Some(Refusal::Invalid { .. })), "it is in force: {again:?}");
+    assert!(matches!(again.refusal(), Some(Refusal::Invalid { .. })), "it is the current release: {again:?}");
     let raise = |version| world.signed(&world.founder, 9, &Command::RaiseRingVersion { version });
     assert!(Statement::open(raise(RING_VERSION_MAX), &world.federation).is_ok());
     let error = Statement::open(raise(RING_VERSION_MAX + 1), &world.federation).unwrap_err();

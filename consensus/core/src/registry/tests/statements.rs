@@ -10,9 +10,9 @@ fn a_member_registers_under_its_own_enterprise_only() {
     assert!(matches!(world.register(&founder, BEIJING), ItemOutcome::Registered { revision: 1, .. }));
     assert!(matches!(world.register(&founder, BEIJING), ItemOutcome::Unchanged { revision: 1, .. }));
     assert!(matches!(world.register(&founder, DALIAN), ItemOutcome::Refused(Refusal::ForeignEnterprise { .. })));
-    let stranger = SigningKey::from_bytes(&[77; 32]);
+    let non_member = SigningKey::from_bytes(&[77; 32]);
     let command = Command::Register { items: vec![Registration { text: BEIJING.to_owned() }], release: 1 };
-    assert_eq!(world.command(&stranger, &command), Response::Refused(Refusal::UnknownSigner));
+    assert_eq!(world.command(&non_member, &command), Response::Refused(Refusal::UnknownSigner));
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn members_vote_on_each_others_enterprise_codes() {
     assert!(matches!(world.register(&dalian, DALIAN), ItemOutcome::Registered { .. }));
     assert!(world.decide(&[&founder], &codes(2)).refusal().is_some(), "old votes count once");
     // The only active member decides for itself.
-    assert_eq!(world.decide(&[&founder], &standing(2, 0, Standing::Suspended)).refusal(), None);
+    assert_eq!(world.decide(&[&founder], &status_proposal(2, 0, Standing::Suspended)).refusal(), None);
     assert_eq!(world.decide(&[&founder], &codes(1)).refusal(), None);
 }
 
@@ -47,23 +47,23 @@ fn a_policy_of_two_takes_two_members_to_expel_to_suspend_and_to_change_it() {
     // One member alone can neither revert the policy nor remove other voters.
     let one = Proposal::Policy { expected_revision: 1, policy: FederationPolicy::default() };
     assert_eq!(world.decide(&[&founder], &one), needs(1, 2));
-    let suspend = standing(3, 0, Standing::Suspended);
+    let suspend = status_proposal(3, 0, Standing::Suspended);
     assert_eq!(world.decide(&[&founder], &suspend), needs(1, 2));
     assert_eq!(world.decide(&[&founder, &founder], &suspend), needs(1, 2), "one member is one");
     assert_eq!(world.decide(&[&founder, &SigningKey::from_bytes(&[77; 32])], &suspend), needs(1, 2));
     // Submitting is not voting, and the affected member has no vote.
-    let expel = standing(2, 0, Standing::Expelled);
+    let expel = status_proposal(2, 0, Standing::Expelled);
     assert_eq!(world.decide(&[&jinhua], &expel), needs(1, 2));
-    let resume = standing(2, 1, Standing::Active);
+    let resume = status_proposal(2, 1, Standing::Active);
     assert!(matches!(
-        world.decide(&[&founder, &jinhua], &standing(2, 0, Standing::Suspended)),
+        world.decide(&[&founder, &jinhua], &status_proposal(2, 0, Standing::Suspended)),
         Response::MemberChanged { .. }
     ));
     assert_eq!(world.decide(&[&founder, &dalian], &resume), needs(1, 2));
     // With one member suspended, the other two must still agree. Votes on the previous status are stale.
     assert!(matches!(world.decide(&[&founder, &jinhua], &expel), Response::Refused(Refusal::RevisionMismatch { .. })));
     assert!(matches!(world.decide(&[&founder, &jinhua], &resume), Response::MemberChanged { .. }));
-    let again = standing(2, 2, Standing::Expelled);
+    let again = status_proposal(2, 2, Standing::Expelled);
     assert!(matches!(world.decide(&[&founder, &jinhua], &again), Response::MemberChanged { .. }));
     assert_eq!(world.decide(&[&founder, &jinhua], &one), Response::PolicySet { revision: 2 });
 }
@@ -79,8 +79,8 @@ fn a_member_may_leave_on_its_own_vote_and_bad_votes_are_refused() {
         policy: FederationPolicy { admission_approvals: 3, voters: 3, learners: 4 },
     };
     world.decide(&[&founder], &three);
-    let of = |world: &World, key: &SigningKey, motion: &Proposal| world.vote(key, motion);
-    let (leave, other) = (standing(2, 0, Standing::Expelled), standing(3, 0, Standing::Expelled));
+    let of = |world: &World, key: &SigningKey, proposal: &Proposal| world.vote(key, proposal);
+    let (leave, other) = (status_proposal(2, 0, Standing::Expelled), status_proposal(3, 0, Standing::Expelled));
     let mut forged = of(&world, &dalian, &leave);
     let last = forged.len() - 1;
     forged[last] ^= 1;

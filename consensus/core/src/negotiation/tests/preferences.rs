@@ -34,7 +34,7 @@ fn two_pools(change: impl Fn(usize, &mut PoolSpec)) -> Net {
     net
 }
 
-fn wishing(placement: serde_json::Value) -> TaskSpec {
+fn spec_with_placement(placement: serde_json::Value) -> TaskSpec {
     TaskSpec { placement: serde_json::from_value(placement).unwrap(), ..task() }
 }
 
@@ -49,10 +49,10 @@ fn placed(net: &mut Net, n: u64, spec: &TaskSpec) -> Option<usize> {
 fn prefix_or_filter_overrides_price_and_latency() {
     let mut net = two_cities([100_000, 400_000]);
     net.feed(0, Input::Rtt { member: MemberId(3), rtt_ms: Some(200) });
-    assert_eq!(placed(&mut net, 1, &task()), Some(1), "without a wish the cheap and near one wins");
-    let prefix = wishing(json!({ "prefix": format!("{PREFIX}G210200") }));
+    assert_eq!(placed(&mut net, 1, &task()), Some(1), "without preferences the cheap and near one wins");
+    let prefix = spec_with_placement(json!({ "prefix": format!("{PREFIX}G210200") }));
     assert_eq!(placed(&mut net, 2, &prefix), Some(2));
-    let filter = wishing(json!({ "filter": "city = G210200" }));
+    let filter = spec_with_placement(json!({ "filter": "city = G210200" }));
     assert_eq!(placed(&mut net, 3, &filter), Some(2));
 }
 
@@ -63,11 +63,11 @@ fn a_bound_on_carbon_holds_and_the_objective_prefers_clean_power() {
         pool.carbon_g_per_kwh = Some([600, 60][at]);
     });
     assert_eq!(placed(&mut net, 1, &task()), Some(1), "by default the price weighs more");
-    let bounded = wishing(json!({ "filter": "carbon <= 100" }));
+    let bounded = spec_with_placement(json!({ "filter": "carbon <= 100" }));
     assert_eq!(placed(&mut net, 2, &bounded), Some(2));
     let clean = TaskSpec { objective: Objective::Carbon, ..task() };
     assert_eq!(placed(&mut net, 3, &clean), Some(2));
-    let impossible = wishing(json!({ "filter": "carbon <= 10" }));
+    let impossible = spec_with_placement(json!({ "filter": "carbon <= 10" }));
     assert_eq!(placed(&mut net, 4, &impossible), None);
 }
 
@@ -75,24 +75,24 @@ fn a_bound_on_carbon_holds_and_the_objective_prefers_clean_power() {
 fn signals_affect_ranking_and_survive_a_pool_update() {
     let mut net = two_cities([100_000, 400_000]);
     assert_eq!(placed(&mut net, 1, &task()), Some(1));
-    let dear = Signal { cpu_core_hour_micro: Some(900_000), ..Signal::default() };
+    let expensive = Signal { cpu_core_hour_micro: Some(900_000), ..Signal::default() };
     let dirty = Signal { carbon_g_per_kwh: Some(650), ..Signal::default() };
-    for signal in [dear, dirty] {
+    for signal in [expensive, dirty] {
         net.feed(1, Input::Signal { pool: "p".to_owned(), signal });
     }
     net.gossip();
     assert_eq!(placed(&mut net, 2, &task()), Some(2));
     let pools = net.nodes[1].pools.clone();
     net.feed(1, Input::Pools(pools));
-    let told = net.provider(1).digest(99, 1_000).pools.remove(0);
-    assert_eq!((told.price.cpu_core_hour_micro, told.carbon_g_per_kwh), (900_000, Some(650)));
+    let listed = net.provider(1).digest(99, 1_000).pools.remove(0);
+    assert_eq!((listed.price.cpu_core_hour_micro, listed.carbon_g_per_kwh), (900_000, Some(650)));
 }
 
 #[test]
 fn a_positive_affinity_draws_tasks_and_a_negative_one_drives_them_away() {
     for (weight, holder) in [(100, 2), (-100, 1)] {
         let mut net = two_cities([200_000; 2]);
-        let spec = wishing(json!({ "affinity": [{ "filter": "city = G210200", "weight": weight }] }));
+        let spec = spec_with_placement(json!({ "affinity": [{ "filter": "city = G210200", "weight": weight }] }));
         for n in 1..=5 {
             assert_eq!(placed(&mut net, n, &spec), Some(holder), "task {n} with weight {weight}");
         }
@@ -100,7 +100,7 @@ fn a_positive_affinity_draws_tasks_and_a_negative_one_drives_them_away() {
 }
 
 fn shard(n: u64) -> TaskSpec {
-    TaskSpec { env: [("SHARD".to_owned(), n.to_string())].into(), ..wishing(json!({ "spread": "SHARD" })) }
+    TaskSpec { env: [("SHARD".to_owned(), n.to_string())].into(), ..spec_with_placement(json!({ "spread": "SHARD" })) }
 }
 
 #[test]

@@ -10,11 +10,11 @@ fn kept_by_three(seed: u64) -> (Net, TaskId, Vec<usize>, usize) {
     let task = net.submit(0, 1, &[]);
     net.run_for(200);
     let custodians = net.custodians(0, task);
-    let stranger = (0..5).find(|n| !custodians.contains(n)).expect("three of five");
-    (net, task, custodians, stranger)
+    let outsider = (0..5).find(|n| !custodians.contains(n)).expect("three of five");
+    (net, task, custodians, outsider)
 }
 
-fn say(net: &mut Net, from: usize, to: usize, message: Message) {
+fn deliver(net: &mut Net, from: usize, to: usize, message: Message) {
     net.feed(to, Input::Message { from: Net::member(from), message });
 }
 
@@ -30,30 +30,30 @@ fn closed(mut record: CustodyRecord) -> Box<CustodyRecord> {
 
 #[test]
 fn refusal_from_a_non_custodian_is_ignored() {
-    let (mut net, task, custodians, stranger) = kept_by_three(20);
+    let (mut net, task, custodians, outsider) = kept_by_three(20);
     let promised = Epoch { counter: 9, member: Net::member(custodians[1]) };
-    say(&mut net, stranger, 0, Message::Refused { task, promised });
-    assert!(net.holds(0, task), "a stranger took the task from its holder");
+    deliver(&mut net, outsider, 0, Message::Refused { task, promised });
+    assert!(net.holds(0, task), "a non-custodian took the task from its holder");
     assert!(record(&net, 0, task).promised < promised);
-    say(&mut net, custodians[1], 0, Message::Refused { task, promised });
+    deliver(&mut net, custodians[1], 0, Message::Refused { task, promised });
     assert!(!net.holds(0, task), "a custodian's promise is obeyed");
 }
 
 #[test]
 fn non_custodian_cannot_close_a_task() {
-    let (mut net, task, custodians, stranger) = kept_by_three(21);
+    let (mut net, task, custodians, outsider) = kept_by_three(21);
     for node in [0, custodians[1]] {
-        let told = closed(record(&net, node, task));
-        say(&mut net, stranger, node, Message::Told { record: told.clone() });
-        assert!(!record(&net, node, task).closed, "a stranger closed the task at {node}");
-        say(&mut net, custodians[2], node, Message::Told { record: told });
+        let closed_record = closed(record(&net, node, task));
+        deliver(&mut net, outsider, node, Message::Told { record: closed_record.clone() });
+        assert!(!record(&net, node, task).closed, "a non-custodian closed the task at {node}");
+        deliver(&mut net, custodians[2], node, Message::Told { record: closed_record });
         assert!(record(&net, node, task).closed, "a custodian's word is taken at {node}");
     }
 }
 
 #[test]
 fn promise_from_a_non_custodian_is_ignored() {
-    let (mut net, task, custodians, stranger) = kept_by_three(22);
+    let (mut net, task, custodians, outsider) = kept_by_three(22);
     let (claimant, other) = (custodians[1], custodians[2]);
     net.crash(0);
     net.crash(other);
@@ -63,40 +63,40 @@ fn promise_from_a_non_custodian_is_ignored() {
     let kept = record(&net, claimant, task);
     assert_eq!(kept.promised, kept.written, "it promises nothing to itself before another agrees");
     let epoch = Epoch { counter: kept.promised.counter + 1, member: Net::member(claimant) };
-    say(&mut net, stranger, claimant, Message::Promise { task, epoch, record: closed(kept.clone()) });
+    deliver(&mut net, outsider, claimant, Message::Promise { task, epoch, record: closed(kept.clone()) });
     assert!(claims(&net), "one custodian is no majority");
-    say(&mut net, other, claimant, Message::Promise { task, epoch, record: Box::new(kept) });
+    deliver(&mut net, other, claimant, Message::Promise { task, epoch, record: Box::new(kept) });
     net.run_for(50);
     let now = record(&net, claimant, task);
     assert_eq!(now.written, epoch, "two custodians are a majority");
-    assert!(!now.closed, "a stranger's state is not taken");
+    assert!(!now.closed, "a non-custodian's state is not taken");
 }
 
 #[test]
 fn write_from_a_non_custodian_needs_a_witness() {
-    let (mut net, task, custodians, stranger) = kept_by_three(24);
+    let (mut net, task, custodians, outsider) = kept_by_three(24);
     let kept = record(&net, 0, task);
     // A non-custodian invents a task of node 0, names itself a custodian and sends it to the remaining node.
-    let fifth = (0..5).find(|n| !custodians.contains(n) && *n != stranger).expect("two of five");
+    let fifth = (0..5).find(|n| !custodians.contains(n) && *n != outsider).expect("two of five");
     let mut made_up = kept.clone();
     made_up.task = task_id(77);
-    made_up.custodians = vec![Net::member(stranger), Net::member(custodians[1]), Net::member(fifth)];
-    made_up.written = Epoch { counter: 7, member: Net::member(stranger) };
+    made_up.custodians = vec![Net::member(outsider), Net::member(custodians[1]), Net::member(fifth)];
+    made_up.written = Epoch { counter: 7, member: Net::member(outsider) };
     made_up.promised = made_up.written;
     let write = |record: &CustodyRecord| {
         let task = Some(task_record(record.task, &[]));
         Message::Write(Box::new(crate::custody::Write { boot: 1, record: record.clone(), task, events: Vec::new() }))
     };
-    say(&mut net, stranger, fifth, write(&made_up));
+    deliver(&mut net, outsider, fifth, write(&made_up));
     net.run_for(2_000);
     assert!(net.nodes[fifth].disk.get(made_up.task).is_none(), "nobody else promised that epoch");
     // The same for an existing task: a non-custodian writes under a higher epoch.
     let mut stolen = kept.clone();
-    stolen.custodians[2] = Net::member(stranger);
-    stolen.written = Epoch { counter: 7, member: Net::member(stranger) };
-    say(&mut net, stranger, custodians[1], write(&stolen));
+    stolen.custodians[2] = Net::member(outsider);
+    stolen.written = Epoch { counter: 7, member: Net::member(outsider) };
+    deliver(&mut net, outsider, custodians[1], write(&stolen));
     net.run_for(2_000);
-    assert_eq!(record(&net, custodians[1], task).written, kept.written, "a stranger's state was taken");
+    assert_eq!(record(&net, custodians[1], task).written, kept.written, "a non-custodian's state was taken");
     assert!(net.holds(0, task));
     assert!(net.violations.is_empty(), "{:?}", net.violations);
 }
@@ -129,7 +129,7 @@ fn out_of_range_counters_are_refused_and_do_not_wrap() {
         assert!(crate::custody::open_frame(from, &frames[0]).is_err(), "{message:?}");
     }
     // The state machine does not wrap either: it claims no epoch after the last.
-    say(&mut net, custodians[1], 0, Message::Refused { task, promised: last });
+    deliver(&mut net, custodians[1], 0, Message::Refused { task, promised: last });
     assert_eq!(record(&net, 0, task).promised, last);
     assert!(!net.holds(0, task));
     let mut record = good;

@@ -9,7 +9,7 @@ use cpi::ids::MemberId;
 
 /// Everything that ranking depends on, apart from the regions.
 #[derive(Debug, Clone, Copy)]
-pub struct Question<'a> {
+pub struct RankingRequest<'a> {
     /// The resources required.
     pub need: &'a Need,
     /// Placement constraints and preferences.

@@ -52,16 +52,16 @@ fn custodians_obey_residency_and_without_a_second_disk_a_task_is_local_and_never
 
 #[test]
 fn members_that_can_be_reached_are_chosen_first() {
-    let seat = |city: &str, reachable| Seat { city: city.into(), country: "CN".into(), active: true, reachable };
+    let info = |city: &str, reachable| Seat { city: city.into(), country: "CN".into(), active: true, reachable };
     let mut members: BTreeMap<MemberId, Seat> = BTreeMap::new();
-    members.insert(MemberId(1), seat("a", true));
-    members.insert(MemberId(2), seat("b", false));
-    members.insert(MemberId(3), seat("a", true));
-    members.insert(MemberId(4), seat("a", true));
+    members.insert(MemberId(1), info("a", true));
+    members.insert(MemberId(2), info("b", false));
+    members.insert(MemberId(3), info("a", true));
+    members.insert(MemberId(4), info("a", true));
     let set = complete(MemberId(1), vec![MemberId(1)], &[], &[], &members).expect("three can be had");
     assert!(set.contains(&MemberId(3)) && set.contains(&MemberId(4)), "{set:?}");
-    for seat in members.values_mut() {
-        seat.reachable = false;
+    for info in members.values_mut() {
+        info.reachable = false;
     }
     assert_eq!(complete(MemberId(1), vec![MemberId(1)], &[], &[], &members), None, "nobody can be reached");
 }
@@ -311,7 +311,7 @@ fn one_set_is_never_enough_while_it_changes() {
     let mut quorum = crate::custody::Quorum::joint(&[ids[0], ids[2], ids[3]], &[ids[0], ids[1], ids[2]]);
     assert!(!quorum.synced_by(ids[3]));
     assert!(!quorum.synced_by(ids[2]), "two of the new and one of the old");
-    assert!(!quorum.synced_by(MemberId(9)), "a stranger's disk does not count");
+    assert!(!quorum.synced_by(MemberId(9)), "a non-custodian's disk does not count");
     assert!(quorum.synced_by(ids[0]));
 }
 

@@ -123,7 +123,7 @@ fn provider_refuses_a_document_that_exceeds_its_need() {
             }
         }
         let provider = net.provider(1).provider();
-        assert_eq!((provider.leases().count(), provider.holds()), (1, 0), "only the first says what it wants");
+        assert_eq!((provider.leases().count(), provider.holds()), (1, 0), "only the first carries the need");
         assert_eq!(provider.stats().declines.get(&ReasonCode::InvalidTask), Some(&4));
     }
 }
@@ -207,11 +207,11 @@ fn contended_capacity_is_offered_round_robin_by_origin() {
 fn unresponsive_region_costs_one_timeout_and_is_skipped_after_three() {
     let config = NegotiationConfig { own_permille: 1, ..NegotiationConfig::default() };
     let mut net = Net::of(&[(0, 0), (2, 0), (2, 0)], config);
-    let mut asked_in_vain = 0;
+    let mut wasted_asks = 0;
     for n in 1..=12 {
         submit(&mut net, n, &task());
         for _ in 0..8 {
-            asked_in_vain += net.mail.iter().filter(|(_, to, m)| *to == 1 && matches!(m, Message::Ask(_))).count();
+            wasted_asks += net.mail.iter().filter(|(_, to, m)| *to == 1 && matches!(m, Message::Ask(_))).count();
             net.mail.retain(|(from, to, _)| *from != 1 && *to != 1);
             net.settle();
             if net.holder(0, task_id(n)).is_some() {
@@ -226,7 +226,7 @@ fn unresponsive_region_costs_one_timeout_and_is_skipped_after_three() {
         net.settle();
         net.gossip();
     }
-    assert!(asked_in_vain <= 4, "asked {asked_in_vain} times");
+    assert!(wasted_asks <= 4, "asked {wasted_asks} times");
 }
 
 #[test]
