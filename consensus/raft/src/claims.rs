@@ -3,7 +3,7 @@
 
 use crate::handle::RegistryHandle;
 use crate::transport::RaftClass;
-use crate::wire::Question;
+use crate::wire::PeerRequest;
 use consensus_core::freshness::beacon::Beacon;
 use cpi::ids::MemberId;
 use openraft::ServerState;
@@ -17,49 +17,49 @@ const SILENCE: Duration = Duration::from_secs(10);
 
 impl RegistryHandle {
     /// Rejects requests on the wrong stream class, and requests that use a voter's Raft id without owning it.
-    pub(super) fn admit(&self, from: MemberId, class: RaftClass, question: &Question) -> Result<(), String> {
-        let (speaker, leads) = match question {
-            Question::Append { vote, .. } => (Some(vote.id()), true),
-            Question::Transfer { vote, .. } => (Some(vote.id()), true),
-            Question::SnapshotBegin { vote, .. } => (Some(vote.id()), true),
-            Question::Vote { vote, .. } => (Some(vote.id()), false),
+    pub(super) fn admit(&self, from: MemberId, class: RaftClass, request: &PeerRequest) -> Result<(), String> {
+        let (speaker, leads) = match request {
+            PeerRequest::Append { vote, .. } => (Some(vote.id()), true),
+            PeerRequest::Transfer { vote, .. } => (Some(vote.id()), true),
+            PeerRequest::SnapshotBegin { vote, .. } => (Some(vote.id()), true),
+            PeerRequest::Vote { vote, .. } => (Some(vote.id()), false),
             _ => (None, false),
         };
-        let fits = match question {
-            Question::Append { .. } => matches!(class, RaftClass::Log | RaftClass::Control),
-            Question::Vote { .. } | Question::Transfer { .. } => {
+        let fits = match request {
+            PeerRequest::Append { .. } => matches!(class, RaftClass::Log | RaftClass::Control),
+            PeerRequest::Vote { .. } | PeerRequest::Transfer { .. } => {
                 matches!(class, RaftClass::Log | RaftClass::Control | RaftClass::Snapshot)
             }
-            Question::SnapshotBegin { .. }
-            | Question::SnapshotChunk { .. }
-            | Question::SnapshotEnd
-            | Question::PullPiece { .. }
-            | Question::PullPieceUpTo { .. } => class == RaftClass::Snapshot,
-            Question::Propose { .. }
-            | Question::ReadIndex
-            | Question::Standing { .. }
-            | Question::Beacon { .. }
-            | Question::Pull { .. }
-            | Question::PullUpTo { .. }
-            | Question::PullSnapshot
-            | Question::RingVersion => class == RaftClass::Forward,
+            PeerRequest::SnapshotBegin { .. }
+            | PeerRequest::SnapshotChunk { .. }
+            | PeerRequest::SnapshotEnd
+            | PeerRequest::PullPiece { .. }
+            | PeerRequest::PullPieceUpTo { .. } => class == RaftClass::Snapshot,
+            PeerRequest::Propose { .. }
+            | PeerRequest::ReadIndex
+            | PeerRequest::Standing { .. }
+            | PeerRequest::Beacon { .. }
+            | PeerRequest::Pull { .. }
+            | PeerRequest::PullUpTo { .. }
+            | PeerRequest::PullSnapshot
+            | PeerRequest::RingVersion => class == RaftClass::Forward,
         };
         if !fits {
             return Err("the request is not allowed on this stream class".to_owned());
         }
         match speaker {
-            Some(id) => self.may_speak(from, id, leads),
+            Some(id) => self.check_sender(from, id, leads),
             None => Ok(()),
         }
     }
 
     /// Checks that member `from` may act as replica `id`.
-    fn may_speak(&self, from: MemberId, id: u64, leads: bool) -> Result<(), String> {
+    fn check_sender(&self, from: MemberId, id: u64, leads: bool) -> Result<(), String> {
         let raft = self.inner.raft();
         let watched = raft.metrics();
         let metrics = watched.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let mut heard = self.inner.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leader_contact = self.inner.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
         match membership.get_node(&id) {
             Some(peer) if peer.member != from.0 => {
                 tracing::warn!(%from, id, member = peer.member, "rejected a request with another member's Raft id");
@@ -67,14 +67,14 @@ impl RegistryHandle {
             }
             Some(_) if membership.voter_ids().any(|voter| voter == id) => {
                 if leads {
-                    *heard = Instant::now();
+                    *leader_contact = Instant::now();
                 }
                 Ok(())
             }
             // A new replica knows no voters, or only those from before its admission.
             _ if membership.voter_ids().next().is_none() || !self.has_applied_admission() => Ok(()),
             // A leader never receives from another leader, so its silence means nothing.
-            _ if metrics.state != ServerState::Leader && heard.elapsed() > SILENCE => Ok(()),
+            _ if metrics.state != ServerState::Leader && leader_contact.elapsed() > SILENCE => Ok(()),
             _ => {
                 tracing::warn!(%from, id, "rejected a Raft request from a replica that is not a voter");
                 Err(format!("replica {id} does not vote"))

@@ -22,7 +22,7 @@ use crate::sources::Sources;
 use crate::transport::{RaftClass, TransportError};
 use crate::types::{LogId, Vote};
 use crate::wire;
-use crate::wire::{Answer, Question, WireLogId, WireVote};
+use crate::wire::{PeerRequest, PeerResponse, WireLogId, WireVote};
 use bytes::Bytes;
 use consensus_core::envelope::ENVELOPE_BYTES_MAX;
 use consensus_core::freshness::beacon::Beacon;
@@ -59,7 +59,7 @@ const ENTRIES_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, PartialEq, Eq)]
 enum Pulled {
     /// New entries or a snapshot were accepted.
-    News,
+    Progress,
     /// The source has nothing new.
     Nothing,
     /// The source is at capacity, or is the leader.
@@ -69,7 +69,7 @@ enum Pulled {
     /// The source has purged the entries that this replica needs.
     Purged,
     /// The next entry is a Raft membership change, and the source is neither voter nor learner.
-    Seats,
+    MembershipChange,
 }
 
 /// Pulls entries while this replica is neither voter nor learner. Ends when the handle is dropped.
@@ -99,26 +99,26 @@ pub(super) async fn follow(inner: std::sync::Weak<Inner>) {
             last_resort = Some(source);
             pulled = handle.pull(source, Duration::ZERO, &pace).await;
         }
-        if let Ok(Pulled::Purged | Pulled::Seats) = pulled
+        if let Ok(Pulled::Purged | Pulled::MembershipChange) = pulled
             && !handle.vouches(source)
-            && let Some(seated) = handle.nearest_seat(&sources)
+            && let Some(replica) = handle.nearest_replica(&sources)
         {
-            source = seated;
+            source = replica;
             pulled = handle.pull(source, Duration::ZERO, &pace).await;
         }
         if let Ok(Pulled::Purged) = pulled {
             pulled = handle.pull_snapshot(source, &pace).await;
             giver = Some(source);
         }
-        giver = giver.filter(|_| matches!(pulled, Ok(Pulled::News)));
+        giver = giver.filter(|_| matches!(pulled, Ok(Pulled::Progress)));
         let is_behind = || handle.freshness().age_ms.is_none_or(|age| Duration::from_millis(age) > STALE);
-        last_resort = last_resort.filter(|_| pulled == Ok(Pulled::News) && is_behind());
+        last_resort = last_resort.filter(|_| pulled == Ok(Pulled::Progress) && is_behind());
         match pulled {
-            Ok(Pulled::News) => {}
+            Ok(Pulled::Progress) => {}
             // A source that responds without long-polling has no data at all, so pause before asking again.
             Ok(Pulled::Nothing) if began.elapsed() >= PAUSE => {}
             Ok(Pulled::Nothing) => tokio::time::sleep(PAUSE).await,
-            Ok(Pulled::Purged | Pulled::Seats | Pulled::Full) => sources.fail(source, Instant::now()),
+            Ok(Pulled::Purged | Pulled::MembershipChange | Pulled::Full) => sources.fail(source, Instant::now()),
             Ok(Pulled::Elsewhere(why)) => {
                 tracing::debug!(%source, why, "source is unusable; pulling from another replica");
                 sources.fail(source, Instant::now());
@@ -162,7 +162,7 @@ impl RegistryHandle {
 
     /// Time since the last contact with a leader that is a known voter.
     fn silence(&self) -> Duration {
-        self.inner.heard.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.inner.leader_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
     /// Whether the local state may be too old to identify the leader: it predates this replica's admission, or no known
@@ -171,19 +171,19 @@ impl RegistryHandle {
         self.silence() > SILENCE || !self.has_applied_admission()
     }
 
-    /// Records second-hand evidence that `leader` was leading at `heard`. It counts only if `leader` is a known voter;
+    /// Records second-hand evidence that `leader` was leading at `contact`. It counts only if `leader` is a known voter;
     /// otherwise this replica would stop trusting its sources before it has pulled the new membership. Voters ignore
     /// such evidence: they either hear from the leader directly or keep pulling until they read their own removal.
-    fn hear_of(&self, leader: u64, heard: Option<Instant>) {
+    fn record_leader_contact(&self, leader: u64, contact: Option<Instant>) {
         if self.votes() {
             return;
         }
         let raft = self.inner.raft();
         let watched = raft.metrics();
         let votes = watched.borrow_watched().membership_config.membership().voter_ids().any(|id| id == leader);
-        if let Some(heard) = heard.filter(|_| votes) {
-            let mut last = self.inner.heard.lock().unwrap_or_else(PoisonError::into_inner);
-            *last = heard.max(*last);
+        if let Some(contact) = contact.filter(|_| votes) {
+            let mut last = self.inner.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
+            *last = contact.max(*last);
         }
     }
 
@@ -195,13 +195,13 @@ impl RegistryHandle {
         let membership = metrics.membership_config.membership();
         let member_of = |id: &u64| membership.get_node(id).map(|peer| peer.member);
         let leader = metrics.current_leader.as_ref().and_then(member_of);
-        let seated: Vec<u64> = membership.nodes().map(|(_, peer)| peer.member).collect();
+        let replicas: Vec<u64> = membership.nodes().map(|(_, peer)| peer.member).collect();
         let order = |member: u64| ContentDigest::of(&member.to_be_bytes());
         let mine = order(self.inner.member.0);
         let tier = |member: MemberId| {
             if leader == Some(member.0) {
                 2
-            } else if seated.contains(&member.0) || seated.is_empty() {
+            } else if replicas.contains(&member.0) || replicas.is_empty() {
                 0
             } else if order(member.0) < mine {
                 1
@@ -230,10 +230,10 @@ impl RegistryHandle {
     }
 
     /// The nearest voter or learner; the leader only if no other is available.
-    fn nearest_seat(&self, sources: &Sources) -> Option<MemberId> {
+    fn nearest_replica(&self, sources: &Sources) -> Option<MemberId> {
         let metrics = self.inner.raft().metrics().borrow_watched().clone();
-        let seats = metrics.membership_config.membership().nodes();
-        let reachable = seats
+        let replicas = metrics.membership_config.membership().nodes();
+        let reachable = replicas
             .map(|(id, peer)| (metrics.current_leader == Some(*id), MemberId(peer.member)))
             .filter(|(_, member)| *member != self.inner.member)
             .filter_map(|(leads, member)| Some(((leads, self.inner.transport.rtt_ms(member)?), member)));
@@ -244,16 +244,16 @@ impl RegistryHandle {
     async fn pull(&self, source: MemberId, wait: Duration, pace: &Pace) -> Result<Pulled, String> {
         let applied = self.inner.raft().metrics().borrow_watched().last_applied;
         let (after, wait_ms) = (applied.map(Into::into), wait.as_millis() as u32);
-        let questions =
-            |bytes_max| [Question::PullUpTo { after, wait_ms, bytes_max }, Question::Pull { after, wait_ms }];
+        let requests =
+            |bytes_max| [PeerRequest::PullUpTo { after, wait_ms, bytes_max }, PeerRequest::Pull { after, wait_ms }];
         let asked = Moment::now();
-        match self.download(source, RaftClass::Forward, pace, questions).await.map_err(|error| error.to_string())? {
-            Answer::Pulled { prev, entries, beacon, age_ms } => {
+        match self.download(source, RaftClass::Forward, pace, requests).await.map_err(|error| error.to_string())? {
+            PeerResponse::Pulled { prev, entries, beacon, age_ms } => {
                 let age = Duration::from_millis(age_ms) + asked.under_way_at(Moment::now(), wait);
                 self.take_pulled(source, applied, prev, &entries, &beacon, age).await
             }
-            Answer::Purged => Ok(Pulled::Purged),
-            Answer::Full => Ok(Pulled::Full),
+            PeerResponse::Purged => Ok(Pulled::Purged),
+            PeerResponse::Full => Ok(Pulled::Full),
             _ => Err("unexpected response type for a pull".to_owned()),
         }
     }
@@ -293,33 +293,36 @@ impl RegistryHandle {
         beacon: &Bytes,
         age: Duration,
     ) -> Result<Pulled, String> {
-        let Some((said, key)) = self.acceptable(beacon) else { return Ok(Pulled::Elsewhere("unverifiable beacon")) };
-        let vote = Vote::new_committed(said.term, said.leader);
+        let Some((verified, key)) = self.acceptable(beacon) else {
+            return Ok(Pulled::Elsewhere("unverifiable beacon"));
+        };
+        let vote = Vote::new_committed(verified.term, verified.leader);
         // A former leader's beacon must not keep a voter from starting an election. With entries it is accepted: on a
         // slow link, their transfer alone makes it old.
-        if (age > STALE && entries.is_empty() || said.leader == self.inner.raft_id) && self.votes() {
+        if (age > STALE && entries.is_empty() || verified.leader == self.inner.raft_id) && self.votes() {
             return Ok(Pulled::Elsewhere("the source is stale"));
         }
         // Use the time at which the source received the beacon: an old one is no evidence of a current leader.
-        let (heard, heard_awake) = (Moment::now().before(age), Instant::now().checked_sub(age));
+        let (contact, contact_awake) = (Moment::now().before(age), Instant::now().checked_sub(age));
         if prev.map(LogId::from) != after {
             return Ok(Pulled::Purged);
         }
         let mut request = wire::append_request(vote.into(), prev, entries, None).map_err(|error| error.to_string())?;
         let first = after.map_or(0, |id| id.index() + 1);
         let in_order = request.entries.iter().zip(first..).all(|(entry, index)| entry.log_id.index() == index);
-        let of_this_leader = request.entries.iter().all(|entry| entry.log_id.committed_leader_id().term <= said.term);
+        let of_this_leader =
+            request.entries.iter().all(|entry| entry.log_id.committed_leader_id().term <= verified.term);
         if !in_order || !of_this_leader {
             return Ok(Pulled::Elsewhere("the entries are out of order or newer than the beacon's term"));
         }
-        let changes_seats = |entry: &crate::types::Entry| matches!(entry.payload, EntryPayload::Membership(_));
-        if let Some(at) = request.entries.iter().position(changes_seats).filter(|_| !self.vouches(source)) {
+        let changes_membership = |entry: &crate::types::Entry| matches!(entry.payload, EntryPayload::Membership(_));
+        if let Some(at) = request.entries.iter().position(changes_membership).filter(|_| !self.vouches(source)) {
             if at == 0 {
-                return Ok(Pulled::Seats);
+                return Ok(Pulled::MembershipChange);
             }
             request.entries.truncate(at);
         }
-        let news = !request.entries.is_empty();
+        let has_entries = !request.entries.is_empty();
         request.leader_commit = request.entries.last().map(|entry| entry.log_id).or(after);
         let last = request.leader_commit.map_or(0, |id| id.index());
         self.verify_ahead(&request);
@@ -333,12 +336,12 @@ impl RegistryHandle {
         let mut applied = self.inner.shared.applied.subscribe();
         let _ = tokio::time::timeout(WAIT, applied.wait_for(|index| *index >= last)).await;
         // The entries may have made the beacon verifiable.
-        if self.proves(&said, &key) {
-            self.believe(beacon.clone(), said, heard);
-            self.hear_of(said.leader, heard_awake);
+        if self.proves(&verified, &key) {
+            self.record_beacon(beacon.clone(), verified, contact);
+            self.record_leader_contact(verified.leader, contact_awake);
         }
-        Ok(match news {
-            true => Pulled::News,
+        Ok(match has_entries {
+            true => Pulled::Progress,
             false if age > STALE => Pulled::Elsewhere("the source is stale"),
             false => Pulled::Nothing,
         })
@@ -349,7 +352,7 @@ impl RegistryHandle {
     pub(super) async fn take_for_test(&self, source: MemberId, entries: &[Bytes], beacon: &Bytes) -> bool {
         let applied = self.inner.raft().metrics().borrow_watched().last_applied;
         let taken = self.take_pulled(source, applied, applied.map(Into::into), entries, beacon, Duration::ZERO).await;
-        matches!(taken, Ok(Pulled::News | Pulled::Nothing))
+        matches!(taken, Ok(Pulled::Progress | Pulled::Nothing))
     }
 
     /// Downloads and installs a snapshot from `source`, which has purged the entries that this replica needs.
@@ -358,14 +361,14 @@ impl RegistryHandle {
         if !self.vouches(source) {
             return Ok(Pulled::Elsewhere("snapshots are accepted only from voters and learners"));
         }
-        let offered = self.ask(source, &Question::PullSnapshot, PULL_TIMEOUT).await.map_err(|error| text(&error))?;
-        let Answer::Offered { name, progress, files, beacon } = offered else {
+        let offered = self.ask(source, &PeerRequest::PullSnapshot, PULL_TIMEOUT).await.map_err(|error| text(&error))?;
+        let PeerResponse::Offered { name, progress, files, beacon } = offered else {
             return Ok(Pulled::Elsewhere("the source offers no snapshot"));
         };
-        let Some((said, key)) = self.acceptable(&beacon) else {
+        let Some((verified, key)) = self.acceptable(&beacon) else {
             return Ok(Pulled::Elsewhere("unverifiable beacon"));
         };
-        let vote = Vote::new_committed(said.term, said.leader);
+        let vote = Vote::new_committed(verified.term, verified.leader);
         tracing::info!(%source, snapshot = name, "missing entries were purged at the source; downloading a snapshot");
         // A snapshot pushed by a leader in the meantime waits for this lock.
         let mut place = self.inner.incoming.lock().await;
@@ -375,14 +378,14 @@ impl RegistryHandle {
         for (file, (_, size)) in files.iter().enumerate() {
             let (file, mut offset) = (file as u32, 0);
             while offset < *size {
-                let questions = |bytes_max| {
+                let requests = |bytes_max| {
                     [
-                        Question::PullPieceUpTo { snapshot: name.clone(), file, offset, bytes_max },
-                        Question::PullPiece { snapshot: name.clone(), file, offset },
+                        PeerRequest::PullPieceUpTo { snapshot: name.clone(), file, offset, bytes_max },
+                        PeerRequest::PullPiece { snapshot: name.clone(), file, offset },
                     ]
                 };
-                let answer = self.download(source, RaftClass::Snapshot, pace, questions).await;
-                let Answer::Piece(bytes) = answer.map_err(|error| text(&error))? else {
+                let response = self.download(source, RaftClass::Snapshot, pace, requests).await;
+                let PeerResponse::Piece(bytes) = response.map_err(|error| text(&error))? else {
                     return Err("unexpected response type for a snapshot chunk".to_owned());
                 };
                 if bytes.is_empty() {
@@ -396,10 +399,10 @@ impl RegistryHandle {
         let installed = self.inner.raft().install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
         installed.map_err(|error| text(&error))?;
         // The download time does not count as time without a leader.
-        if self.proves(&said, &key) {
-            self.hear_of(said.leader, Some(Instant::now()));
+        if self.proves(&verified, &key) {
+            self.record_leader_contact(verified.leader, Some(Instant::now()));
         }
-        Ok(Pulled::News)
+        Ok(Pulled::Progress)
     }
 
     /// Requests as many bytes of entries or of a snapshot as suit the link. `questions` builds the request for a size,
@@ -409,14 +412,14 @@ impl RegistryHandle {
         source: MemberId,
         class: RaftClass,
         pace: &Pace,
-        questions: impl FnOnce(u32) -> [Question; 2],
-    ) -> Result<Answer, TransportError> {
-        let call = |question: Question, bytes: usize| {
-            let frame = wire::encode_frame(&question).into();
+        requests: impl FnOnce(u32) -> [PeerRequest; 2],
+    ) -> Result<PeerResponse, TransportError> {
+        let call = |request: PeerRequest, bytes: usize| {
+            let frame = wire::encode_frame(&request).into();
             self.inner.transport.call(source, class, frame, PULL_TIMEOUT + transfer_time_max(bytes))
         };
         let (bytes_max, began) = (pace.window().min(ENTRIES_BYTES_MAX), Instant::now());
-        let [sized, fallback] = questions(bytes_max as u32);
+        let [sized, fallback] = requests(bytes_max as u32);
         // One entry may be larger than the size that was asked for.
         let bytes = match call(sized, bytes_max.max(ENVELOPE_BYTES_MAX)).await {
             Err(TransportError::Refused { .. }) => call(fallback, ENTRIES_BYTES_MAX).await?,
@@ -439,22 +442,24 @@ impl RegistryHandle {
         after: Option<LogId>,
         wait: Duration,
         bytes_max: usize,
-    ) -> Result<Answer, String> {
+    ) -> Result<PeerResponse, String> {
         // A one-off pull, such as for a membership change, does not occupy a follower slot.
-        if !wait.is_zero() && (self.leads_others() || !self.has_room_for(from, FOLLOWERS_MAX)) {
-            return Ok(Answer::Full);
+        if !wait.is_zero() && (self.leads_others() || !self.assign_slot(from, FOLLOWERS_MAX)) {
+            return Ok(PeerResponse::Full);
         }
         let first = after.map_or(0, |id| id.index() + 1);
         let mut applied = self.inner.shared.applied.subscribe();
         let _ = tokio::time::timeout(wait.min(WAIT), applied.wait_for(|index| *index >= first)).await;
-        let Some(applied) = self.inner.raft().metrics().borrow_watched().last_applied else { return Ok(Answer::Full) };
+        let Some(applied) = self.inner.raft().metrics().borrow_watched().last_applied else {
+            return Ok(PeerResponse::Full);
+        };
         let until = applied.index() + 1;
-        let Some((beacon, heard)) = self.newest_beacon() else { return Ok(Answer::Full) };
-        let age_ms = heard.age().as_millis() as u64;
+        let Some((beacon, received)) = self.newest_beacon() else { return Ok(PeerResponse::Full) };
+        let age_ms = received.age().as_millis() as u64;
         let since = self.inner.again.log().since(first, until, bytes_max.min(ENTRIES_BYTES_MAX));
         let Some((prev, entries)) = since.map_err(|error| error.to_string())? else {
             // If the follower is ahead, this replica may be partitioned. Send it elsewhere, not to an old snapshot.
-            return Ok(if first > until { Answer::Full } else { Answer::Purged });
+            return Ok(if first > until { PeerResponse::Full } else { PeerResponse::Purged });
         };
         if self.inner.again.would_purge(first, until)
             && let Some(newest) = self.inner.state.checkpoints().map_err(|error| error.to_string())?.pop()
@@ -462,7 +467,7 @@ impl RegistryHandle {
             self.inner.state.keep_for_reader(&newest);
         }
         let entries = entries.into_iter().map(|entry| wire::entry_bytes(entry).into()).collect();
-        Ok(Answer::Pulled { prev: prev.map(Into::into), entries, beacon, age_ms })
+        Ok(PeerResponse::Pulled { prev: prev.map(Into::into), entries, beacon, age_ms })
     }
 
     /// Whether this replica is the leader and has other voters or learners, to which it leaves the followers.
@@ -472,7 +477,7 @@ impl RegistryHandle {
     }
 
     /// Assigns or renews one of `most` follower slots for `from`.
-    fn has_room_for(&self, from: MemberId, most: usize) -> bool {
+    fn assign_slot(&self, from: MemberId, most: usize) -> bool {
         let mut followers = self.inner.followers.lock().unwrap_or_else(PoisonError::into_inner);
         followers.retain(|_, asked| asked.elapsed() < FOLLOWER_TIMEOUT);
         if followers.len() >= most && !followers.contains_key(&from) {
@@ -483,12 +488,12 @@ impl RegistryHandle {
     }
 
     /// Offers the newest snapshot to a follower that needs purged entries.
-    pub(super) async fn offered(&self, from: MemberId) -> Result<Answer, String> {
+    pub(super) async fn offered(&self, from: MemberId) -> Result<PeerResponse, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         // Twice the slots: followers of other followers come here too, since only voters and learners may serve
         // snapshots.
-        let Some((beacon, _)) = self.newest_beacon().filter(|_| self.has_room_for(from, 2 * FOLLOWERS_MAX)) else {
-            return Ok(Answer::Full);
+        let Some((beacon, _)) = self.newest_beacon().filter(|_| self.assign_slot(from, 2 * FOLLOWERS_MAX)) else {
+            return Ok(PeerResponse::Full);
         };
         let Some(newest) = self.inner.state.checkpoints().map_err(|error| text(&error))?.pop() else {
             self.inner.raft().trigger().snapshot().await.map_err(|error| text(&error))?;
@@ -499,7 +504,7 @@ impl RegistryHandle {
         let progress = crate::state_machine::progress(&newest.read().map_err(|error| text(&error))?);
         let (applied, membership) = progress.map_err(|error| text(&error))?;
         let files = newest.files().map_err(|error| text(&error))?;
-        Ok(Answer::Offered {
+        Ok(PeerResponse::Offered {
             name: name.to_owned(),
             progress: wire::WireProgress::new(applied, &membership),
             files: files.into_iter().map(|file| (file.name, file.size_bytes)).collect(),
@@ -515,7 +520,7 @@ impl RegistryHandle {
         file: u32,
         offset: u64,
         bytes_max: usize,
-    ) -> Result<Answer, String> {
+    ) -> Result<PeerResponse, String> {
         let text = |error: std::io::Error| error.to_string();
         let all = self.inner.state.checkpoints().map_err(|error| error.to_string())?;
         let named =
@@ -531,7 +536,7 @@ impl RegistryHandle {
         let left = wanted.size_bytes.checked_sub(offset).ok_or("the offset is past the end of the file")?;
         let length = PIECE_BYTES.min(bytes_max).min(usize::try_from(left).unwrap_or(PIECE_BYTES));
         read_piece(&checkpoint.path.join(&wanted.name), offset, length)
-            .map(|bytes| Answer::Piece(bytes.into()))
+            .map(|bytes| PeerResponse::Piece(bytes.into()))
             .map_err(text)
     }
 }

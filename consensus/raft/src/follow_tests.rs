@@ -2,7 +2,7 @@
 
 use crate::tests::{Ring, TIMEOUT, key};
 use crate::types::{Entry, LogId, Peer};
-use crate::wire::{Answer, entry_bytes};
+use crate::wire::{PeerResponse, entry_bytes};
 use crate::{RaftClass, Role};
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::time::Timestamp;
@@ -47,11 +47,11 @@ async fn the_leaders_work_per_write_does_not_grow_with_the_followers() {
     let of_leader = |class: RaftClass, to: &dyn Fn(u64) -> bool| -> u64 {
         asked.iter().filter(|((by, whom, of), _)| by.0 == leader && *of == class && to(whom.0)).map(|(_, n)| n).sum()
     };
-    let seated = |member: u64| !followers.contains(&member);
-    println!("appends by the leader for 20 writes: {} to 6 seats", of_leader(RaftClass::Log, &seated));
-    assert!(of_leader(RaftClass::Log, &seated) > 0);
+    let is_replica = |member: u64| !followers.contains(&member);
+    println!("appends by the leader for 20 writes: {} to 6 replicas", of_leader(RaftClass::Log, &is_replica));
+    assert!(of_leader(RaftClass::Log, &is_replica) > 0);
     for class in [RaftClass::Log, RaftClass::Control, RaftClass::Snapshot, RaftClass::Forward] {
-        assert_eq!(of_leader(class, &|member| !seated(member)), 0, "the leader sent {class:?} frames to followers");
+        assert_eq!(of_leader(class, &|member| !is_replica(member)), 0, "the leader sent {class:?} frames to followers");
     }
     // Followers do not pull from the leader, except for a refused request before they know who leads.
     let pulls: u64 = asked
@@ -110,8 +110,8 @@ async fn a_follower_ahead_of_its_source_is_sent_elsewhere() {
         let after = Some(LogId::new_term_index(1, index));
         ring.handle(1).pulled(MemberId(2), after, Duration::ZERO, usize::MAX).await.unwrap()
     };
-    assert!(matches!(ask(applied).await, Answer::Pulled { entries, .. } if entries.is_empty()));
-    assert!(matches!(ask(applied + 10).await, Answer::Full));
+    assert!(matches!(ask(applied).await, PeerResponse::Pulled { entries, .. } if entries.is_empty()));
+    assert!(matches!(ask(applied + 10).await, PeerResponse::Full));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,13 +120,13 @@ async fn a_snapshot_being_downloaded_outlives_the_next_one() {
     let handle = ring.handle(1);
     ring.until("a beacon", |_| handle.newest_beacon().is_some()).await;
     let (first, _) = handle.snapshot().await.unwrap();
-    let Answer::Offered { name, .. } = handle.offered(MemberId(2)).await.unwrap() else { panic!("there is one") };
+    let PeerResponse::Offered { name, .. } = handle.offered(MemberId(2)).await.unwrap() else { panic!("there is one") };
     assert!(first.ends_with(&name));
     let (envelope, _) = ring.registration(1);
     handle.propose(envelope, TIMEOUT).await.unwrap();
     let (second, _) = handle.snapshot().await.unwrap();
     assert_ne!(first, second);
-    assert!(matches!(handle.piece(MemberId(2), &name, 0, 0, usize::MAX), Ok(Answer::Piece(_))));
+    assert!(matches!(handle.piece(MemberId(2), &name, 0, 0, usize::MAX), Ok(PeerResponse::Piece(_))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,7 +197,7 @@ async fn two_returning_followers_find_the_new_voters() {
     ring.handle(among[0]).propose(envelope, TIMEOUT).await.unwrap();
     for member in &followers {
         // Simulate a suspension, during which `Instant` stops.
-        *ring.handle(*member).inner.heard.lock().unwrap() = Instant::now();
+        *ring.handle(*member).inner.leader_contact.lock().unwrap() = Instant::now();
     }
     ring.switch.cut.lock().unwrap().clear();
     let has_it = |ring: &Ring, member: &u64| ring.handle(*member).reader().identifier(&stable).is_some();
@@ -210,26 +210,26 @@ async fn a_voter_removed_while_offline_becomes_a_follower() {
     let (ring, leader, _) = settled(9).await;
     let leading = ring.handle(leader);
     let away = *of_role(&ring, 9, Role::Voter).first().expect("two more vote");
-    let heir = *of_role(&ring, 9, Role::Learner).first().expect("four stand by");
+    let successor = *of_role(&ring, 9, Role::Learner).first().expect("four stand by");
     ring.switch.cut.lock().unwrap().insert(MemberId(away));
-    let seats = |seats: Vec<(u64, MemberId)>| -> BTreeSet<u64> { seats.into_iter().map(|(id, _)| id).collect() };
-    let mut voters = seats(leading.status().voters);
+    let ids = |ids: Vec<(u64, MemberId)>| -> BTreeSet<u64> { ids.into_iter().map(|(id, _)| id).collect() };
+    let mut voters = ids(leading.status().voters);
     voters.remove(&away);
-    voters.insert(heir);
+    voters.insert(successor);
     let _ = leading.inner_raft().change_membership(voters.clone(), true).await;
-    ring.until("another voter", |_| seats(leading.status().voters) == voters).await;
+    ring.until("another voter", |_| ids(leading.status().voters) == voters).await;
     let removed = async {
         // The leader's own membership change may be in flight.
         while leading.inner_raft().change_membership(ChangeMembers::RemoveNodes([away].into()), true).await.is_err() {}
     };
     tokio::time::timeout(TIMEOUT, removed).await.unwrap();
     let taken = |learners: BTreeSet<u64>| learners.len() == 4 && !learners.contains(&away);
-    ring.until("all seats are taken", |_| taken(seats(leading.status().learners))).await;
+    ring.until("all voter and learner slots are filled", |_| taken(ids(leading.status().learners))).await;
     let (envelope, stable) = ring.registration(1);
     leading.propose(envelope, TIMEOUT).await.unwrap();
     let back = ring.handle(away);
     assert_eq!(back.freshness().role, Role::Voter, "as far as it knows");
-    *back.inner.heard.lock().unwrap() = Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
+    *back.inner.leader_contact.lock().unwrap() = Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
     ring.switch.cut.lock().unwrap().clear();
     ring.until("it caught up", |_| back.reader().identifier(&stable).is_some()).await;
     ring.until("it follows", |_| back.freshness().role == Role::Follower).await;

@@ -9,7 +9,7 @@ use crate::timers::Timers;
 use crate::transport::{RaftClass, RaftTransport, TransportError};
 use crate::types::{Outcome, Proposal};
 use crate::wire;
-use crate::wire::{Answer, Question};
+use crate::wire::{PeerRequest, PeerResponse};
 use bytes::Bytes;
 use consensus_core::envelope::{Envelope, Federation};
 use consensus_core::freshness::beacon::{Proof, Relayed};
@@ -38,7 +38,7 @@ const HOPS_MAX: u8 = 2;
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Raft ids and the members that own them.
-type Seats = Vec<(u64, MemberId)>;
+type Replicas = Vec<(u64, MemberId)>;
 
 /// Raft's view of itself.
 pub(super) type Metrics = openraft::RaftMetrics<crate::types::Types>;
@@ -65,7 +65,7 @@ pub(super) struct Inner {
     pub proof: Mutex<Proof>,
     /// The last contact with a leader that is a known voter. Excludes suspended time on purpose, so that after a resume
     /// the known voters get the first chance to make contact.
-    pub heard: Mutex<Instant>,
+    pub leader_contact: Mutex<Instant>,
     pub incoming: tokio::sync::Mutex<Option<Incoming>>,
     /// The newest beacon signed or received here. Relayed to followers with entries.
     pub beacon: Mutex<Relayed>,
@@ -210,16 +210,16 @@ impl RegistryHandle {
             return Err(None);
         }
         let to = self.leader_or_any(leader).ok_or(None)?;
-        let question = Question::Propose { envelope: envelope.clone(), hops: hops + 1 };
-        let answer = tokio::select! {
+        let request = PeerRequest::Propose { envelope: envelope.clone(), hops: hops + 1 };
+        let response = tokio::select! {
             biased;
-            answer = self.ask(to, &question, left) => answer,
+            response = self.ask(to, &request, left) => response,
             // The old leader may never respond, and proposing the same bytes twice is safe.
             () = self.replaced(leader) => return Err(None),
         };
-        match answer {
-            Ok(Answer::Committed { index, response }) => Ok(Committed { index, response }),
-            Ok(Answer::Failed(message)) => Err(Some(ProposeError::Rejected(message))),
+        match response {
+            Ok(PeerResponse::Committed { index, response }) => Ok(Committed { index, response }),
+            Ok(PeerResponse::Failed(message)) => Err(Some(ProposeError::Rejected(message))),
             Ok(_) | Err(_) => Err(None),
         }
     }
@@ -263,10 +263,10 @@ impl RegistryHandle {
     pub(super) async fn ask(
         &self,
         to: MemberId,
-        question: &Question,
+        request: &PeerRequest,
         deadline: Duration,
-    ) -> Result<Answer, TransportError> {
-        let frame = wire::encode_frame(question).into();
+    ) -> Result<PeerResponse, TransportError> {
+        let frame = wire::encode_frame(request).into();
         let bytes = self.inner.transport.call(to, RaftClass::Forward, frame, deadline).await?;
         wire::decode_frame(&bytes).map_err(|error| TransportError::Refused { member: to, message: error.to_string() })
     }
@@ -290,7 +290,7 @@ impl RegistryHandle {
         Freshness {
             applied_index: *self.inner.shared.applied.borrow(),
             as_of: if leads { Some(wall()) } else { proven.map(|(beacon, _)| beacon.at) },
-            age_ms: if leads { Some(0) } else { proven.map(|(_, heard)| heard.age().as_millis() as u64) },
+            age_ms: if leads { Some(0) } else { proven.map(|(_, received)| received.age().as_millis() as u64) },
             term: metrics.current_term,
             leader: metrics.current_leader.and_then(|id| membership.get_node(&id)).map(|peer| MemberId(peer.member)),
             role,
@@ -338,7 +338,7 @@ impl RegistryHandle {
     /// This replica's status, for operators.
     pub fn status(&self) -> RegistryStatus {
         let metrics = self.inner.raft().metrics().borrow_watched().clone();
-        let (voters, learners) = self.seats(&metrics);
+        let (voters, learners) = self.voters_and_learners(&metrics);
         let timers = self.inner.timers();
         RegistryStatus {
             freshness: self.freshness(),
@@ -355,7 +355,7 @@ impl RegistryHandle {
 
     /// The voters and learners of the committed membership. During joint consensus, a new voter is still listed as a
     /// learner, because losing the old voters would still stop the registry.
-    fn seats(&self, metrics: &Metrics) -> (Seats, Seats) {
+    fn voters_and_learners(&self, metrics: &Metrics) -> (Replicas, Replicas) {
         let committed = progress(&self.inner.state.reader()).ok().map(|(_, membership)| membership);
         let stored = committed.as_ref().unwrap_or(&metrics.membership_config);
         let membership = stored.membership();

@@ -2,11 +2,11 @@
 //! also sends beacons and moves the Raft membership one step at a time towards the policy.
 
 use crate::handle::{Inner, Metrics, RegistryHandle, wall};
-use crate::seats;
-use crate::seats::{MembershipTarget, Replica, Step};
 use crate::timers::{Drift, Timers, Turn};
 use crate::types::Peer;
-use crate::wire::Question;
+use crate::voters;
+use crate::voters::{MembershipTarget, Replica, Step};
+use crate::wire::PeerRequest;
 use bytes::Bytes;
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::freshness::moment::Moment;
@@ -41,16 +41,16 @@ struct LastBeacon {
     /// Its timestamp.
     at: Timestamp,
     /// Its term and index, and the local time of signing.
-    said: Option<((u64, u64), Instant)>,
+    signed: Option<((u64, u64), Instant)>,
 }
 
 impl LastBeacon {
     /// Whether a beacon is due at `now`: the term or index changed, or the last one is about a second old. Signing,
     /// sending and verifying beacons is a large part of an idle registry's cost.
     fn is_old(&self, term: u64, index: u64, now: Instant) -> bool {
-        self.said.is_none_or(|(said, since)| {
+        self.signed.is_none_or(|(signed, since)| {
             // Allow for jitter: the second tick comes slightly before or after a full interval.
-            said != (term, index) || now.saturating_duration_since(since) >= BEAT * 3 / 4
+            signed != (term, index) || now.saturating_duration_since(since) >= BEAT * 3 / 4
         })
     }
 }
@@ -113,8 +113,8 @@ impl RegistryHandle {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let learners: BTreeSet<u64> = membership.learner_ids().collect();
         let policy = reader.policy();
-        let wished = MembershipTarget { voters: policy.voters, learners: policy.learners };
-        if let Some(step) = seats::next_step(self.inner.raft_id, wished, &wanted, &voters, &learners) {
+        let target = MembershipTarget { voters: policy.voters, learners: policy.learners };
+        if let Some(step) = voters::next_step(self.inner.raft_id, target, &wanted, &voters, &learners) {
             self.change(step).await;
         }
     }
@@ -123,7 +123,7 @@ impl RegistryHandle {
     fn send_beacon(&self, metrics: &Metrics, summary: &Summary, sealed: &mut LastBeacon) {
         // Replicas order beacons by timestamp, so keep it increasing even if the clock is set back.
         sealed.at = wall().max(Timestamp(sealed.at.0 + 1));
-        sealed.said = Some(((metrics.current_term, summary.applied), Instant::now()));
+        sealed.signed = Some(((metrics.current_term, summary.applied), Instant::now()));
         let beacon = Beacon {
             term: metrics.current_term,
             leader: self.inner.raft_id,
@@ -135,12 +135,12 @@ impl RegistryHandle {
         let envelope: Bytes = beacon.seal(summary.federation, &self.inner.signing_key).into();
         self.inner.proof.lock().unwrap_or_else(PoisonError::into_inner).sealed(beacon, Moment::now());
         self.inner.beacon.lock().unwrap_or_else(PoisonError::into_inner).take(beacon, envelope.clone(), Moment::now());
-        let seats: BTreeSet<u64> =
+        let replicas: BTreeSet<u64> =
             metrics.membership_config.membership().nodes().map(|(_, peer)| peer.member).collect();
-        for to in seats.into_iter().map(MemberId).filter(|to| *to != self.inner.member) {
+        for to in replicas.into_iter().map(MemberId).filter(|to| *to != self.inner.member) {
             let (handle, envelope) = (self.clone(), envelope.clone());
             if handle.inner.transport.rtt_ms(to).is_some() {
-                tokio::spawn(async move { handle.ask(to, &Question::Beacon { envelope }, BEAT).await });
+                tokio::spawn(async move { handle.ask(to, &PeerRequest::Beacon { envelope }, BEAT).await });
             }
         }
     }
@@ -176,26 +176,27 @@ impl RegistryHandle {
     }
 
     /// Adapts the timers to the largest round trip that this replica or the leader observes.
-    async fn keep_time(&self, drift: &mut Drift) {
+    async fn adapt_timers(&self, drift: &mut Drift) {
         let metrics = self.inner.raft().metrics().borrow_watched().clone();
         // Only voters and learners need election timers.
         if metrics.membership_config.membership().get_node(&self.inner.raft_id).is_none() {
             return;
         }
         let held = self.inner.proof.lock().unwrap_or_else(PoisonError::into_inner).held;
-        let told = held.filter(|(_, heard)| heard.age() < BEACON_RTT_TTL).map_or(0, |(beacon, _)| beacon.round_trip_ms);
-        let round_trip = self.round_trip_ms(&metrics).max(told);
+        let leader_ms =
+            held.filter(|(_, received)| received.age() < BEACON_RTT_TTL).map_or(0, |(beacon, _)| beacon.round_trip_ms);
+        let round_trip = self.round_trip_ms(&metrics).max(leader_ms);
         let running = self.inner.timers();
         // Nearby voters respond before a second candidate starts, so their timeout slots need no update.
         let far = u64::from(round_trip) * 8 > running.heartbeat_ms;
         let voters = metrics.membership_config.membership().voter_ids();
         let turn = if far { Turn::of(self.inner.raft_id, voters) } else { running.turn };
         let wanted = Timers::of(u64::from(round_trip), self.inner.again.floor, turn);
-        if !drift.look(running, wanted) {
+        if !drift.observe(running, wanted) {
             return;
         }
         let last = metrics.last_log_index.unwrap_or(0);
-        let heir = metrics.replication.as_ref().and_then(|all| {
+        let successor = metrics.replication.as_ref().and_then(|all| {
             let membership = metrics.membership_config.membership();
             let caught_up = |id: &u64| {
                 let matched = all.get(id).copied().flatten();
@@ -203,21 +204,21 @@ impl RegistryHandle {
             };
             membership.voter_ids().find(|id| *id != self.inner.raft_id && caught_up(id))
         });
-        self.retime(wanted, heir.filter(|_| metrics.state == ServerState::Leader)).await;
+        self.retime(wanted, successor.filter(|_| metrics.state == ServerState::Leader)).await;
     }
 
     /// Logs an error if this node leads and its clock is being ignored as too far ahead.
-    fn watch_clock(&self, told: &mut Option<Instant>) {
+    fn watch_clock(&self, warned_at: &mut Option<Instant>) {
         let leads = self.inner.raft().metrics().borrow_watched().state == ServerState::Leader;
         let (clock, stamp) = (wall(), self.stamp());
-        if leads && stamp < clock && told.is_none_or(|at| at.elapsed() >= CLOCK_WARNING_INTERVAL) {
+        if leads && stamp < clock && warned_at.is_none_or(|at| at.elapsed() >= CLOCK_WARNING_INTERVAL) {
             let ahead_s = (clock.0 - stamp.0) / 1000;
             tracing::error!(
                 ahead_s,
                 "this node leads the registry and its clock is more than a day ahead of the previous leader's: correct the \
                  wrong clock; one day after the leader change, this node's clock will be used"
             );
-            *told = Some(Instant::now());
+            *warned_at = Some(Instant::now());
         }
     }
 
@@ -237,7 +238,7 @@ impl RegistryHandle {
             if self.inner.state.is_read() { (LOG_GROWTH_MAX, SNAPSHOT_DELAY_MAX) } else { (1, SNAPSHOT_EVERY) };
         let due = self.inner.again.log_is_long(times) || age >= longest;
         if due && applied > snapshot {
-            self.inner.again.count_anew();
+            self.inner.again.reset_appended();
             newest.1 = Instant::now();
             if let Err(error) = raft.trigger().snapshot().await {
                 tracing::warn!(%error, "failed to trigger a snapshot");
@@ -251,16 +252,16 @@ pub(super) async fn beat(inner: std::sync::Weak<Inner>) {
     let mut ticks = tokio::time::interval(BEAT / 2);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut silent, mut sealed, mut drift) = (BTreeMap::new(), LastBeacon::default(), Drift::default());
-    let (mut newest, mut told) = ((0, Instant::now()), None);
+    let (mut newest, mut warned_at) = ((0, Instant::now()), None);
     loop {
         ticks.tick().await;
         let Some(inner) = inner.upgrade() else { return };
         let handle = RegistryHandle { inner };
-        handle.revive().await;
-        handle.keep_time(&mut drift).await;
+        handle.restart_if_stopped().await;
+        handle.adapt_timers(&mut drift).await;
         handle.keep_log_short(&mut newest).await;
         handle.lead(&mut silent, &mut sealed).await;
-        handle.watch_clock(&mut told);
+        handle.watch_clock(&mut warned_at);
     }
 }
 
@@ -271,13 +272,13 @@ mod tests {
     #[test]
     fn a_beacon_is_due_on_the_next_tick_after_a_change_and_every_second_tick_otherwise() {
         let start = Instant::now();
-        let look = BEAT / 2;
-        assert!(LastBeacon::default().is_old(1, 7, start), "nothing was told yet");
-        let sealed = LastBeacon { at: Timestamp(5), said: Some(((1, 7), start)) };
-        assert!(!sealed.is_old(1, 7, start + look));
-        assert!(sealed.is_old(1, 8, start + look), "something was committed");
-        assert!(sealed.is_old(2, 7, start + look), "another term");
+        let half_beat = BEAT / 2;
+        assert!(LastBeacon::default().is_old(1, 7, start), "no beacon was sent yet");
+        let sealed = LastBeacon { at: Timestamp(5), signed: Some(((1, 7), start)) };
+        assert!(!sealed.is_old(1, 7, start + half_beat));
+        assert!(sealed.is_old(1, 8, start + half_beat), "something was committed");
+        assert!(sealed.is_old(2, 7, start + half_beat), "another term");
         let early = Duration::from_millis(20);
-        assert!(sealed.is_old(1, 7, start + 2 * look - early), "looks are not exact");
+        assert!(sealed.is_old(1, 7, start + 2 * half_beat - early), "timer ticks are not exact");
     }
 }

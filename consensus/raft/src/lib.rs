@@ -10,10 +10,10 @@
 //! be compiled again in every calling crate.
 
 mod claims;
-mod doorkeeper;
 mod follow;
 #[cfg(test)]
 mod follow_tests;
+mod forwarded;
 mod gather;
 #[cfg(test)]
 mod golden;
@@ -33,7 +33,6 @@ mod recover_tests;
 #[cfg(test)]
 mod release_tests;
 mod running;
-mod seats;
 mod serve;
 mod snapshots;
 mod sources;
@@ -45,6 +44,7 @@ mod tests;
 mod timers;
 mod transport;
 mod types;
+mod voters;
 mod wire;
 
 pub use consensus_core::freshness::beacon::{Beacon, Proof};

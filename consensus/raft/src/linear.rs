@@ -41,7 +41,7 @@ enum Observed {
 #[derive(Debug, Clone, Copy)]
 struct Operation {
     call: Call,
-    told: Observed,
+    observed: Observed,
     began: Duration,
     ended: Duration,
 }
@@ -53,7 +53,7 @@ fn step(state: u64, operation: &Operation) -> Option<u64> {
         Call::Revise { expected } if state == expected && state > 0 => state + 1,
         _ => state,
     };
-    match operation.told {
+    match operation.observed {
         Observed::At(found) => (next == state && found == state).then_some(state),
         Observed::Wrote(revision) => (next != state && revision == next).then_some(next),
         Observed::Nothing => Some(next),
@@ -66,13 +66,13 @@ fn is_linearizable(operations: &[Operation]) -> bool {
     let mut open = vec![(vec![false; operations.len()], 0)];
     while let Some((done, state)) = open.pop() {
         let left = || operations.iter().enumerate().filter(|(at, _)| !done[*at]);
-        let Some(first_end) = left().filter(|(_, op)| op.told != Observed::Nothing).map(|(_, op)| op.ended).min()
+        let Some(first_end) = left().filter(|(_, op)| op.observed != Observed::Nothing).map(|(_, op)| op.ended).min()
         else {
             return true;
         };
         for (at, operation) in left().filter(|(_, op)| op.began <= first_end) {
             let Some(next) = step(state, operation) else { continue };
-            if operation.told == Observed::Nothing && next == state {
+            if operation.observed == Observed::Nothing && next == state {
                 continue;
             }
             let mut then = done.clone();
@@ -85,8 +85,8 @@ fn is_linearizable(operations: &[Operation]) -> bool {
     false
 }
 
-fn operation(call: Call, told: Observed, began: u64, ended: u64) -> Operation {
-    Operation { call, told, began: Duration::from_millis(began), ended: Duration::from_millis(ended) }
+fn operation(call: Call, observed: Observed, began: u64, ended: u64) -> Operation {
+    Operation { call, observed, began: Duration::from_millis(began), ended: Duration::from_millis(ended) }
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn the_checker_detects_violations() {
 fn text(number: u32, revision: u64) -> Cpi {
     // another capacity, same key
     Cpi::seal(&STEM.replace("-A01.", &format!("-{number:03}.")).replace("-400G-", &format!("-{}G-", 400 + revision)))
-        .expect("it follows the grammar")
+        .expect("the text is a valid identifier")
 }
 
 async fn ask(ring: &Ring, handle: &RegistryHandle, number: u32, call: Call) -> Option<Observed> {
@@ -128,7 +128,7 @@ async fn ask(ring: &Ring, handle: &RegistryHandle, number: u32, call: Call) -> O
             Command::Revise { key, expected_revision: expected, text: cpi.as_str().to_owned(), release: 1 }
         }
     };
-    let told = match handle.propose(ring.sign(&key(1), &command), limit).await {
+    let observed = match handle.propose(ring.sign(&key(1), &command), limit).await {
         Err(ProposeError::Rejected(error)) => panic!("{error}"),
         Err(_) => return Some(Observed::Nothing),
         Ok(committed) => committed.response,
@@ -138,7 +138,7 @@ async fn ask(ring: &Ring, handle: &RegistryHandle, number: u32, call: Call) -> O
         Refusal::NotFound { .. } => Observed::At(0),
         other => panic!("{other}"),
     };
-    Some(match told {
+    Some(match observed {
         Response::Registered(items) => match &items[0] {
             ItemOutcome::Registered { revision, .. } => Observed::Wrote(*revision),
             ItemOutcome::Unchanged { revision, .. } => Observed::At(*revision),
@@ -176,11 +176,11 @@ async fn histories_are_linearizable_while_leaders_die() {
                     continue;
                 };
                 let began = begin.elapsed();
-                let Some(told) = ask(&ring, &handle, number, call).await else { continue };
-                if let Observed::At(revision) | Observed::Wrote(revision) = told {
+                let Some(observed) = ask(&ring, &handle, number, call).await else { continue };
+                if let Observed::At(revision) | Observed::Wrote(revision) = observed {
                     known[number as usize] = revision;
                 }
-                history.push((number, Operation { call, told, began, ended: begin.elapsed() }));
+                history.push((number, Operation { call, observed, began, ended: begin.elapsed() }));
             }
             history
         });
@@ -208,7 +208,7 @@ async fn histories_are_linearizable_while_leaders_die() {
     while let Some(part) = clients.join_next().await {
         history.extend(part.expect("no client failed"));
     }
-    let wrote = history.iter().filter(|(_, operation)| matches!(operation.told, Observed::Wrote(_))).count();
+    let wrote = history.iter().filter(|(_, operation)| matches!(operation.observed, Observed::Wrote(_))).count();
     assert!(wrote > 50, "only {wrote} writes in {:?}: this shows little", begin.elapsed());
     assert!(begin.elapsed() < 4 * TIMEOUT);
     for number in 0..KEYS {

@@ -82,20 +82,20 @@ impl Recent {
 pub struct LogStore {
     db: LogDb,
     recent: Arc<Mutex<Recent>>,
-    seat: Arc<Seat>,
+    marker: Arc<StartMarker>,
     /// Bytes appended since the newest snapshot.
     appended: Arc<AtomicU64>,
 }
 
 /// A marker file outside the log, recording that this Raft id has started to vote and acknowledge entries. It is synced
 /// before the first vote or entry, so that a later loss of the log is detected.
-pub struct Seat {
+pub struct StartMarker {
     path: PathBuf,
     raft_id: u64,
     marked: AtomicBool,
 }
 
-impl Seat {
+impl StartMarker {
     pub fn new(path: PathBuf, raft_id: u64) -> Self {
         Self { path, raft_id, marked: AtomicBool::new(false) }
     }
@@ -130,8 +130,8 @@ impl Seat {
 }
 
 impl LogStore {
-    pub fn new(db: LogDb, seat: Seat) -> Self {
-        Self { db, recent: Arc::default(), seat: Arc::new(seat), appended: Arc::default() }
+    pub fn new(db: LogDb, marker: StartMarker) -> Self {
+        Self { db, recent: Arc::default(), marker: Arc::new(marker), appended: Arc::default() }
     }
 
     /// Bytes appended since [`LogStore::begin_count`].
@@ -260,8 +260,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let bytes = wire::encode(&WireVote::from(*vote));
-        let seat = Arc::clone(&self.seat);
-        tokio::task::spawn_blocking(move || seat.mark()).await.map_err(io::Error::other)??;
+        let marker = Arc::clone(&self.marker);
+        tokio::task::spawn_blocking(move || marker.mark()).await.map_err(io::Error::other)??;
         self.off_runtime(move |db| db.put_mark(LogMark::Vote, &bytes)).await
     }
 
@@ -279,7 +279,7 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.seat.mark()?;
+        self.marker.mark()?;
         let entries: Vec<Entry> = entries.into_iter().collect();
         let mut bytes = Vec::with_capacity(entries.len());
         for entry in &entries {
@@ -339,7 +339,7 @@ mod tests {
         assert_eq!(recent.read(7, 8, usize::MAX).map(|read| read[0].log_id), Some(LogId::new_term_index(2, 7)));
         assert_eq!(recent.bytes, 3 * (ENTRY_BYTES + 10));
         recent.push(entry(2, 9, 10));
-        assert_eq!(indexes(recent.read(9, 10, usize::MAX)), Some(vec![9]), "a hole begins anew");
+        assert_eq!(indexes(recent.read(9, 10, usize::MAX)), Some(vec![9]), "a gap restarts the cache");
         assert_eq!(indexes(recent.read(7, 8, usize::MAX)), None);
         recent.push(entry(2, 10, RECENT_BYTES_MAX));
         assert_eq!(recent.entries.len(), 0, "what is larger than the memory is not kept");

@@ -5,7 +5,7 @@ use crate::pace::Pace;
 use crate::pipeline::pipeline;
 use crate::transport::{RaftClass, RaftTransport, TransportError};
 use crate::types::{Peer, SnapshotMeta, Types, Vote};
-use crate::wire::{Answer, Question};
+use crate::wire::{PeerRequest, PeerResponse};
 use crate::{snapshots, wire};
 use consensus_store::{Checkpoint, StateDb};
 use cpi::ids::MemberId;
@@ -79,19 +79,24 @@ fn rpc_error(error: &TransportError) -> RPCError<Types> {
 }
 
 impl Client {
-    async fn ask(&self, class: RaftClass, question: &Question, deadline: Duration) -> Result<Answer, RPCError<Types>> {
-        let frame = wire::encode_frame(question).into();
+    async fn ask(
+        &self,
+        class: RaftClass,
+        request: &PeerRequest,
+        deadline: Duration,
+    ) -> Result<PeerResponse, RPCError<Types>> {
+        let frame = wire::encode_frame(request).into();
         let bytes = self.transport.call(self.to, class, frame, deadline).await.map_err(|error| rpc_error(&error))?;
         match wire::decode_frame(&bytes) {
-            Ok(Answer::Failed(message)) => Err(RPCError::Network(NetworkError::from_string(message))),
-            Ok(answer) => Ok(answer),
+            Ok(PeerResponse::Failed(message)) => Err(RPCError::Network(NetworkError::from_string(message))),
+            Ok(response) => Ok(response),
             Err(error) => Err(RPCError::Network(NetworkError::new(&error))),
         }
     }
 
-    async fn ask_vote(&self, question: Question, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.ask(RaftClass::Control, &question, option.hard_ttl()).await? {
-            Answer::Vote { vote, granted, last } => Ok(wire::vote_response(vote, granted, last)),
+    async fn ask_vote(&self, request: PeerRequest, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.ask(RaftClass::Control, &request, option.hard_ttl()).await? {
+            PeerResponse::Vote { vote, granted, last } => Ok(wire::vote_response(vote, granted, last)),
             _ => Err(unexpected()),
         }
     }
@@ -112,9 +117,9 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let question = wire::append_question(self.raft_id, rpc);
-        match self.ask(self.class, &question, option.hard_ttl()).await? {
-            Answer::Append(append) => Ok(append.into()),
+        let request = wire::append_rpc(self.raft_id, rpc);
+        match self.ask(self.class, &request, option.hard_ttl()).await? {
+            PeerResponse::Append(append) => Ok(append.into()),
             _ => Err(unexpected()),
         }
     }
@@ -125,23 +130,23 @@ impl RaftNetworkV2<Types> for Client {
     {
         let client = self.clone();
         let deadline = option.hard_ttl() * APPEND_TIMEOUT_HEARTBEATS;
-        let answers = pipeline(input, Arc::clone(&self.pace), move |request, transfer_time| {
+        let responses = pipeline(input, Arc::clone(&self.pace), move |request, transfer_time| {
             let client = client.clone();
             let prev = request.prev_log_id;
             let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-            let question = wire::append_question(client.raft_id, request);
+            let request = wire::append_rpc(client.raft_id, request);
             async move {
-                match client.ask(client.class, &question, deadline + transfer_time).await? {
-                    Answer::Append(append) => Ok((AppendEntriesResponse::from(append), prev, last)),
+                match client.ask(client.class, &request, deadline + transfer_time).await? {
+                    PeerResponse::Append(append) => Ok((AppendEntriesResponse::from(append), prev, last)),
                     _ => Err(unexpected()),
                 }
             }
         })
         .boxed();
         // End the stream at the first response that is not a full success; later ones are meaningless.
-        let until_one_fails = stream::unfold(Some(answers), |answers| async move {
-            let mut answers = answers?;
-            match answers.next().await? {
+        let until_one_fails = stream::unfold(Some(responses), |responses| async move {
+            let mut responses = responses?;
+            match responses.next().await? {
                 Ok((response, prev, last)) => {
                     let whole = match &response {
                         AppendEntriesResponse::PartialSuccess(taken) => *taken == last,
@@ -149,7 +154,7 @@ impl RaftNetworkV2<Types> for Client {
                     };
                     let result = response.into_stream_result(prev, last);
                     let go_on = whole && result.is_ok();
-                    Some((Ok(result), go_on.then_some(answers)))
+                    Some((Ok(result), go_on.then_some(responses)))
                 }
                 Err(error) => Some((Err(error), None)),
             }
@@ -162,7 +167,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(wire::vote_question(self.raft_id, &rpc, false), option).await
+        self.ask_vote(wire::vote_rpc(self.raft_id, &rpc, false), option).await
     }
 
     async fn pre_vote(
@@ -170,7 +175,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(wire::vote_question(self.raft_id, &rpc, true), option).await
+        self.ask_vote(wire::vote_rpc(self.raft_id, &rpc, true), option).await
     }
 
     async fn transfer_leader(
@@ -178,9 +183,9 @@ impl RaftNetworkV2<Types> for Client {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let question = wire::transfer_question(self.raft_id, &req);
-        match self.ask(RaftClass::Control, &question, option.hard_ttl()).await? {
-            Answer::Taken => Ok(Ok(())),
+        let request = wire::transfer_rpc(self.raft_id, &req);
+        match self.ask(RaftClass::Control, &request, option.hard_ttl()).await? {
+            PeerResponse::Taken => Ok(Ok(())),
             _ => Err(unexpected()),
         }
     }

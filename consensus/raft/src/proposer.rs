@@ -49,35 +49,35 @@ impl Proposer {
 
     /// Commits and applies an entry. Returns its log index and outcome.
     pub async fn write(&self, proposal: Proposal) -> Written {
-        let (answer, answered) = oneshot::channel();
-        self.0.send((proposal, answer)).await.map_err(|_| WriteError::Stopped)?;
-        answered.await.unwrap_or(Err(WriteError::Stopped))
+        let (reply, reply_rx) = oneshot::channel();
+        self.0.send((proposal, reply)).await.map_err(|_| WriteError::Stopped)?;
+        reply_rx.await.unwrap_or(Err(WriteError::Stopped))
     }
 }
 
 async fn run(raft: Raft, mut queue: mpsc::Receiver<(Proposal, oneshot::Sender<Written>)>) {
     let mut waiting = Vec::new();
-    let mut under_way = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let (mut last, mut gather) = (Instant::now(), Gather::new(LINGER_MAX));
     loop {
-        let room = BATCH_MAX - waiting.len();
+        let remaining = BATCH_MAX - waiting.len();
         // The time at which to send the batch; more proposals may arrive until then.
-        let next = match under_way.len() {
+        let next = match in_flight.len() {
             many if many >= IN_FLIGHT_MAX => None,
             few if few < BATCHING_THRESHOLD => Some(gather.until(Instant::now(), waiting.len()).unwrap_or(last)),
             _ => Some(last + SLOW_APPEND),
         };
         tokio::select! {
             biased;
-            came = queue.recv_many(&mut waiting, room), if room > 0 => if came == 0 { break },
-            Some(back) = under_way.join_next() => if let Ok((count, sent)) = back {
+            came = queue.recv_many(&mut waiting, remaining), if remaining > 0 => if came == 0 { break },
+            Some(back) = in_flight.join_next() => if let Ok((count, sent)) = back {
                 let now = Instant::now();
                 gather.back(now, count, waiting.len(), now - sent);
             },
             () = tokio::time::sleep_until(next.unwrap_or(last)), if !waiting.is_empty() && next.is_some() => {}
         }
         let now = Instant::now();
-        let may = match under_way.len() {
+        let may = match in_flight.len() {
             many if many >= IN_FLIGHT_MAX => false,
             few if few < BATCHING_THRESHOLD => gather.until(now, waiting.len()).is_none() || waiting.len() == BATCH_MAX,
             _ => now - last >= SLOW_APPEND,
@@ -86,12 +86,12 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<(Proposal, oneshot::Sender<Wr
             continue;
         }
         last = now;
-        let (proposals, answers): (Vec<Proposal>, Vec<_>) = waiting.drain(..).unzip();
+        let (proposals, replies): (Vec<Proposal>, Vec<_>) = waiting.drain(..).unzip();
         let raft = raft.clone();
-        under_way.spawn(async move {
+        in_flight.spawn(async move {
             let count = proposals.len();
             if let Ok(mut written) = raft.client_write_many(proposals).await {
-                for answer in answers {
+                for reply in replies {
                     let result = match written.next().await {
                         Some(Ok(Ok(written))) => Ok((written.log_id.index(), written.response)),
                         Some(Ok(Err(
@@ -99,11 +99,11 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<(Proposal, oneshot::Sender<Wr
                         ))) => Err(WriteError::Elsewhere),
                         _ => Err(WriteError::Stopped),
                     };
-                    let _ = answer.send(result);
+                    let _ = reply.send(result);
                 }
             }
             (count, now)
         });
     }
-    while under_way.join_next().await.is_some() {}
+    while in_flight.join_next().await.is_some() {}
 }

@@ -8,7 +8,7 @@
 
 use crate::handle::RegistryHandle;
 use crate::status::ReadError;
-use crate::wire::{Answer, LeaderState, Question, Standing};
+use crate::wire::{LeaderState, PeerRequest, PeerResponse, ReplicaState};
 use cpi::ids::MemberId;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -39,8 +39,8 @@ impl RegistryHandle {
                     return Err(ReadError);
                 }
                 // Time out and retry: a crashed leader never responds, and a new one may have been elected.
-                let patience = REQUEST_TIMEOUT_MIN.max(began.elapsed() / 2).min(left);
-                if let Some(index) = self.read_index(patience, until).await {
+                let timeout = REQUEST_TIMEOUT_MIN.max(began.elapsed() / 2).min(left);
+                if let Some(index) = self.read_index(timeout, until).await {
                     break index;
                 }
                 tokio::time::sleep(RETRY_DELAY.min(left)).await;
@@ -71,8 +71,8 @@ impl RegistryHandle {
             return None;
         }
         // Fall back to ReadIndex, which works even if the local view of the voters is outdated.
-        match self.ask(self.leader_or_any(leader)?, &Question::ReadIndex, deadline).await {
-            Ok(Answer::Index(index)) => Some(index),
+        match self.ask(self.leader_or_any(leader)?, &PeerRequest::ReadIndex, deadline).await {
+            Ok(PeerResponse::Index(index)) => Some(index),
             _ => None,
         }
     }
@@ -82,21 +82,21 @@ impl RegistryHandle {
         let metrics = self.inner.raft().metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let asked = membership.voter_ids().filter_map(|id| Some((id, MemberId(membership.get_node(&id)?.member))));
-        let mut answers: FuturesUnordered<_> = asked
+        let mut responses: FuturesUnordered<_> = asked
             .map(|(id, member)| async move {
                 if id == self.inner.raft_id {
-                    return Some((id, self.standing().await?));
+                    return Some((id, self.replica_state().await?));
                 }
-                match self.ask(member, &Question::Standing { to: id }, deadline).await {
-                    Ok(Answer::Standing(standing)) => Some((id, standing)),
+                match self.ask(member, &PeerRequest::Standing { to: id }, deadline).await {
+                    Ok(PeerResponse::Standing(replica)) => Some((id, replica)),
                     _ => None,
                 }
             })
             .collect();
-        let mut standings = BTreeMap::new();
-        while let Some(answer) = answers.next().await {
-            standings.extend(answer);
-            if let Some(index) = committed(&standings, membership.get_joint_config()) {
+        let mut states = BTreeMap::new();
+        while let Some(response) = responses.next().await {
+            states.extend(response);
+            if let Some(index) = committed(&states, membership.get_joint_config()) {
                 return Some(index);
             }
         }
@@ -105,39 +105,37 @@ impl RegistryHandle {
 
     /// This replica's term and leader state; `None` if Raft is stopped. Reads Raft's internal state, because its
     /// metrics may lag behind a vote that it has granted.
-    pub(super) async fn standing(&self) -> Option<Standing> {
+    pub(super) async fn replica_state(&self) -> Option<ReplicaState> {
         let me = self.inner.raft_id;
         let raft = self.inner.raft();
-        let look = raft.with_raft_state(move |state| {
+        let read = raft.with_raft_state(move |state| {
             let vote = state.vote_ref();
             let term = vote.leader_id().term;
             let leads = vote.is_committed() && vote.leader_id().voted_for == me;
             // A new leader knows the commit index only once an entry of its own term is committed.
             let committed = state.local_committed().filter(|id| leads && id.committed_leader_id().term == term);
             let voters = state.membership_state.effective().membership().get_joint_config().clone();
-            Standing { term, leads: committed.map(|id| LeaderState { committed: id.index(), voters }) }
+            ReplicaState { term, leads: committed.map(|id| LeaderState { committed: id.index(), voters }) }
         });
-        look.await.ok()
+        read.await.ok()
     }
 }
 
-/// The index that a linearizable read must wait for, if `standings` determine it. They are keyed by Raft id and were
+/// The index that a linearizable read must wait for, if `states` determine it. They are keyed by Raft id and were
 /// all sampled after the read began. `known` is the local view of the voters; a leader's own list is not enough to
 /// trust it.
-fn committed(standings: &BTreeMap<u64, Standing>, known: &[BTreeSet<u64>]) -> Option<u64> {
-    standings
+fn committed(states: &BTreeMap<u64, ReplicaState>, known: &[BTreeSet<u64>]) -> Option<u64> {
+    states
         .values()
-        .filter_map(|standing| Some((standing.term, standing.leads.as_ref()?)))
-        .filter(|(term, leads)| {
-            most(standings, &leads.voters, &(0..=*term)) && most(standings, known, &(*term..=*term))
-        })
+        .filter_map(|replica| Some((replica.term, replica.leads.as_ref()?)))
+        .filter(|(term, leads)| most(states, &leads.voters, &(0..=*term)) && most(states, known, &(*term..=*term)))
         .map(|(_, leads)| leads.committed)
         .max()
 }
 
 /// Whether a majority of each set has responded with a term in `terms`.
-fn most(standings: &BTreeMap<u64, Standing>, sets: &[BTreeSet<u64>], terms: &RangeInclusive<u64>) -> bool {
-    let counts = |id: &&u64| standings.get(id).is_some_and(|standing| terms.contains(&standing.term));
+fn most(states: &BTreeMap<u64, ReplicaState>, sets: &[BTreeSet<u64>], terms: &RangeInclusive<u64>) -> bool {
+    let counts = |id: &&u64| states.get(id).is_some_and(|replica| terms.contains(&replica.term));
     sets.iter().all(|set| 2 * set.iter().filter(counts).count() > set.len())
 }
 
@@ -145,52 +143,52 @@ fn most(standings: &BTreeMap<u64, Standing>, sets: &[BTreeSet<u64>], terms: &Ran
 mod tests {
     use super::*;
 
-    fn leads(term: u64, committed: u64, voters: &[&[u64]]) -> Standing {
+    fn leads(term: u64, committed: u64, voters: &[&[u64]]) -> ReplicaState {
         let voters = voters.iter().map(|set| set.iter().copied().collect()).collect();
-        Standing { term, leads: Some(LeaderState { committed, voters }) }
+        ReplicaState { term, leads: Some(LeaderState { committed, voters }) }
     }
 
-    fn committed(standings: &BTreeMap<u64, Standing>, known: &[&[u64]]) -> Option<u64> {
+    fn committed(states: &BTreeMap<u64, ReplicaState>, known: &[&[u64]]) -> Option<u64> {
         let known: Vec<BTreeSet<u64>> = known.iter().map(|set| set.iter().copied().collect()).collect();
-        super::committed(standings, &known)
+        super::committed(states, &known)
     }
 
-    fn follows(term: u64) -> Standing {
-        Standing { term, leads: None }
+    fn follows(term: u64) -> ReplicaState {
+        ReplicaState { term, leads: None }
     }
 
     #[test]
     fn a_leader_is_trusted_if_a_majority_is_in_no_later_term() {
         let five: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
-        let mut standings = BTreeMap::from([(1, leads(4, 70, five)), (2, follows(4))]);
-        assert_eq!(committed(&standings, five), None, "two of five");
-        standings.insert(9, follows(4));
-        assert_eq!(committed(&standings, five), None, "who does not vote does not count");
-        standings.insert(3, follows(5));
-        assert_eq!(committed(&standings, five), None, "it may have made another one leader");
-        standings.insert(4, follows(3));
-        assert_eq!(committed(&standings, five), None, "who has not heard of the leader yet does not speak for it");
-        assert_eq!(committed(&standings, &[&[1, 2]]), Some(70), "but knows of no later one");
-        standings.insert(5, follows(4));
-        assert_eq!(committed(&standings, five), Some(70));
+        let mut states = BTreeMap::from([(1, leads(4, 70, five)), (2, follows(4))]);
+        assert_eq!(committed(&states, five), None, "two of five");
+        states.insert(9, follows(4));
+        assert_eq!(committed(&states, five), None, "who does not vote does not count");
+        states.insert(3, follows(5));
+        assert_eq!(committed(&states, five), None, "it may have made another one leader");
+        states.insert(4, follows(3));
+        assert_eq!(committed(&states, five), None, "a replica that does not know the leader yet cannot confirm it");
+        assert_eq!(committed(&states, &[&[1, 2]]), Some(70), "but knows of no later one");
+        states.insert(5, follows(4));
+        assert_eq!(committed(&states, five), Some(70));
     }
 
     #[test]
     fn a_voter_that_claims_to_be_leader_and_sole_voter_is_not_trusted() {
         let three: &[&[u64]] = &[&[1, 2, 3]];
-        let mut standings = BTreeMap::from([(1, leads(99, 0, &[&[1]]))]);
-        assert_eq!(committed(&standings, three), None);
-        standings.insert(3, follows(4));
-        assert_eq!(committed(&standings, three), None, "others answered, and know nothing of it");
-        standings.insert(2, leads(4, 70, three));
-        assert_eq!(committed(&standings, three), Some(70));
+        let mut states = BTreeMap::from([(1, leads(99, 0, &[&[1]]))]);
+        assert_eq!(committed(&states, three), None);
+        states.insert(3, follows(4));
+        assert_eq!(committed(&states, three), None, "others answered, and know nothing of it");
+        states.insert(2, leads(4, 70, three));
+        assert_eq!(committed(&states, three), Some(70));
     }
 
     #[test]
     fn a_former_leader_is_not_trusted() {
         let three: &[&[u64]] = &[&[1, 2, 3]];
-        let standings = BTreeMap::from([(1, leads(4, 70, three)), (2, leads(5, 71, three)), (3, follows(5))]);
-        assert_eq!(committed(&standings, three), Some(71));
+        let states = BTreeMap::from([(1, leads(4, 70, three)), (2, leads(5, 71, three)), (3, follows(5))]);
+        assert_eq!(committed(&states, three), Some(71));
         let undecided = BTreeMap::from([(1, leads(4, 70, three)), (2, follows(5)), (3, follows(5))]);
         assert_eq!(committed(&undecided, three), None);
     }
@@ -198,9 +196,9 @@ mod tests {
     #[test]
     fn while_voters_change_both_sets_have_to_agree() {
         let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
-        let mut standings = BTreeMap::from([(1, leads(4, 70, joint)), (2, follows(4))]);
-        assert_eq!(committed(&standings, joint), None);
-        standings.insert(5, follows(4));
-        assert_eq!(committed(&standings, joint), Some(70));
+        let mut states = BTreeMap::from([(1, leads(4, 70, joint)), (2, follows(4))]);
+        assert_eq!(committed(&states, joint), None);
+        states.insert(5, follows(4));
+        assert_eq!(committed(&states, joint), Some(70));
     }
 }

@@ -87,7 +87,7 @@ pub fn recover<'a>(
         let changed = RegistryState::member(&overlay, recovery.founder);
         let raft_id = changed.ok_or(RecoverError::NotWhole("the recovering member is not in it"))?.raft_id;
         let nodes = BTreeMap::from([(raft_id, Peer { member: recovery.founder.0 })]);
-        let membership = Membership::new(vec![[raft_id].into()], nodes).expect("one voter that is a node");
+        let membership = Membership::new(vec![[raft_id].into()], nodes).expect("the only voter is a known node");
         let membership = StoredMembership::new(Some(first), membership);
         overlay.put(keys::RAFT.to_vec(), wire::encode(&WireProgress::new(Some(first), &membership)));
         let changes = overlay.into_changes();

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 fn recovery(ring: &Ring, founder: u64, voters: &[u64]) -> Recovery {
-    let motion = Proposal::Recover { epoch: ring.federation.epoch + 1, founder: MemberId(founder) };
-    let vote = Vote { motion, reason: String::new(), until: Timestamp(1_000) };
+    let proposal = Proposal::Recover { epoch: ring.federation.epoch + 1, founder: MemberId(founder) };
+    let vote = Vote { motion: proposal, reason: String::new(), until: Timestamp(1_000) };
     let signed = |member: &u64| {
         Envelope::seal(StatementKind::Vote, ring.federation, &key(*member), 1, vote.to_bytes()).to_bytes()
     };

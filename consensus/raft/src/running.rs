@@ -116,7 +116,7 @@ impl RaftResources {
     }
 
     /// Resets the count of appended bytes when a snapshot is triggered.
-    pub fn count_anew(&self) {
+    pub fn reset_appended(&self) {
         self.log.begin_count(0);
     }
 }

@@ -6,7 +6,7 @@ use crate::status::Committed;
 use crate::transport::RaftClass;
 use crate::types::Types;
 use crate::wire;
-use crate::wire::{Answer, Question};
+use crate::wire::{PeerRequest, PeerResponse};
 use bytes::Bytes;
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::freshness::moment::Moment;
@@ -28,60 +28,60 @@ impl RegistryHandle {
     /// Returns a message for the sender if the frame is not a valid request.
     pub fn serve(&self, from: MemberId, class: RaftClass, frame: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
-            let question: Question = wire::decode_frame(&frame).map_err(|error| error.to_string())?;
-            let answer = match self.answer(from, class, question).await {
-                Ok(answer) => answer,
-                Err(message) => Answer::Failed(message),
+            let request: PeerRequest = wire::decode_frame(&frame).map_err(|error| error.to_string())?;
+            let response = match self.answer(from, class, request).await {
+                Ok(response) => response,
+                Err(message) => PeerResponse::Failed(message),
             };
-            Ok(wire::encode_frame(&answer).into())
+            Ok(wire::encode_frame(&response).into())
         })
     }
 
-    async fn answer(&self, from: MemberId, class: RaftClass, question: Question) -> Result<Answer, String> {
+    async fn answer(&self, from: MemberId, class: RaftClass, request: PeerRequest) -> Result<PeerResponse, String> {
         let raft = &self.inner.raft();
         let text = |error: &dyn std::fmt::Display| error.to_string();
-        self.admit(from, class, &question)?;
-        match question {
-            Question::Append { to, .. }
-            | Question::Vote { to, .. }
-            | Question::Transfer { to, .. }
-            | Question::SnapshotBegin { to, .. }
-            | Question::Standing { to }
+        self.admit(from, class, &request)?;
+        match request {
+            PeerRequest::Append { to, .. }
+            | PeerRequest::Vote { to, .. }
+            | PeerRequest::Transfer { to, .. }
+            | PeerRequest::SnapshotBegin { to, .. }
+            | PeerRequest::Standing { to }
                 if to != self.inner.raft_id =>
             {
                 Err(format!("Raft id {to} is retired: this replica has id {}", self.inner.raft_id))
             }
-            Question::Append { vote, prev, entries, commit, .. } => {
+            PeerRequest::Append { vote, prev, entries, commit, .. } => {
                 let request = wire::append_request(vote, prev, &entries, commit).map_err(|error| text(&error))?;
                 self.verify_ahead(&request);
                 let response = raft.append_entries(request).await.map_err(|error| text(&error))?;
-                Ok(Answer::Append(response.into()))
+                Ok(PeerResponse::Append(response.into()))
             }
-            Question::Vote { vote, last, transfer, pre, .. } => {
+            PeerRequest::Vote { vote, last, transfer, pre, .. } => {
                 let request = wire::vote_request(vote, last, transfer);
                 let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
-                Ok(wire::vote_answer(&response.map_err(|error| text(&error))?))
+                Ok(wire::vote_reply(&response.map_err(|error| text(&error))?))
             }
-            Question::Transfer { vote, heir, last, .. } => {
-                let request = wire::transfer_request(vote, heir, last);
+            PeerRequest::Transfer { vote, heir: successor, last, .. } => {
+                let request = wire::transfer_request(vote, successor, last);
                 let taken = raft.handle_transfer_leader(request).await.map_err(|error| text(&error))?;
-                taken.map(|()| Answer::Taken).map_err(|error| text(&error))
+                taken.map(|()| PeerResponse::Taken).map_err(|error| text(&error))
             }
-            Question::SnapshotBegin { vote, progress, files, .. } => {
+            PeerRequest::SnapshotBegin { vote, progress, files, .. } => {
                 let mut incoming = self.inner.incoming.lock().await;
                 *incoming = None;
                 let begun = Incoming::begin(&self.inner.state, from, vote, progress, files);
                 *incoming = Some(begun.map_err(|error| text(&error))?);
-                Ok(Answer::Taken)
+                Ok(PeerResponse::Taken)
             }
-            Question::SnapshotChunk { file, offset, bytes } => {
+            PeerRequest::SnapshotChunk { file, offset, bytes } => {
                 let mut incoming = self.inner.incoming.lock().await;
                 let current = incoming.as_mut().filter(|current| current.from == from);
                 let current = current.ok_or("no snapshot transfer from this member is in progress")?;
                 current.write(file, offset, &bytes).map_err(|error| text(&error))?;
-                Ok(Answer::Taken)
+                Ok(PeerResponse::Taken)
             }
-            Question::SnapshotEnd => {
+            PeerRequest::SnapshotEnd => {
                 let mut incoming = self.inner.incoming.lock().await;
                 if incoming.as_ref().is_none_or(|current| current.from != from) {
                     return Err("no snapshot transfer from this member is in progress".to_owned());
@@ -90,40 +90,42 @@ impl RegistryHandle {
                 let vote = current.vote;
                 let (meta, snapshot) = current.finish().map_err(|error| text(&error))?;
                 let installed = raft.install_full_snapshot(vote.into(), Snapshot { meta, snapshot }).await;
-                Ok(Answer::Snapshot { vote: installed.map_err(|error| text(&error))?.vote.into() })
+                Ok(PeerResponse::Snapshot { vote: installed.map_err(|error| text(&error))?.vote.into() })
             }
-            Question::Propose { envelope, hops } if class == RaftClass::Forward => {
+            PeerRequest::Propose { envelope, hops } if class == RaftClass::Forward => {
                 let statement = self.opened(from, &envelope)?;
                 if let Some((index, response)) = self.replayed(from, &statement) {
-                    return Ok(Answer::Committed { index, response });
+                    return Ok(PeerResponse::Committed { index, response });
                 }
                 let until = Instant::now() + Duration::from_secs(5);
                 match self.propose_until(envelope, statement.digest, until, hops).await {
                     Ok(Committed { index, response }) => {
-                        self.tell_refusals(from, &response);
-                        Ok(Answer::Committed { index, response })
+                        self.report_refusals(from, &response);
+                        Ok(PeerResponse::Committed { index, response })
                     }
                     Err(ProposeError::Rejected(message)) => Err(message),
-                    Err(_) => Ok(Answer::NotLeader { leader: raft.current_leader().await }),
+                    Err(_) => Ok(PeerResponse::NotLeader { leader: raft.current_leader().await }),
                 }
             }
-            Question::ReadIndex if class == RaftClass::Forward => {
+            PeerRequest::ReadIndex if class == RaftClass::Forward => {
                 let asked = raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-                Ok(Answer::Index(asked.map_err(|error| text(&error))?.0.index()))
+                Ok(PeerResponse::Index(asked.map_err(|error| text(&error))?.0.index()))
             }
-            Question::Standing { .. } => Ok(Answer::Standing(self.standing().await.ok_or("Raft is stopped here")?)),
-            Question::Beacon { envelope } if class == RaftClass::Forward => self.heard(from, envelope),
-            Question::Pull { after, wait_ms } => {
+            PeerRequest::Standing { .. } => {
+                Ok(PeerResponse::Standing(self.replica_state().await.ok_or("Raft is stopped here")?))
+            }
+            PeerRequest::Beacon { envelope } if class == RaftClass::Forward => self.on_beacon(from, envelope),
+            PeerRequest::Pull { after, wait_ms } => {
                 self.pulled(from, after.map(Into::into), Duration::from_millis(u64::from(wait_ms)), usize::MAX).await
             }
-            Question::PullUpTo { after, wait_ms, bytes_max } => {
+            PeerRequest::PullUpTo { after, wait_ms, bytes_max } => {
                 let wait = Duration::from_millis(u64::from(wait_ms));
                 self.pulled(from, after.map(Into::into), wait, bytes_max as usize).await
             }
-            Question::RingVersion => Ok(Answer::Index(u64::from(RING_VERSION_MAX))),
-            Question::PullSnapshot => self.offered(from).await,
-            Question::PullPiece { snapshot, file, offset } => self.piece(from, &snapshot, file, offset, usize::MAX),
-            Question::PullPieceUpTo { snapshot, file, offset, bytes_max } => {
+            PeerRequest::RingVersion => Ok(PeerResponse::Index(u64::from(RING_VERSION_MAX))),
+            PeerRequest::PullSnapshot => self.offered(from).await,
+            PeerRequest::PullPiece { snapshot, file, offset } => self.piece(from, &snapshot, file, offset, usize::MAX),
+            PeerRequest::PullPieceUpTo { snapshot, file, offset, bytes_max } => {
                 self.piece(from, &snapshot, file, offset, bytes_max as usize)
             }
             _ => Err("the request is not allowed on this stream class".to_owned()),
@@ -153,20 +155,20 @@ impl RegistryHandle {
         });
     }
 
-    fn heard(&self, from: MemberId, envelope: Bytes) -> Result<Answer, String> {
+    fn on_beacon(&self, from: MemberId, envelope: Bytes) -> Result<PeerResponse, String> {
         let (beacon, key) = Beacon::open(&envelope, &self.federation()).ok_or("the beacon is invalid")?;
         let signer = self.reader().member_of_key(&key);
         // Accept beacons only from the current leader in its term. A new replica learns the members from the log first.
         if signer.is_some_and(|signer| signer.member == from) && self.follows(from, &beacon) {
-            self.believe(envelope, beacon, Moment::now());
+            self.record_beacon(envelope, beacon, Moment::now());
         }
-        Ok(Answer::Taken)
+        Ok(PeerResponse::Taken)
     }
 
-    /// Records a verified beacon. `heard` is when it was first received, here or at a relaying replica.
-    pub(super) fn believe(&self, envelope: Bytes, beacon: Beacon, heard: Moment) {
-        self.inner.proof.lock().expect("never poisoned").take(beacon, heard);
-        self.inner.beacon.lock().expect("never poisoned").take(beacon, envelope, heard);
+    /// Records a verified beacon. `received` is when it was first received, here or at a relaying replica.
+    pub(super) fn record_beacon(&self, envelope: Bytes, beacon: Beacon, received: Moment) {
+        self.inner.proof.lock().expect("never poisoned").take(beacon, received);
+        self.inner.beacon.lock().expect("never poisoned").take(beacon, envelope, received);
         self.advance_proof();
     }
 

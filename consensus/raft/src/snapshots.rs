@@ -5,7 +5,7 @@ use crate::state_machine::progress;
 use crate::transport::{RaftClass, RaftTransport, TransportError};
 use crate::types::SnapshotMeta;
 use crate::wire;
-use crate::wire::{Answer, Question, WireProgress, WireVote};
+use crate::wire::{PeerRequest, PeerResponse, WireProgress, WireVote};
 use bytes::Bytes;
 use consensus_store::{Checkpoint, StateDb};
 use cpi::ids::MemberId;
@@ -37,7 +37,8 @@ pub async fn send(
     let local = |error: io::Error| TransportError::Refused { member: to, message: error.to_string() };
     let files: Vec<(String, u64)> =
         snapshot.files().map_err(local)?.into_iter().map(|file| (file.name, file.size_bytes)).collect();
-    let begin = Question::SnapshotBegin { to: raft_id, vote, progress: WireProgress::of(meta), files: files.clone() };
+    let begin =
+        PeerRequest::SnapshotBegin { to: raft_id, vote, progress: WireProgress::of(meta), files: files.clone() };
     ask(transport, to, &begin, PIECE_DEADLINE).await?;
     // Pin the snapshot only after the peer replies, so an offline peer cannot block log compaction.
     state.keep_for_reader(snapshot);
@@ -49,15 +50,15 @@ pub async fn send(
             let mut piece = vec![0; PIECE_BYTES.min(pace.window()).min((size - offset) as usize)];
             file.read_exact(&mut piece).map_err(local)?;
             let (length, began) = (piece.len(), Instant::now());
-            let chunk = Question::SnapshotChunk { file: number as u32, offset, bytes: piece.into() };
+            let chunk = PeerRequest::SnapshotChunk { file: number as u32, offset, bytes: piece.into() };
             ask(transport, to, &chunk, PIECE_DEADLINE + transfer_time_max(length)).await?;
             pace.record(length, began.elapsed());
             state.keep_for_reader(snapshot);
             offset += length as u64;
         }
     }
-    match ask(transport, to, &Question::SnapshotEnd, INSTALL_DEADLINE).await? {
-        Answer::Snapshot { vote } => Ok(vote),
+    match ask(transport, to, &PeerRequest::SnapshotEnd, INSTALL_DEADLINE).await? {
+        PeerResponse::Snapshot { vote } => Ok(vote),
         _ => Err(TransportError::Refused { member: to, message: "unexpected response type".to_owned() }),
     }
 }
@@ -74,13 +75,13 @@ pub(super) fn read_piece(path: &std::path::Path, offset: u64, length: usize) -> 
 async fn ask(
     transport: &dyn RaftTransport,
     to: MemberId,
-    question: &Question,
+    request: &PeerRequest,
     deadline: Duration,
-) -> Result<Answer, TransportError> {
-    let bytes = transport.call(to, RaftClass::Snapshot, wire::encode_frame(question).into(), deadline).await?;
+) -> Result<PeerResponse, TransportError> {
+    let bytes = transport.call(to, RaftClass::Snapshot, wire::encode_frame(request).into(), deadline).await?;
     match wire::decode_frame(&bytes) {
-        Ok(Answer::Failed(message)) => Err(TransportError::Refused { member: to, message }),
-        Ok(answer) => Ok(answer),
+        Ok(PeerResponse::Failed(message)) => Err(TransportError::Refused { member: to, message }),
+        Ok(response) => Ok(response),
         Err(error) => Err(TransportError::Refused { member: to, message: error.to_string() }),
     }
 }

@@ -53,7 +53,7 @@ mod tests {
             now += Duration::from_secs(2);
             sources.fail(next, now);
         }
-        assert_eq!(sources.best(now, ranked()), Some(MemberId(1)), "the turn begins anew");
+        assert_eq!(sources.best(now, ranked()), Some(MemberId(1)), "the rotation restarts");
         sources.forget(now);
         assert_eq!(sources.best(now, ranked()), Some(MemberId(1)));
         sources.fail(MemberId(1), now);

@@ -3,13 +3,13 @@
 use crate::follow::follow;
 use crate::handle::{Inner, wall};
 use crate::lead::beat;
-use crate::log_store::{LogStore, Seat};
+use crate::log_store::{LogStore, StartMarker};
 use crate::running::{RaftResources, StartError};
 use crate::state_machine::{Shared, progress};
 use crate::timers::{TimerFloor, Timers, Turn};
 use crate::transport::{RaftClass, RaftTransport};
 use crate::types::{Peer, Proposal};
-use crate::wire::{Answer, Question};
+use crate::wire::{PeerRequest, PeerResponse};
 use crate::{RegistryHandle, wire};
 use consensus_core::envelope::Federation;
 use consensus_core::registry::command::genesis_entry;
@@ -69,18 +69,18 @@ impl RegistryHandle {
         Box::pin(async move {
             let text = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
             let (log_dir, state_dir) = (options.dir.join("log"), options.dir.join("state"));
-            let seat = Seat::new(options.seat, options.raft_id);
-            let seated = seat.read().map_err(|error| text(&error))?;
-            if seated.is_some_and(|id| id != options.raft_id) {
+            let marker = StartMarker::new(options.seat, options.raft_id);
+            let marked_id = marker.read().map_err(|error| text(&error))?;
+            if marked_id.is_some_and(|id| id != options.raft_id) {
                 // The existing data belongs to a previous Raft id.
                 remove(&log_dir)?;
                 if !options.dir.join(crate::recover::RESTORED).exists() {
                     remove(&state_dir)?;
                 }
             }
-            let log = LogStore::new(LogDb::open(&log_dir)?, seat);
+            let log = LogStore::new(LogDb::open(&log_dir)?, marker);
             let pristine = log.is_pristine().map_err(|error| text(&error))?;
-            if pristine && seated == Some(options.raft_id) {
+            if pristine && marked_id == Some(options.raft_id) {
                 return Err(StartError::LogLost { raft_id: options.raft_id, dir: options.dir });
             }
             let state = StateDb::open(&state_dir, options.cache_bytes)?;
@@ -126,7 +126,7 @@ impl RegistryHandle {
                     transport,
                     signing_key: options.signing_key,
                     proof: Mutex::default(),
-                    heard: Mutex::new(Instant::now()),
+                    leader_contact: Mutex::new(Instant::now()),
                     incoming: tokio::sync::Mutex::new(None),
                     beacon: Mutex::default(),
                     wakes: Mutex::default(),
@@ -171,14 +171,14 @@ impl RegistryHandle {
 
     /// Restarts Raft with new timers, because openraft reads them only at start. A leader first transfers leadership to
     /// `heir`.
-    pub(super) async fn retime(&self, timers: Timers, heir: Option<u64>) {
+    pub(super) async fn retime(&self, timers: Timers, successor: Option<u64>) {
         let _one = self.inner.again.restarting.lock().await;
         tracing::info!(?timers, "Raft starts again with timers adapted to the current voters");
-        self.restart(timers, heir).await;
+        self.restart(timers, successor).await;
     }
 
     /// Restarts Raft if it has stopped, as it does on the first disk, snapshot or entry error.
-    pub(super) async fn revive(&self) {
+    pub(super) async fn restart_if_stopped(&self) {
         let _one = self.inner.again.restarting.lock().await;
         let ended = self.inner.raft().metrics().borrow_watched().running_state.clone().err();
         let Some(error) = ended.filter(|_| !self.inner.stopping.load(Ordering::Acquire)) else { return };
@@ -187,11 +187,11 @@ impl RegistryHandle {
         self.restart(self.inner.timers(), None).await;
     }
 
-    async fn restart(&self, timers: Timers, heir: Option<u64>) {
+    async fn restart(&self, timers: Timers, successor: Option<u64>) {
         let old = self.inner.raft();
-        if let Some(heir) = heir {
+        if let Some(successor) = successor {
             let led = |state: ServerState| state == ServerState::Leader;
-            if old.trigger().transfer_leader(heir).await.is_ok() {
+            if old.trigger().transfer_leader(successor).await.is_ok() {
                 let _ = old.wait(Some(TRANSFER_TIMEOUT)).metrics(|metrics| !led(metrics.state), "another leads").await;
             }
         }
@@ -226,7 +226,7 @@ impl RegistryHandle {
         synced.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
         #[cfg(test)]
         if self.inner.again.fails.load(Ordering::Acquire) {
-            return Err(StartError::Raft("the test says so".to_owned()));
+            return Err(StartError::Raft("injected by the test".to_owned()));
         }
         let running = self.inner.again.start(timers).await?;
         *self.inner.running.write().unwrap_or_else(PoisonError::into_inner) = running;
@@ -245,12 +245,14 @@ impl RegistryHandle {
         deadline: Duration,
     ) -> Result<u64, ProposeError> {
         for member in members {
-            let question = Question::Propose { envelope: envelope.to_vec().into(), hops: 1 };
-            let frame = wire::encode_frame(&question).into();
+            let request = PeerRequest::Propose { envelope: envelope.to_vec().into(), hops: 1 };
+            let frame = wire::encode_frame(&request).into();
             let Ok(bytes) = transport.call(*member, RaftClass::Forward, frame, deadline).await else { continue };
             match wire::decode_frame(&bytes) {
-                Ok(Answer::Committed { response: Response::MemberChanged { raft_id, .. }, .. }) => return Ok(raft_id),
-                Ok(Answer::Committed { response, .. }) => {
+                Ok(PeerResponse::Committed { response: Response::MemberChanged { raft_id, .. }, .. }) => {
+                    return Ok(raft_id);
+                }
+                Ok(PeerResponse::Committed { response, .. }) => {
                     let refused = response.refusal().map_or_else(|| format!("{response:?}"), ToString::to_string);
                     return Err(ProposeError::Rejected(refused));
                 }

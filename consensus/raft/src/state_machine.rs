@@ -59,7 +59,7 @@ impl Shared {
     }
 
     /// Publishes a change of the dictionary release. Call only once the release is readable.
-    fn tell_release(&self, summary: Option<&Summary>) {
+    fn publish_release(&self, summary: Option<&Summary>) {
         let release = summary.map_or(0, |summary| summary.release);
         self.release.send_if_modified(|known| std::mem::replace(known, release) != release);
     }
@@ -95,7 +95,7 @@ impl StateMachine {
     pub fn open(state: StateDb, shared: Arc<Shared>) -> io::Result<Self> {
         let (applied, membership) = progress(&state.reader())?;
         shared.applied.send_replace(applied.map_or(0, |id| id.index()));
-        shared.tell_release(RegistryState::summary(&state.reader()).as_ref());
+        shared.publish_release(RegistryState::summary(&state.reader()).as_ref());
         Ok(Self { state, shared, applied, membership, _alone: None })
     }
 
@@ -122,7 +122,7 @@ impl RaftStateMachine<Types> for StateMachine {
         while let Some(item) = entries.try_next().await? {
             batch.push(item);
         }
-        let mut answers = Vec::with_capacity(batch.len());
+        let mut responses = Vec::with_capacity(batch.len());
         let reader = self.state.reader();
         let mut summary = RegistryState::summary(&reader);
         let changes = {
@@ -160,15 +160,15 @@ impl RaftStateMachine<Types> for StateMachine {
                     }
                     hashes.push_back((index, summary.hash));
                 }
-                answers.push((responder, Outcome(outcome)));
+                responses.push((responder, Outcome(outcome)));
             }
             overlay.put(keys::RAFT.to_vec(), wire::encode(&WireProgress::new(self.applied, &self.membership)));
             overlay.into_changes()
         };
         self.state.write(changes)?;
-        self.shared.tell_release(summary.as_ref());
+        self.shared.publish_release(summary.as_ref());
         self.shared.applied.send_replace(self.applied.map_or(0, |id| id.index()));
-        for (responder, outcome) in answers {
+        for (responder, outcome) in responses {
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
@@ -195,7 +195,7 @@ impl RaftStateMachine<Types> for StateMachine {
         (self.applied, self.membership) = (applied, membership);
         // Record the snapshot's hash for comparison with the leader's beacons.
         let summary = RegistryState::summary(&self.state.reader());
-        self.shared.tell_release(summary.as_ref());
+        self.shared.publish_release(summary.as_ref());
         if let (Some(id), Some(summary)) = (applied, summary) {
             let mut hashes = self.shared.hashes.lock().expect("never poisoned");
             hashes.clear();

@@ -94,23 +94,23 @@ impl RaftTransport for Line {
         }
         *self.switch.asked.lock().unwrap().entry((self.from, to, class)).or_default() += 1;
         let half = Duration::from_millis(self.switch.round_trip_ms.load(Ordering::Relaxed) / 2);
-        let answer = tokio::time::timeout(deadline, async {
+        let response = tokio::time::timeout(deadline, async {
             // Frames stay in order: the timer has millisecond resolution and fires equal deadlines in order.
             tokio::time::sleep(half).await;
             self.switch.transmit(to, class, frame.len()).await;
-            let answer = target.serve(self.from, class, frame).await;
-            self.switch.transmit(self.from, class, answer.as_ref().map_or(0, Bytes::len)).await;
+            let response = target.serve(self.from, class, frame).await;
+            self.switch.transmit(self.from, class, response.as_ref().map_or(0, Bytes::len)).await;
             tokio::time::sleep(half).await;
             if is_deaf(self.from) {
                 std::future::pending::<()>().await;
             }
-            answer
+            response
         })
         .await;
         if self.target(to).is_none() {
             return Err(TransportError::Timeout(to));
         }
-        answer
+        response
             .map_err(|_| TransportError::Timeout(to))?
             .map_err(|message| TransportError::Refused { member: to, message })
     }
@@ -313,8 +313,8 @@ impl Ring {
 
     /// Waits until every replica reports `count` voters.
     pub async fn voters(&self, count: usize) {
-        let seated = |handle: &RegistryHandle| handle.status().voters.len() == count;
-        self.until("voters", |ring| ring.switch.replicas.lock().unwrap().values().all(seated)).await;
+        let has_voters = |handle: &RegistryHandle| handle.status().voters.len() == count;
+        self.until("voters", |ring| ring.switch.replicas.lock().unwrap().values().all(has_voters)).await;
     }
 
     pub fn leader(&self, among: &[u64]) -> Option<u64> {

@@ -89,10 +89,10 @@ pub struct Drift {
 impl Drift {
     /// Whether `wanted` should replace `running`: after three seconds if the heartbeat interval is a fifth too short,
     /// after ten minutes if it is twice as long as needed, and after five seconds if the slot has changed.
-    pub fn look(&mut self, running: Timers, wanted: Timers) -> bool {
+    pub fn observe(&mut self, running: Timers, wanted: Timers) -> bool {
         let short = wanted.heartbeat_ms * 4 > running.heartbeat_ms * 5;
         let long = wanted.heartbeat_ms * 2 < running.heartbeat_ms;
-        let count = |looks: u32, found: bool| if found { looks + 1 } else { 0 };
+        let count = |streak: u32, found: bool| if found { streak + 1 } else { 0 };
         self.too_short = count(self.too_short, short);
         self.too_long = count(self.too_long, long);
         self.out_of_turn = count(self.out_of_turn, running.turn != wanted.turn);
@@ -154,14 +154,14 @@ mod tests {
         let (near, far) = (Timers::of(1, FLOOR, turn(0)), Timers::of(200, FLOOR, turn(0)));
         let mut drift = Drift::default();
         for _ in 0..100 {
-            assert!(!(1..CHECKS_TOO_SHORT).any(|_| drift.look(near, far)), "it was not short for long");
-            assert!(!drift.look(near, near));
+            assert!(!(1..CHECKS_TOO_SHORT).any(|_| drift.observe(near, far)), "it was not short for long");
+            assert!(!drift.observe(near, near));
         }
-        assert!((0..CHECKS_TOO_SHORT).any(|_| drift.look(near, far)));
-        assert!(!(1..CHECKS_TOO_LONG).any(|_| drift.look(far, near)));
-        assert!(drift.look(far, near));
+        assert!((0..CHECKS_TOO_SHORT).any(|_| drift.observe(near, far)));
+        assert!(!(1..CHECKS_TOO_LONG).any(|_| drift.observe(far, near)));
+        assert!(drift.observe(far, near));
         let other = Timers::of(200, FLOOR, turn(1));
-        assert!(!(1..CHECKS_WRONG_SLOT).any(|_| drift.look(far, other)));
-        assert!(drift.look(far, other), "another voter's turn is left");
+        assert!(!(1..CHECKS_WRONG_SLOT).any(|_| drift.observe(far, other)));
+        assert!(drift.observe(far, other), "another voter's turn is left");
     }
 }

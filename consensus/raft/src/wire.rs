@@ -180,7 +180,7 @@ impl WireProgress {
 /// A request between replicas. Raft RPCs name their target Raft id, because a member that lost its log has a new id and
 /// must not respond for the old one.
 #[derive(Serialize, Deserialize)]
-pub enum Question {
+pub enum PeerRequest {
     Append {
         to: u64,
         vote: WireVote,
@@ -255,7 +255,7 @@ pub enum Question {
 
 /// A response between replicas.
 #[derive(Serialize, Deserialize)]
-pub enum Answer {
+pub enum PeerResponse {
     Append(WireAppend),
     Vote {
         vote: WireVote,
@@ -293,12 +293,12 @@ pub enum Answer {
         beacon: Bytes,
     },
     Piece(Bytes),
-    Standing(Standing),
+    Standing(ReplicaState),
 }
 
 /// A replica's Raft state at the time of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct ReplicaState {
     /// The newest term in which it has voted or seen a leader.
     pub term: u64,
     /// Set if it is the leader of that term.
@@ -344,8 +344,8 @@ impl From<WireAppend> for AppendEntriesResponse<Types> {
     }
 }
 
-pub fn append_question(to: u64, request: AppendEntriesRequest<Types>) -> Question {
-    Question::Append {
+pub fn append_rpc(to: u64, request: AppendEntriesRequest<Types>) -> PeerRequest {
+    PeerRequest::Append {
         to,
         vote: request.vote.into(),
         prev: request.prev_log_id.map(Into::into),
@@ -368,8 +368,8 @@ pub fn append_request(
     })
 }
 
-pub fn vote_question(to: u64, request: &VoteRequest<Types>, pre: bool) -> Question {
-    Question::Vote {
+pub fn vote_rpc(to: u64, request: &VoteRequest<Types>, pre: bool) -> PeerRequest {
+    PeerRequest::Vote {
         to,
         vote: request.vote.into(),
         last: request.last_log_id.map(Into::into),
@@ -384,8 +384,8 @@ pub fn vote_request(vote: WireVote, last: Option<WireLogId>, transfer: bool) -> 
     request
 }
 
-pub fn vote_answer(response: &VoteResponse<Types>) -> Answer {
-    Answer::Vote {
+pub fn vote_reply(response: &VoteResponse<Types>) -> PeerResponse {
+    PeerResponse::Vote {
         vote: response.vote.into(),
         granted: response.vote_granted,
         last: response.last_log_id.map(Into::into),
@@ -396,8 +396,8 @@ pub fn vote_response(vote: WireVote, granted: bool, last: Option<WireLogId>) -> 
     VoteResponse::new(Vote::from(vote), last.map(Into::into), granted)
 }
 
-pub fn transfer_question(to: u64, request: &TransferLeaderRequest<Types>) -> Question {
-    Question::Transfer {
+pub fn transfer_rpc(to: u64, request: &TransferLeaderRequest<Types>) -> PeerRequest {
+    PeerRequest::Transfer {
         to,
         vote: (*request.from_leader()).into(),
         heir: *request.to_node_id(),
@@ -405,6 +405,6 @@ pub fn transfer_question(to: u64, request: &TransferLeaderRequest<Types>) -> Que
     }
 }
 
-pub fn transfer_request(vote: WireVote, heir: u64, last: Option<WireLogId>) -> TransferLeaderRequest<Types> {
-    TransferLeaderRequest::new(vote.into(), heir, last.map(Into::into))
+pub fn transfer_request(vote: WireVote, successor: u64, last: Option<WireLogId>) -> TransferLeaderRequest<Types> {
+    TransferLeaderRequest::new(vote.into(), successor, last.map(Into::into))
 }

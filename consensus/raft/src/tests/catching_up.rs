@@ -24,10 +24,11 @@ async fn hand_over_to_a_later_member(ring: &Ring) {
     ring.until("its beacon", |ring| leads(ring).is_some_and(|(beacon, _)| beacon.leader != 1)).await;
 }
 
-/// Starts `member` as if it had already waited in vain for a leader.
+/// Starts `member` as if it had already timed out waiting for a leader.
 async fn start_without_leader_contact(ring: &Ring, member: u64) {
     ring.start(member, None).await;
-    *ring.handle(member).inner.heard.lock().unwrap() = Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
+    *ring.handle(member).inner.leader_contact.lock().unwrap() =
+        Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
 }
 
 async fn becomes_current(ring: &Ring, member: u64) {

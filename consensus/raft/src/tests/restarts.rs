@@ -13,7 +13,7 @@ async fn a_failed_raft_restart_is_retried() {
     let timers = Timers::of(100, floor, Turn::of(1, [1]));
     let restarting = handle.clone();
     let restart = tokio::spawn(async move { restarting.retime(timers, None).await });
-    ring.until("said to be stopped", |ring| ring.handle(1).status().stopped.is_some()).await;
+    ring.until("reported as stopped", |ring| ring.handle(1).status().stopped.is_some()).await;
     let (envelope, key) = ring.registration(1);
     let refused = handle.propose(envelope.clone(), Duration::from_millis(200)).await;
     assert!(matches!(refused, Err(ProposeError::NoQuorum)), "{refused:?}");
@@ -111,23 +111,23 @@ async fn a_replica_without_its_log_does_not_vote_and_rejoins_under_a_new_id() {
     let again = ring.sign(&super::key(3), &command);
     assert_eq!(RegistryHandle::renew(&*ring.line(3), &others, &again, TIMEOUT).await.unwrap(), 4);
     ring.start_as(3, 4, None).await;
-    let seats = |ring: &Ring| ring.handle(1).status().voters.iter().map(|(id, _)| *id).collect::<Vec<_>>();
-    ring.until("the new id votes instead of the lost one", |ring| seats(ring) == [1, 2, 4]).await;
+    let voter_ids = |ring: &Ring| ring.handle(1).status().voters.iter().map(|(id, _)| *id).collect::<Vec<_>>();
+    ring.until("the new id votes instead of the lost one", |ring| voter_ids(ring) == [1, 2, 4]).await;
     ring.handle(3).linearizable(TIMEOUT).await.unwrap();
     assert!(ring.handle(3).reader().identifier(&key).is_some());
     // Requests addressed to the lost id are rejected.
     let vote = openraft::raft::VoteRequest::new(types::Vote::new(1_000, 1), None);
-    let question = wire::encode_frame(&wire::vote_question(3, &vote, false));
-    let answer = ring.handle(3).serve(MemberId(1), RaftClass::Control, question.into()).await.unwrap();
-    let answer = wire::decode_frame(&answer).unwrap();
-    assert!(matches!(answer, wire::Answer::Failed(message) if message.contains("Raft id 3 is retired")));
+    let request = wire::encode_frame(&wire::vote_rpc(3, &vote, false));
+    let response = ring.handle(3).serve(MemberId(1), RaftClass::Control, request.into()).await.unwrap();
+    let response = wire::decode_frame(&response).unwrap();
+    assert!(matches!(response, wire::PeerResponse::Failed(message) if message.contains("Raft id 3 is retired")));
     // Requests from a non-voter, or under another member's Raft id, are rejected.
     for (from, id, what) in [(MemberId(2), 1, "not to the sender"), (MemberId(3), 99, "does not vote")] {
         let vote = openraft::raft::VoteRequest::new(types::Vote::new(1_000, id), None);
-        let question = wire::encode_frame(&wire::vote_question(1, &vote, false));
-        let answer = ring.handle(1).serve(from, RaftClass::Control, question.into()).await.unwrap();
-        let answer = wire::decode_frame(&answer).unwrap();
-        assert!(matches!(&answer, wire::Answer::Failed(message) if message.contains(what)), "{from} as {id}");
+        let request = wire::encode_frame(&wire::vote_rpc(1, &vote, false));
+        let response = ring.handle(1).serve(from, RaftClass::Control, request.into()).await.unwrap();
+        let response = wire::decode_frame(&response).unwrap();
+        assert!(matches!(&response, wire::PeerResponse::Failed(message) if message.contains(what)), "{from} as {id}");
     }
     // a restart under the new id is an ordinary one
     ring.stop(3).await;

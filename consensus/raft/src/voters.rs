@@ -51,10 +51,10 @@ pub struct MembershipTarget {
 /// The next membership change, or `None` if none is needed or possible.
 ///
 /// `wanted` holds the replicas of eligible members, by Raft id. `voters` and `learners` are the current Raft
-/// membership, and `wished` is the policy's target.
+/// membership, and `target` is the policy's target.
 pub fn next_step(
     me: u64,
-    wished: MembershipTarget,
+    target: MembershipTarget,
     wanted: &BTreeMap<u64, Replica>,
     voters: &BTreeSet<u64>,
     learners: &BTreeSet<u64>,
@@ -67,18 +67,18 @@ pub fn next_step(
     if let Some(id) = learners.iter().find(|id| !wanted.contains_key(id)) {
         return Some(Step::Remove(*id));
     }
-    if let Some(step) = stand_by(wished, wanted, voters, learners) {
+    if let Some(step) = adjust_learners(target, wanted, voters, learners) {
         return Some(step);
     }
     let fit = |id: &u64| wanted.get(id).is_some_and(|replica| replica.reachable && replica.caught_up);
     if rest.is_empty() {
         // All voters have left, including this one. It keeps leading until a learner can take over.
-        let heir = best(wanted, &rest, |id| learners.contains(id) && fit(id))?;
-        return Some(Step::SetVoters([heir].into()));
+        let successor = best(wanted, &rest, |id| learners.contains(id) && fit(id))?;
+        return Some(Step::SetVoters([successor].into()));
     }
     let ready = wanted.keys().filter(|id| voters.contains(id) || fit(id)).count();
     let target =
-        [7, 5, 3, 1].into_iter().find(|seats| *seats <= wished.voters as usize && *seats <= ready).unwrap_or(1);
+        [7, 5, 3, 1].into_iter().find(|count| *count <= target.voters as usize && *count <= ready).unwrap_or(1);
     if voters.len() < target {
         let mut chosen = voters.clone();
         while chosen.len() < target {
@@ -105,23 +105,23 @@ pub fn next_step(
 
 /// Adds a learner if a slot is free, or removes one that is surplus or has long been unreachable. Each vacant voter
 /// slot adds one learner slot.
-fn stand_by(
-    wished: MembershipTarget,
+fn adjust_learners(
+    target: MembershipTarget,
     wanted: &BTreeMap<u64, Replica>,
     voters: &BTreeSet<u64>,
     learners: &BTreeSet<u64>,
 ) -> Option<Step> {
-    let places = wished.learners as usize + (wished.voters as usize).saturating_sub(voters.len());
+    let places = target.learners as usize + (target.voters as usize).saturating_sub(voters.len());
     let reachable = |id: &u64| wanted.get(id).is_some_and(|replica| replica.reachable);
-    let seated: BTreeSet<u64> = voters | learners;
-    let next = best(wanted, &seated, reachable);
+    let replicas: BTreeSet<u64> = voters | learners;
+    let next = best(wanted, &replicas, reachable);
     if learners.len() < places {
         return next.map(|id| Step::AddLearner { id, member: wanted[&id].member });
     }
     let silent = |id: &&u64| wanted[*id].silent_ms;
     let longest = learners.iter().max_by_key(silent)?;
     let replaced = next.is_some() && wanted[longest].silent_ms > REPLACE_AFTER_MS;
-    let surplus = learners.len() > places && voters.len() >= wished.voters as usize;
+    let surplus = learners.len() > places && voters.len() >= target.voters as usize;
     (replaced || surplus).then_some(Step::Remove(*longest))
 }
 
@@ -165,14 +165,14 @@ mod tests {
 
     /// Like `settle`, but also returns the learners.
     fn settle_all(
-        wished: MembershipTarget,
+        target: MembershipTarget,
         wanted: &BTreeMap<u64, Replica>,
         voters: &[u64],
     ) -> (BTreeSet<u64>, BTreeSet<u64>) {
         let mut voters: BTreeSet<u64> = voters.iter().copied().collect();
         let mut learners = BTreeSet::new();
         for _ in 0..50 {
-            match next_step(1, wished, wanted, &voters, &learners) {
+            match next_step(1, target, wanted, &voters, &learners) {
                 None => return (voters, learners),
                 Some(Step::AddLearner { id, .. }) => drop(learners.insert(id)),
                 Some(Step::Remove(id)) => assert!(learners.remove(&id)),
@@ -189,22 +189,22 @@ mod tests {
 
     #[test]
     fn learners_are_limited_and_the_other_members_follow() {
-        let wished = MembershipTarget { voters: 3, learners: 2 };
+        let target = MembershipTarget { voters: 3, learners: 2 };
         let cities = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
-        let (voters, learners) = settle_all(wished, &ring(&cities), &[1]);
+        let (voters, learners) = settle_all(target, &ring(&cities), &[1]);
         assert_eq!((voters.len(), learners.len()), (3, 2), "seven of twelve follow");
         // A learner that has long been unreachable is replaced by a reachable replica.
         let mut wanted = ring(&cities);
         let lost = *learners.first().unwrap();
         let replica = wanted.get_mut(&lost).unwrap();
         (replica.reachable, replica.silent_ms) = (false, 700_000);
-        let step = next_step(1, wished, &wanted, &voters, &learners);
+        let step = next_step(1, target, &wanted, &voters, &learners);
         assert_eq!(step, Some(Step::Remove(lost)));
         let left = &learners - &BTreeSet::from([lost]);
-        assert!(matches!(next_step(1, wished, &wanted, &voters, &left), Some(Step::AddLearner { .. })));
+        assert!(matches!(next_step(1, target, &wanted, &voters, &left), Some(Step::AddLearner { .. })));
         // No replica is available as a learner.
         wanted.values_mut().for_each(|replica| replica.reachable = replica.member == 1);
-        assert_eq!(next_step(1, wished, &wanted, &voters, &BTreeSet::new()), None);
+        assert_eq!(next_step(1, target, &wanted, &voters, &BTreeSet::new()), None);
     }
 
     #[test]

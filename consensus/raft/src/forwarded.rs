@@ -3,7 +3,7 @@
 
 use crate::handle::RegistryHandle;
 use crate::status::RefusalWatch;
-use crate::wire::{Answer, Question};
+use crate::wire::{PeerRequest, PeerResponse};
 use consensus_core::registry::command::RING_VERSION_MAX;
 use consensus_core::registry::pending::ClaimRefused;
 use consensus_core::registry::{Command, Response, Settled, Statement};
@@ -29,12 +29,12 @@ impl RegistryHandle {
     pub(super) fn opened(&self, from: MemberId, envelope: &[u8]) -> Result<Statement, String> {
         let statement = Statement::open(envelope.to_vec(), &self.federation()).map_err(|error| {
             let sentence = error.to_string();
-            self.tell(from, ClaimRefused::from(&error).name(), &sentence);
+            self.report_refusal(from, ClaimRefused::from(&error).name(), &sentence);
             sentence
         })?;
         if !self.can_do(&statement.command) {
             let sentence = "the command requires a ring version that is not active yet";
-            self.tell(from, "format", sentence);
+            self.report_refusal(from, "format", sentence);
             return Err(sentence.to_owned());
         }
         Ok(statement)
@@ -51,8 +51,8 @@ impl RegistryHandle {
         Box::pin(async move {
             let mut version = RING_VERSION_MAX;
             for record in self.reader().roster().iter().filter(|record| record.member != self.inner.member) {
-                match self.ask(record.member, &Question::RingVersion, VERSION_WAIT).await {
-                    Ok(Answer::Index(theirs)) => version = version.min(u32::try_from(theirs).unwrap_or(u32::MAX)),
+                match self.ask(record.member, &PeerRequest::RingVersion, VERSION_WAIT).await {
+                    Ok(PeerResponse::Index(theirs)) => version = version.min(u32::try_from(theirs).unwrap_or(u32::MAX)),
                     _ => return None,
                 }
             }
@@ -65,7 +65,7 @@ impl RegistryHandle {
         let reader = self.reader();
         match reader.settled(&statement.key, statement.sequence) {
             Settled::Outcome { digest, response } if digest == statement.digest => {
-                self.tell(from, "replayed", "the command was already applied; returning its first outcome");
+                self.report_refusal(from, "replayed", "the command was already applied; returning its first outcome");
                 Some((reader.summary()?.applied, response))
             }
             _ => None,
@@ -73,13 +73,13 @@ impl RegistryHandle {
     }
 
     /// Reports each refusal in the response to a peer's command.
-    pub(super) fn tell_refusals(&self, from: MemberId, response: &Response) {
+    pub(super) fn report_refusals(&self, from: MemberId, response: &Response) {
         for refusal in response.refusals() {
-            self.tell(from, refusal.name(), &refusal.to_string());
+            self.report_refusal(from, refusal.name(), &refusal.to_string());
         }
     }
 
-    fn tell(&self, from: MemberId, reason: &'static str, sentence: &str) {
+    fn report_refusal(&self, from: MemberId, reason: &'static str, sentence: &str) {
         if let Some(watch) = self.inner.shared.refusals.get() {
             watch(from, reason, sentence);
         }
@@ -147,8 +147,8 @@ mod tests {
             found: Some(genesis),
         };
         let registry = RegistryHandle::start(options, Arc::new(NoPeers)).await.unwrap();
-        let told: Arc<Mutex<Vec<(MemberId, &'static str)>>> = Arc::default();
-        let watch = Arc::clone(&told);
+        let reported: Arc<Mutex<Vec<(MemberId, &'static str)>>> = Arc::default();
+        let watch = Arc::clone(&reported);
         registry.watch_refusals(Arc::new(move |from, reason, _| watch.lock().unwrap().push((from, reason))));
         let signed = |by: &SigningKey, sequence: u64, text: &str| {
             let items = vec![Registration { text: text.to_owned() }];
@@ -156,30 +156,32 @@ mod tests {
             Envelope::seal(StatementKind::RegistryCommand, federation, by, sequence, body).to_bytes()
         };
         let send = async |from: u64, envelope: Vec<u8>| {
-            let question = wire::encode_frame(&Question::Propose { envelope: envelope.into(), hops: 1 });
-            let answer = registry.serve(MemberId(from), RaftClass::Forward, question.into()).await.unwrap();
-            wire::decode_frame::<Answer>(&answer).unwrap()
+            let request = wire::encode_frame(&PeerRequest::Propose { envelope: envelope.into(), hops: 1 });
+            let response = registry.serve(MemberId(from), RaftClass::Forward, request.into()).await.unwrap();
+            wire::decode_frame::<PeerResponse>(&response).unwrap()
         };
         let first = signed(&key, 1, TEXT);
-        let Answer::Committed { response: outcome, .. } = send(2, first.clone()).await else { panic!("committed") };
+        let PeerResponse::Committed { response: outcome, .. } = send(2, first.clone()).await else {
+            panic!("committed")
+        };
         assert!(matches!(&outcome, Response::Registered(items) if matches!(items[0], ItemOutcome::Registered { .. })));
-        assert!(told.lock().unwrap().is_empty());
+        assert!(reported.lock().unwrap().is_empty());
         let log = registry.status().last_log_index;
-        let Answer::Committed { response, .. } = send(3, first.clone()).await else { panic!("answered") };
+        let PeerResponse::Committed { response, .. } = send(3, first.clone()).await else { panic!("answered") };
         assert_eq!(response, outcome, "a replay repeats the first outcome");
         assert_eq!(registry.status().last_log_index, log, "and the log does not grow by it");
 
         let mut forged = signed(&key, 2, TEXT);
         let last = forged.len() - 1;
         forged[last] ^= 1;
-        assert!(matches!(send(4, forged).await, Answer::Failed(reason) if reason.contains("signature")));
+        assert!(matches!(send(4, forged).await, PeerResponse::Failed(reason) if reason.contains("signature")));
         let foreign = send(5, signed(&key, 3, FOREIGN)).await;
-        assert!(matches!(foreign, Answer::Committed { response: Response::Registered(items), .. }
+        assert!(matches!(foreign, PeerResponse::Committed { response: Response::Registered(items), .. }
             if matches!(items[0], ItemOutcome::Refused(_))));
         let equivocal = send(6, signed(&key, 1, FOREIGN)).await;
-        assert!(matches!(equivocal, Answer::Committed { response: Response::Refused(_), .. }));
-        let stranger = send(7, signed(&SigningKey::from_bytes(&[9; 32]), 1, TEXT)).await;
-        assert!(matches!(stranger, Answer::Committed { response: Response::Refused(_), .. }));
+        assert!(matches!(equivocal, PeerResponse::Committed { response: Response::Refused(_), .. }));
+        let non_member = send(7, signed(&SigningKey::from_bytes(&[9; 32]), 1, TEXT)).await;
+        assert!(matches!(non_member, PeerResponse::Committed { response: Response::Refused(_), .. }));
         let wanted = [
             (MemberId(3), "replayed"),
             (MemberId(4), "signature"),
@@ -187,7 +189,7 @@ mod tests {
             (MemberId(6), "equivocation"),
             (MemberId(7), "unknown_signer"),
         ];
-        assert_eq!(*told.lock().unwrap(), wanted);
+        assert_eq!(*reported.lock().unwrap(), wanted);
         registry.shutdown().await;
     }
 }
