@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Tracks a provider's leases per origin, and counts their skipped renewals when the last one is settled.
-    pub(crate) fn reckon_renewals(&mut self, node: usize, record: &Record) {
+    pub(crate) fn track_renewals(&mut self, node: usize, record: &Record) {
         let Some(abridged) = &mut self.abridged else { return };
         let (attempt, is_new) = match record {
             Record::Lease(lease) if lease.phase == LeasePhase::Accepted => (lease.attempt, true),
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// Records whether the region has waiting tasks. If it does, digests sent to it must not be buffered.
-    pub(crate) fn look_for_waiting(&mut self, index: usize) {
+    pub(crate) fn note_waiting_tasks(&mut self, index: usize) {
         if self.abridged.is_some() {
             let node = &mut self.nodes[index];
             node.has_waiting = node.machine.as_ref().is_some_and(|machine| machine.origin_stats().waiting > 0);

@@ -4,7 +4,7 @@ use crate::bench;
 use crate::catalogue;
 use crate::convert::Convert;
 use crate::evaluate;
-use crate::experiment::{Experiment, Weather};
+use crate::experiment::{Experiment, FaultPlan};
 use crate::html;
 use crate::input::{self, Spread};
 use crate::mishaps;
@@ -186,7 +186,7 @@ impl RunArgs {
         if let Some(path) = &self.policy {
             experiment.policy = input::read_policy(path)?;
         }
-        experiment.weather = Weather {
+        experiment.weather = FaultPlan {
             loss_permille: self.loss_permille.min(1000),
             jitter_permille: self.jitter_permille,
             down,
@@ -318,12 +318,12 @@ mod tests {
     #[test]
     fn a_failing_seed_prints_its_timeline_and_replay_command() {
         let text = failure("random", 1, &["one owner".to_owned()]).unwrap();
-        let told: Vec<&str> = text.lines().collect();
-        assert_eq!(told.len(), TIMELINE_LINES + 3);
-        assert_eq!(told[0], "random, seed 1: VIOLATED one owner");
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines.len(), TIMELINE_LINES + 3);
+        assert_eq!(lines[0], "random, seed 1: VIOLATED one owner");
         let lived = story::live_named("random", 1, true).unwrap();
-        assert_eq!(told[TIMELINE_LINES + 1].trim_start(), lived.lines.last().unwrap().trim_start());
-        assert_eq!(told[TIMELINE_LINES + 2], "  replay: netsim replay --seed 1 --scenario random");
+        assert_eq!(lines[TIMELINE_LINES + 1].trim_start(), lived.lines.last().unwrap().trim_start());
+        assert_eq!(lines[TIMELINE_LINES + 2], "  replay: netsim replay --seed 1 --scenario random");
         assert!(Cli::try_parse_from(["netsim", "replay", "--seed", "1", "--scenario", "random"]).is_ok());
     }
 }

@@ -37,7 +37,7 @@ impl Experiment {
                 let next = until_us.min(next_sample).min(death);
                 world.run_until_us(next);
                 if next == death {
-                    let (node, _) = dies_us.take().expect("it was just looked at");
+                    let (node, _) = dies_us.take().expect("checked above");
                     world.destroy(node);
                 }
                 if next == next_sample {
@@ -49,11 +49,11 @@ impl Experiment {
                 }
             }
         };
-        let mut patience: VecDeque<(u64, u64, usize)> = VecDeque::new();
+        let mut deadlines: VecDeque<(u64, u64, usize)> = VecDeque::new();
         let give_up_us = self.give_up_s.map(|s| (s * 1e6) as u64);
         for (index, task) in self.tasks.iter().enumerate() {
-            while patience.front().is_some_and(|(until, ..)| *until <= START_US + (task.submit_s * 1e6) as u64) {
-                give_up(&mut world, patience.pop_front());
+            while deadlines.front().is_some_and(|(until, ..)| *until <= START_US + (task.submit_s * 1e6) as u64) {
+                give_up(&mut world, deadlines.pop_front());
             }
             let number = index as u64 + 1;
             advance(&mut world, START_US + (task.submit_s * 1e6) as u64);
@@ -71,10 +71,10 @@ impl Experiment {
             }
             world.feed(origin, Input::Submit(Box::new(submission)));
             if let Some(us) = give_up_us {
-                patience.push_back((world.now_us + us, number, origin));
+                deadlines.push_back((world.now_us + us, number, origin));
             }
         }
-        while let Some(next) = patience.pop_front() {
+        while let Some(next) = deadlines.pop_front() {
             advance(&mut world, next.0);
             give_up(&mut world, Some(next));
         }
@@ -137,7 +137,7 @@ impl Shapes {
                 idempotency_key: None,
                 document: serde_json::to_vec(&spec).expect("a task is JSON").into(),
                 need,
-                wishes: Preferences::of(&spec).expect("it has no filter"),
+                wishes: Preferences::of(&spec).expect("a task without a filter has valid preferences"),
                 deadline_ms,
                 retry: spec.retry.clone(),
                 plan: None,

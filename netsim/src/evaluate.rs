@@ -1,7 +1,7 @@
 //! Text output: report summaries, report comparisons, and the table of the paper's figures next to Causeway's.
 
 use crate::bench::{decision, failover, federation};
-use crate::experiment::{Experiment, Weather};
+use crate::experiment::{Experiment, FaultPlan};
 use crate::input::ServerRow;
 use crate::report::Report;
 use crate::trace::Detail;
@@ -53,15 +53,15 @@ pub fn summary(report: &Report) -> String {
         "decision p50 {:.1} ms, p95 {:.1} ms, p99 {:.1} ms; messages per placement p50 {:.0}, p99 {:.0}",
         d.p50, d.p95, d.p99, report.messages_per_placement.p50, report.messages_per_placement.p99
     );
-    let told = &report.told_starts;
-    if told.count > 0 {
+    let estimates = &report.told_starts;
+    if estimates.count > 0 {
         let _ = writeln!(
             text,
             "{} queued tasks had a start estimate: {:.1} % started within it, {:.1} % earlier, {:.1} % later",
-            told.count,
-            told.inside * 100.0,
-            told.early * 100.0,
-            told.late * 100.0
+            estimates.count,
+            estimates.inside * 100.0,
+            estimates.early * 100.0,
+            estimates.late * 100.0
         );
     }
     let _ = writeln!(
@@ -210,7 +210,7 @@ pub fn table(args: &EvaluateArgs) -> anyhow::Result<String> {
             let servers = federation::servers(sites.len());
             let tasks = federation::tasks(args.seed, args.tasks, 10.0);
             let mut experiment = Experiment::new("evaluate", args.seed, sites, servers, tasks);
-            experiment.weather = Weather { loss_permille: 10, jitter_permille: 50, down: Some(7), dies_at_s: None };
+            experiment.weather = FaultPlan { loss_permille: 10, jitter_permille: 50, down: Some(7), dies_at_s: None };
             experiment.check_every = 200;
             (experiment, "simulated: 43 drawn sites")
         }

@@ -31,7 +31,7 @@ pub(crate) const START_US: u64 = 1_000_000;
 
 /// The faults to inject. The default is none.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Weather {
+pub struct FaultPlan {
     /// Messages lost per 1,000, without retransmission.
     pub loss_permille: u32,
     /// Jitter, in thousandths of the one-way latency.
@@ -41,6 +41,10 @@ pub struct Weather {
     /// A region that fails with all its runs, and the time of the failure in seconds.
     pub dies_at_s: Option<(usize, f64)>,
 }
+
+/// The name of [`FaultPlan`] in release 0.1.0.
+#[deprecated(note = "renamed to `FaultPlan`")]
+pub type Weather = FaultPlan;
 
 /// The inputs and settings of a simulation.
 #[derive(Debug, Clone)]
@@ -66,7 +70,7 @@ pub struct Experiment {
     /// Durability of all tasks.
     pub durability: Durability,
     /// The faults to inject.
-    pub weather: Weather,
+    pub weather: FaultPlan,
     /// How long a disk takes to sync, in ms.
     pub sync_ms: f64,
     /// Maximum time to simulate after the last submission, in seconds. The simulation stops early once all tasks have
@@ -102,7 +106,7 @@ impl Experiment {
             tasks,
             policy: NegotiationConfig::default(),
             durability: Durability::Local,
-            weather: Weather::default(),
+            weather: FaultPlan::default(),
             sync_ms: 2.0,
             tail_s: 3_600.0,
             detail: Detail::Digest,
@@ -147,7 +151,7 @@ impl Experiment {
             world.keep_with_others();
         }
         if self.abridged {
-            assert!(self.weather == Weather::default(), "only a simulation without faults can be abridged");
+            assert!(self.weather == FaultPlan::default(), "only a simulation without faults can be abridged");
             world.abridge(self.ends_us());
         }
         world.sync_us = (self.sync_ms * 1000.0) as u64;

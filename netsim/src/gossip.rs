@@ -12,8 +12,8 @@ impl World {
         let node = &mut self.nodes[index];
         let machine = node.machine.as_ref()?;
         node.digests += 1;
-        node.told_changes = machine.provider().changes();
-        node.told_us = now_us;
+        node.published_changes = machine.provider().changes();
+        node.published_us = now_us;
         let mut digest = machine.digest(node.digests, self.pace.ttl_ms);
         if node.manners.praises_itself {
             for class in digest.pools.iter_mut().flat_map(|pool| &mut pool.classes) {
@@ -21,8 +21,8 @@ impl World {
                 class.largest_fit = class.per_server;
                 class.whole_chips = u32::MAX;
             }
-            for told in &mut digest.shapes {
-                told.best = Some(BestPlace { added: i8::MIN, left: 0, class: 0 });
+            for entry in &mut digest.shapes {
+                entry.best = Some(BestPlace { added: i8::MIN, left: 0, class: 0 });
             }
         }
         if node.digests <= 3 || node.digests.is_multiple_of(64) {
@@ -31,11 +31,11 @@ impl World {
         Some(Arc::new(digest))
     }
 
-    pub(crate) fn tell_digest(&mut self, index: usize) {
+    pub(crate) fn publish_digest(&mut self, index: usize) {
         let node = &self.nodes[index];
         let Some(machine) = &node.machine else { return };
-        let changed = machine.provider().changes() != node.told_changes;
-        let due = self.now_us - node.told_us >= self.pace.refresh_ms() * 1000;
+        let changed = machine.provider().changes() != node.published_changes;
+        let due = self.now_us - node.published_us >= self.pace.refresh_ms() * 1000;
         if !changed && !due {
             return;
         }

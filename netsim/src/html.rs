@@ -222,15 +222,15 @@ These figures are simulated, not measured.</p>",
     html.push_str(&bar("clear favourite", &report.favourite));
     html.push_str(&bar("with comparison", &report.comparison));
     html.push_str("</table>");
-    let told = &report.told_starts;
-    if told.count > 0 {
+    let estimates = &report.told_starts;
+    if estimates.count > 0 {
         let _ = write!(
             html,
             "<p>{} queued tasks had a start estimate: {:.1} % started within it, {:.1} % earlier, {:.1} % later.</p>",
-            told.count,
-            told.inside * 100.0,
-            told.early * 100.0,
-            told.late * 100.0
+            estimates.count,
+            estimates.inside * 100.0,
+            estimates.early * 100.0,
+            estimates.late * 100.0
         );
     }
     html.push_str(&sizes(&report.sizes));

@@ -243,7 +243,7 @@ impl Metrics {
     }
 
     /// Updates the metrics from a record written to a disk.
-    pub fn told(&mut self, us: u64, node: usize, record: &Record) {
+    pub fn on_written(&mut self, us: u64, node: usize, record: &Record) {
         match record {
             Record::Event(event) => {
                 let code = event.reason.as_ref().map(|reason| reason.code);
@@ -288,6 +288,12 @@ impl Metrics {
             Record::LeaseSettled(attempt) => self.give_back(us, (node as u32, *attempt)),
             _ => {}
         }
+    }
+
+    /// The name of [`Self::on_written`] in release 0.1.0.
+    #[deprecated(note = "renamed to `on_written`")]
+    pub fn told(&mut self, us: u64, node: usize, record: &Record) {
+        self.on_written(us, node, record);
     }
 
     fn give_back(&mut self, us: u64, key: (u32, Attempt)) {

@@ -57,7 +57,7 @@ impl Clock {
 
 /// Ways in which a region misbehaves. The default is an honest region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Manners {
+pub struct Misbehaviour {
     /// Its digests report every server as empty.
     pub praises_itself: bool,
     /// It ignores all asks.
@@ -71,6 +71,10 @@ pub struct Manners {
     /// Number of fake tasks per second for which it requests holds, to deny capacity to others.
     pub greedy_per_s: u32,
 }
+
+/// The name of [`Misbehaviour`] in release 0.1.0.
+#[deprecated(note = "renamed to `Misbehaviour`")]
+pub type Manners = Misbehaviour;
 
 /// One region.
 pub struct Node {
@@ -93,7 +97,7 @@ pub struct Node {
     /// The monotonic and wall clocks.
     pub clock: Clock,
     /// Injected misbehaviour.
-    pub manners: Manners,
+    pub manners: Misbehaviour,
     /// Overrides the world's provider policy from the next start onwards.
     pub policy: Option<ProviderPolicy>,
     /// The peers that it knows and sends digests to; `None` means all regions.
@@ -108,8 +112,8 @@ pub struct Node {
     pub(crate) admitted: VecDeque<(PersistId, TaskId)>,
     pub(crate) backlog: VecDeque<Input>,
     pub(crate) digests: u64,
-    pub(crate) told_changes: u64,
-    pub(crate) told_us: u64,
+    pub(crate) published_changes: u64,
+    pub(crate) published_us: u64,
     pub(crate) armed_us: Option<u64>,
     /// Abridged mode only: digests buffered until the next step, with their arrival times in microseconds.
     pub(crate) mail: Vec<(u64, Arc<Digest>)>,
@@ -130,7 +134,7 @@ impl Node {
             run_ms: 1_000,
             sync_us: None,
             clock: Clock::default(),
-            manners: Manners::default(),
+            manners: Misbehaviour::default(),
             policy: None,
             peers: None,
             incarnation: 0,
@@ -142,8 +146,8 @@ impl Node {
             admitted: VecDeque::new(),
             backlog: VecDeque::new(),
             digests: 0,
-            told_changes: u64::MAX,
-            told_us: 0,
+            published_changes: u64::MAX,
+            published_us: 0,
             armed_us: None,
             mail: Vec::new(),
             has_waiting: false,

@@ -5,20 +5,20 @@ use crate::node::Node;
 use consensus_core::negotiation::{Need, Preferences};
 
 /// Whether a live region that the task may use has a server with enough free capacity. Ignores filters and prefixes.
-pub fn has_room(nodes: &[Node], need: &Need, wishes: &Preferences) -> bool {
+pub fn has_room(nodes: &[Node], need: &Need, preferences: &Preferences) -> bool {
     nodes.iter().any(|node| {
         let Some(machine) = &node.machine else { return false };
         let place = &node.place;
         let allowed = cpi::residency::admits(&need.residency, machine.me(), &place.country, &place.city)
-            && (wishes.regions.is_empty() || wishes.regions.contains(&place.region))
-            && !wishes.exclude_regions.contains(&place.region)
-            && (wishes.cities.is_empty() || wishes.cities.contains(&place.city));
+            && (preferences.regions.is_empty() || preferences.regions.contains(&place.region))
+            && !preferences.exclude_regions.contains(&place.region)
+            && (preferences.cities.is_empty() || preferences.cities.contains(&place.city));
         if !allowed || machine.provider().is_draining() {
             return false;
         }
         let provider = machine.provider();
-        let book = provider.book();
-        book.specs().enumerate().any(|(pool, spec)| {
+        let capacity = provider.book();
+        capacity.specs().enumerate().any(|(pool, spec)| {
             let (commands, images) = provider.payloads()[pool];
             !spec.cordoned
                 && spec.classes.iter().enumerate().any(|(class, declared)| {
@@ -26,12 +26,12 @@ pub fn has_room(nodes: &[Node], need: &Need, wishes: &Preferences) -> bool {
                         let runs = if way.image { images } else { commands };
                         runs && way.on(declared.chip.as_ref()).is_some_and(|quantity| {
                             let micro = spec.price.hour_micro(&quantity);
-                            let affordable = wishes.budget.as_ref().is_none_or(|budget| {
+                            let affordable = preferences.budget.as_ref().is_none_or(|budget| {
                                 let cost = u128::from(micro) * u128::from(need.max_runtime_ms) / 3_600_000;
                                 budget.currency == spec.price.currency
                                     && cost <= u128::from(budget.amount_minor) * 10_000
                             });
-                            affordable && book.would_take(pool as u16, class as u16, &quantity).is_some()
+                            affordable && capacity.would_take(pool as u16, class as u16, &quantity).is_some()
                         })
                     })
                 })

@@ -29,7 +29,7 @@ impl World {
                             machine.handle(now, Input::Message { from, message });
                         }
                         if let Some(task) = declined {
-                            self.note_told_start(index, task);
+                            self.note_start_estimate(index, task);
                         }
                         continue;
                     }
@@ -42,11 +42,11 @@ impl World {
                     for record in &records {
                         let (kind, task, what) = kind_of(record);
                         let step = Step { kind, node: index, other: None, task: Some(task), what };
-                        self.trace.note(self.now_us, step, || in_words(record));
+                        self.trace.note(self.now_us, step, || describe_record(record));
                         if !self.is_copy(index, record) {
-                            self.metrics.told(self.now_us, index, record);
+                            self.metrics.on_written(self.now_us, index, record);
                         }
-                        self.reckon_renewals(index, record);
+                        self.track_renewals(index, record);
                         self.invariants.observe(self.now_ms, &Fact::Told { node: index, record });
                     }
                     self.nodes[index].newest = id;
@@ -123,7 +123,7 @@ impl World {
             }
         }
         self.observe_step(index);
-        self.look_for_waiting(index);
+        self.note_waiting_tasks(index);
         self.arm(index);
     }
 
@@ -142,11 +142,11 @@ impl World {
             let rtt_us = self.wan.rtt_us(from, to);
             self.metrics.bound(self.now_us, attempt.task, rtt_us, expected);
         }
-        let manners = self.nodes[from].manners;
+        let misbehaviour = self.nodes[from].manners;
         let phantom = message.attempt().is_some_and(|a| number(a.task) >= crate::faults::PHANTOM);
-        let kept = (manners.hides_ends && matches!(message, Message::Ended(_)))
-            || (manners.hides_renewals && matches!(message, Message::Renewed(_)))
-            || (manners.greedy_per_s > 0 && phantom && matches!(message, Message::Release(_)));
+        let kept = (misbehaviour.hides_ends && matches!(message, Message::Ended(_)))
+            || (misbehaviour.hides_renewals && matches!(message, Message::Renewed(_)))
+            || (misbehaviour.greedy_per_s > 0 && phantom && matches!(message, Message::Release(_)));
         if kept {
             return;
         }
@@ -310,7 +310,7 @@ fn kind_of(record: &Record) -> (&'static str, TaskId, u64) {
 }
 
 /// Describes a record for the timeline.
-fn in_words(record: &Record) -> String {
+fn describe_record(record: &Record) -> String {
     match record {
         Record::Custody(custody) => {
             let bound = custody.binding.as_ref().map(|b| format!(" bound to {}", b.provider)).unwrap_or_default();

@@ -4,9 +4,9 @@
 //! The leader commits while a majority of replicas is up and reachable. If there is no leader, the most advanced
 //! replica with a majority takes over after an election timeout. Replicas that the leader can reach apply entries in
 //! order, delayed by their one-way latency. Once a second the leader announces its commit index, and a replica that has
-//! applied that far may claim to be current as of that time. Pending claims and votes are simulated in `desks`.
+//! applied that far may claim to be current as of that time. Pending claims and votes are simulated in `gossip`.
 
-mod desks;
+mod gossip;
 
 use crate::bug::Bug;
 use crate::catalogue::{Act, Scenario, What};
@@ -26,8 +26,8 @@ use consensus_core::registry::{
 use consensus_core::time::Timestamp;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
-use desks::{Desks, Said, VOTERS};
 use ed25519_dalek::{Signer as _, SigningKey};
+use gossip::{GossipState, Payload, VOTERS};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ struct Model {
     keys: Vec<SigningKey>,
     sequences: Vec<u64>,
     identifiers: Vec<StableKey>,
-    desks: Desks,
+    gossip: GossipState,
     invariants: Invariants,
     trace: Trace,
     bug: Option<Bug>,
@@ -99,7 +99,7 @@ impl Model {
             sequences: vec![0; regions],
             keys,
             identifiers: TEXTS.iter().map(|text| Cpi::parse(text).expect("a valid identifier").stable_key()).collect(),
-            desks: Desks::new(regions, seed),
+            gossip: GossipState::new(regions, seed),
             invariants: Invariants::default(),
             trace: Trace::new(seed, Detail::Digest),
             bug,
@@ -154,12 +154,12 @@ impl Model {
     fn register(&mut self, from: usize, text: String) {
         let envelope = self.sign(from, &Command::Register { items: vec![Registration { text }], release: 1 });
         self.pending.push((from, envelope.clone()));
-        self.announce(from, &Said::Claim(envelope));
+        self.announce(from, &Payload::Claim(envelope));
     }
 
     /// Generates an identifier that is not registered yet.
     fn new_identifier(&mut self) -> String {
-        let stem = TEXTS[0].rsplit_once("/U").expect("it ends with a chip's number").0;
+        let stem = TEXTS[0].rsplit_once("/U").expect("the identifier ends with a chip number").0;
         let cpi = Cpi::seal(&format!("{stem}/S{:012}", self.identifiers.len())).expect("a valid identifier");
         self.identifiers.push(cpi.stable_key());
         cpi.as_str().to_owned()
@@ -167,17 +167,17 @@ impl Model {
 
     fn restart(&mut self, node: usize) {
         if !std::mem::replace(&mut self.replicas[node].up, true) {
-            self.open_desk(node);
+            self.restore_tables(node);
         }
     }
 
-    fn talks(&self, a: usize, b: usize) -> bool {
+    fn can_reach(&self, a: usize, b: usize) -> bool {
         let (one, other) = (&self.replicas[a], &self.replicas[b]);
         a == b || (one.up && other.up && self.wan.is_open(a, b) && self.wan.is_open(b, a))
     }
 
     fn has_majority(&self, leader: usize) -> bool {
-        let reached = (0..self.replicas.len()).filter(|other| self.talks(leader, *other)).count();
+        let reached = (0..self.replicas.len()).filter(|other| self.can_reach(leader, *other)).count();
         self.replicas[leader].up && reached > self.replicas.len() / 2
     }
 
@@ -205,14 +205,14 @@ impl Model {
         }
         self.commit();
         self.replicate();
-        self.work_at_desks();
+        self.run_gossip();
         self.read(rng);
     }
 
     fn commit(&mut self) {
         let Some(leader) = self.leader else { return };
         let (reach, rest): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.pending).into_iter().partition(|(from, _)| self.talks(*from, leader));
+            std::mem::take(&mut self.pending).into_iter().partition(|(from, _)| self.can_reach(*from, leader));
         self.pending = rest;
         for (_, envelope) in reach {
             let Ok(statement) = Statement::open(envelope, &self.federation) else { continue };
@@ -226,7 +226,7 @@ impl Model {
         let Some(leader) = self.leader else { return };
         let beacon = self.now_ms.is_multiple_of(BEACON_MS);
         for replica in 0..self.replicas.len() {
-            if !self.talks(leader, replica) {
+            if !self.can_reach(leader, replica) {
                 continue;
             }
             let late_ms = self.wan.one_way_us(leader, replica).div_ceil(1000);
@@ -346,7 +346,7 @@ pub fn live(scenario: &Scenario, seed: u64, bug: Option<Bug>, lines: bool) -> Li
     }
     let open: Vec<cpi::ids::TaskId> = Vec::new();
     let behind = model.replicas.iter().filter(|replica| replica.applied < model.log.len() as u64).count();
-    let leases = behind + model.pending.len() + model.desks.waiting();
+    let leases = behind + model.pending.len() + model.gossip.waiting();
     model.invariants.observe(model.now_ms, &Fact::Over { open: &open, lost: &open, leases });
     let mut ends = BTreeMap::new();
     ends.insert("committed".to_owned(), model.log.len() as u32);

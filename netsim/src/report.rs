@@ -6,7 +6,7 @@ use crate::distribution::share;
 use crate::experiment::Experiment;
 use crate::metrics::{Sample, TaskFacts};
 use crate::regions::RegionFigures;
-use crate::told_starts::ToldStarts;
+use crate::told_starts::StartEstimates;
 use crate::world::World;
 use cpi::reason::ReasonCode;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,7 @@ pub struct Report {
     pub start_error_ms: [f64; 2],
     /// Accuracy of the start estimates of queued tasks. Absent from older reports.
     #[serde(default)]
-    pub told_starts: ToldStarts,
+    pub told_starts: StartEstimates,
     /// Negotiation messages between regions up to the first start of each placed task.
     pub messages_per_placement: Distribution,
     /// All messages between regions.
@@ -178,7 +178,7 @@ impl Report {
         let decisions: Vec<f64> = facts.iter().filter(decided).map(latency).collect();
         let remote = |task: &&TaskFacts| decided(task) && task.winner_rtt_us > 0;
         let ratios = facts.iter().filter(remote).map(|task| latency(task) / ms(task.winner_rtt_us)).collect();
-        let bar = |wanted: &dyn Fn(&TaskFacts) -> bool, most: &dyn Fn(&TaskFacts) -> f64| {
+        let against_target = |wanted: &dyn Fn(&TaskFacts) -> bool, most: &dyn Fn(&TaskFacts) -> f64| {
             let ratio: Vec<f64> = facts
                 .iter()
                 .filter(decided)
@@ -189,11 +189,11 @@ impl Report {
             Bar { count: ratio.len(), within, ratio: Distribution::of(ratio) }
         };
         let clear = |task: &TaskFacts| !task.compared && task.asked <= 1;
-        let favourite = bar(&clear, &|task| 1.2 * ms(task.winner_rtt_us) + sync_ms + 5.0);
+        let favourite = against_target(&clear, &|task| 1.2 * ms(task.winner_rtt_us) + sync_ms + 5.0);
         let compared = |task: &TaskFacts| task.compared && task.answered_rtt_us > 0;
         let distances = |task: &TaskFacts| 1.1 * ms(task.answered_rtt_us + task.winner_rtt_us);
-        let comparison = bar(&compared, &distances);
-        let comparison_with_sync = bar(&compared, &|task| distances(task) + sync_ms);
+        let comparison = against_target(&compared, &distances);
+        let comparison_with_sync = against_target(&compared, &|task| distances(task) + sync_ms);
         let after_favourite = facts.iter().filter(decided).filter(|task| task.compared_us > task.submitted_us);
         let before_comparing = after_favourite.map(|task| ms(task.compared_us - task.submitted_us)).collect();
         let started = facts.iter().filter(|task| task.bound_us > 0 && task.started_us > task.bound_us);
@@ -251,14 +251,14 @@ impl Report {
             favourite,
             comparison,
             comparison_with_sync,
-            comparison_by_asked: bar(&compared, &|task| 1.1 * ms(task.asked_rtt_us + task.winner_rtt_us)),
+            comparison_by_asked: against_target(&compared, &|task| 1.1 * ms(task.asked_rtt_us + task.winner_rtt_us)),
             before_comparing_ms: Distribution::of(before_comparing),
             custody_ms: Distribution::of(
                 facts.iter().filter(|t| t.bound_us > 0).map(|t| ms(t.bound_us.saturating_sub(t.accepted_us))).collect(),
             ),
             waiting_ms: Distribution::of(facts.iter().filter(|t| t.started_us > 0).map(waited).collect()),
             start_error_ms,
-            told_starts: ToldStarts::of(facts),
+            told_starts: StartEstimates::of(facts),
             messages_per_placement: Distribution::of(
                 facts.iter().filter(|t| t.accepted_us > 0).map(|t| f64::from(t.messages_placing)).collect(),
             ),

@@ -20,7 +20,7 @@ impl World {
                 let (task, what) = (message.task(), crate::trace::revision_of(&message));
                 let step = Step { kind: message.name(), node: from, other: Some(to), task, what };
                 self.trace.note(self.now_us, step, || format!("revision {what}"));
-                if self.nodes[to].manners.denies_holders && shows_life(&message) {
+                if self.nodes[to].manners.denies_holders && proves_liveness(&message) {
                     return true;
                 }
                 let from = self.nodes[from].member;
@@ -34,7 +34,7 @@ impl World {
             Event::Synced { node, incarnation } => self.synced(node, incarnation),
             Event::Digest { node, incarnation } => {
                 if self.nodes[node].machine.is_some() && self.nodes[node].incarnation == incarnation {
-                    self.tell_digest(node);
+                    self.publish_digest(node);
                     self.after_ms(self.pace.interval_ms, Event::Digest { node, incarnation });
                 }
                 if node == 0 {
@@ -78,13 +78,13 @@ impl World {
             // Respond as the node's driver would: a region has a task's inputs if it is the task's `input_site`.
             Message::Seek(about, contents) if self.nodes[to].machine.is_some() => {
                 let is_here = self.job(about.task).input_site == Some(to);
-                let told = contents.into_iter().map(|content| (content, is_here)).collect();
-                self.transmit(to, from, Message::Has(about, told));
+                let presence = contents.into_iter().map(|content| (content, is_here)).collect();
+                self.transmit(to, from, Message::Has(about, presence));
             }
             message => self.feed(to, Input::Message { from, message }),
         }
         if let Some(task) = declined {
-            self.note_told_start(to, task);
+            self.note_start_estimate(to, task);
         }
     }
 
@@ -158,7 +158,7 @@ impl World {
 
 /// Whether a message proves to a custodian that the task's owner is alive. A lying custodian drops such messages, so
 /// its state machine claims the task as if it were orphaned.
-fn shows_life(message: &consensus_core::custody::Message) -> bool {
+fn proves_liveness(message: &consensus_core::custody::Message) -> bool {
     use consensus_core::custody::Message;
     matches!(message, Message::Beat { .. } | Message::Write(_) | Message::Refused { .. })
 }

@@ -4,7 +4,7 @@
 use crate::bug::Bug;
 use crate::catalogue::{self, Act, Scenario, What};
 use crate::invariants::Fact;
-use crate::node::{Manners, Node};
+use crate::node::{Misbehaviour, Node};
 use crate::registry;
 use crate::scenario;
 use crate::testing::{gpu_task, place, pool, task};
@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use crate::lived::Lived;
 
 /// Time allowed for all tasks to end after the faults are healed, in ms.
-const PATIENCE_MS: u64 = 1_800_000;
+const SETTLE_TIMEOUT_MS: u64 = 1_800_000;
 
 /// Why a scenario could not be run.
 #[derive(Debug, thiserror::Error)]
-pub enum StoryError {
+pub enum ScenarioError {
     /// There is no such scenario.
     #[error("unknown scenario `{name}`; did you mean `{nearest}`? (`netsim scenarios` lists them all)")]
     Unknown {
@@ -35,8 +35,12 @@ pub enum StoryError {
     },
 }
 
+/// The name of [`ScenarioError`] in release 0.1.0.
+#[deprecated(note = "renamed to `ScenarioError`")]
+pub type StoryError = ScenarioError;
+
 /// Runs the named catalogue scenario, or a random scenario if `name` is `random`.
-pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, StoryError> {
+pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, ScenarioError> {
     if name == "random" {
         let (report, world) = scenario::live(&scenario::Scenario::of(seed), lines);
         let lines = world.lines().to_vec();
@@ -44,7 +48,7 @@ pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, StoryErro
     }
     let Some(found) = catalogue::find(name) else {
         let nearest = catalogue::all().into_iter().map(|s| s.name).max_by_key(|s| common(s, name)).unwrap_or_default();
-        return Err(StoryError::Unknown { name: name.to_owned(), nearest });
+        return Err(ScenarioError::Unknown { name: name.to_owned(), nearest });
     };
     Ok(live(&found, seed, None, lines))
 }
@@ -88,32 +92,32 @@ pub fn live_under(config: &NegotiationConfig, scenario: &Scenario, seed: u64, bu
         (0..scenario.tasks).map(|n| (rng.random_range(0..span_ms), None, n + 1)).collect();
     moments.extend(scenario.acts.iter().enumerate().map(|(i, act)| ((act.at_s * 1000.0) as u64, Some(i), 0)));
     moments.sort_unstable();
-    let mut teller = Teller { origins: BTreeMap::new(), next: scenario.tasks + 1, rng, scenario };
+    let mut runner = ScenarioRunner { origins: BTreeMap::new(), next: scenario.tasks + 1, rng, scenario };
     for (ms, act, number) in moments {
         world.run_until(ms);
         match act {
-            Some(index) => teller.act(&mut world, &scenario.acts[index]),
+            Some(index) => runner.act(&mut world, &scenario.acts[index]),
             None => {
-                let node = scenario.origin.unwrap_or_else(|| teller.rng.random_range(0..scenario.regions));
-                teller.submit(&mut world, node, number);
+                let node = scenario.origin.unwrap_or_else(|| runner.rng.random_range(0..scenario.regions));
+                runner.submit(&mut world, node, number);
             }
         }
     }
     world.run_until(span_ms);
     heal_all(&mut world);
-    let (mut violations, ends) = reckon(&mut world, &teller.origins);
+    let (mut violations, ends) = check_final_state(&mut world, &runner.origins);
     violations.extend(world.audit_billing());
     Lived { trace: world.trace().hex(), lines: world.lines().to_vec(), violations, ends }
 }
 
-struct Teller<'a> {
+struct ScenarioRunner<'a> {
     origins: BTreeMap<TaskId, usize>,
     next: u64,
     rng: ChaCha8Rng,
     scenario: &'a Scenario,
 }
 
-impl Teller<'_> {
+impl ScenarioRunner<'_> {
     fn submit(&mut self, world: &mut World, node: usize, number: u64) {
         let mut spec = if number.is_multiple_of(3) { gpu_task(self.rng.random_range(1..=8)) } else { task() };
         spec.resources.cpu.milli = self.rng.random_range(100..4000);
@@ -186,7 +190,7 @@ impl Teller<'_> {
             What::HideEnds => world.nodes[node].manners.hides_ends = true,
             What::HideRenewals => world.nodes[node].manners.hides_renewals = true,
             What::DenyHolders => world.nodes[node].manners.denies_holders = true,
-            What::Honest => world.nodes[node].manners = Manners::default(),
+            What::Honest => world.nodes[node].manners = Misbehaviour::default(),
             What::Greedy => world.become_greedy(node, act.value.max(0) as u32),
             What::Drain => world.feed(node, Input::Draining(true)),
             What::Undrain => world.feed(node, Input::Draining(false)),
@@ -224,7 +228,7 @@ fn heal_all(world: &mut World) {
     world.wan.gossip_loss_permille = 0;
     world.heal();
     for node in 0..world.nodes.len() {
-        world.nodes[node].manners = Manners::default();
+        world.nodes[node].manners = Misbehaviour::default();
         world.nodes[node].sync_us = None;
         world.restart(node);
         world.feed(node, Input::Draining(false));
@@ -239,7 +243,7 @@ fn heal_all(world: &mut World) {
 }
 
 /// Waits for every acknowledged task to end, then checks the final state.
-fn reckon(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>, BTreeMap<String, u32>) {
+fn check_final_state(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>, BTreeMap<String, u32>) {
     // A task stored only on a lost region's disk was never guaranteed to survive.
     let gone = |world: &World, task: &TaskId, node: usize| {
         world.lost.contains(&node) && world.worth.get(task) != Some(&Durability::Quorum)
@@ -265,7 +269,7 @@ fn reckon(world: &mut World, origins: &BTreeMap<TaskId, usize>) -> (Vec<String>,
         machines.any(|machine| machine.custodian().record(task).is_some())
             || origin.machine.is_some() && origin.disk.custody(task).is_some_and(|record| !record.closed)
     };
-    let until = world.now_ms + PATIENCE_MS;
+    let until = world.now_ms + SETTLE_TIMEOUT_MS;
     let done = |world: &World| {
         acknowledged.iter().all(|(task, node)| world.end_anywhere(*node, *task).is_some() && !lingers(world, *task))
             && leases(world) == 0

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Statistics of queued tasks that got a start estimate and then started. Only each task's first estimate counts,
 /// because it predicts furthest ahead.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct ToldStarts {
+pub struct StartEstimates {
     /// Number of such tasks.
     pub count: usize,
     /// Other tasks that waited more than ten seconds without getting an estimate.
@@ -28,23 +28,30 @@ pub struct ToldStarts {
     pub interval_ms: Distribution,
 }
 
-impl ToldStarts {
+/// The name of [`StartEstimates`] in release 0.1.0.
+#[deprecated(note = "renamed to `StartEstimates`")]
+pub type ToldStarts = StartEstimates;
+
+impl StartEstimates {
     /// Computes the statistics for `facts`.
     pub fn of(facts: &[TaskFacts]) -> Self {
         let started = facts.iter().filter(|task| task.started_us > 0);
-        let told: Vec<(u64, (u64, u64))> =
+        let estimates: Vec<(u64, (u64, u64))> =
             started.filter_map(|task| Some((task.started_us, task.told_start_us?))).collect();
         let waited = |task: &TaskFacts| task.started_us > task.submitted_us + 10_000_000;
         let share = |wanted: &dyn Fn(u64, (u64, u64)) -> bool| {
-            told.iter().filter(|(at, interval)| wanted(*at, *interval)).count() as f64 / told.len().max(1) as f64
+            estimates.iter().filter(|(at, interval)| wanted(*at, *interval)).count() as f64
+                / estimates.len().max(1) as f64
         };
         Self {
-            count: told.len(),
+            count: estimates.len(),
             untold: facts.iter().filter(|task| task.told_start_us.is_none() && waited(task)).count(),
             inside: share(&|at, (low, high)| (low..=high).contains(&at)),
             early: share(&|at, (low, _)| at < low),
             late: share(&|at, (_, high)| at > high),
-            interval_ms: Distribution::of(told.iter().map(|(_, (low, high))| (high - low) as f64 / 1000.0).collect()),
+            interval_ms: Distribution::of(
+                estimates.iter().map(|(_, (low, high))| (high - low) as f64 / 1000.0).collect(),
+            ),
         }
     }
 }
@@ -59,7 +66,7 @@ pub(crate) fn declined(message: &Message) -> Option<TaskId> {
 
 impl World {
     /// Records the start estimate that the origin would show for a queued task, unless one is already recorded.
-    pub(crate) fn note_told_start(&mut self, index: usize, task: TaskId) {
+    pub(crate) fn note_start_estimate(&mut self, index: usize, task: TaskId) {
         let Some(facts) = self.metrics.tasks.get_mut(number(task) as usize) else { return };
         if facts.started_us > 0 || facts.told_start_us.is_some() {
             return;
@@ -81,7 +88,8 @@ mod tests {
 
     #[test]
     fn starts_are_classified_as_within_before_or_after_the_estimate() {
-        let task = |started_us, told_start_us| TaskFacts { started_us, told_start_us, ..TaskFacts::default() };
+        let task =
+            |started_us, estimate_us| TaskFacts { started_us, told_start_us: estimate_us, ..TaskFacts::default() };
         let interval = Some((2_000, 4_000));
         let facts = [
             task(1_999, interval),
@@ -92,9 +100,9 @@ mod tests {
             task(0, interval),
             task(3_000, None),
         ];
-        let told = ToldStarts::of(&facts);
-        assert_eq!((told.count, told.inside, told.early, told.late), (4, 0.5, 0.25, 0.25));
-        assert_eq!(told.interval_ms.p50, 2.0);
-        assert_eq!(ToldStarts::of(&facts[4..]), ToldStarts::default());
+        let stats = StartEstimates::of(&facts);
+        assert_eq!((stats.count, stats.inside, stats.early, stats.late), (4, 0.5, 0.25, 0.25));
+        assert_eq!(stats.interval_ms.p50, 2.0);
+        assert_eq!(StartEstimates::of(&facts[4..]), StartEstimates::default());
     }
 }

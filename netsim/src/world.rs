@@ -254,7 +254,7 @@ impl World {
         node.orders.clear();
         node.backlog.clear();
         node.armed_us = None;
-        node.told_changes = u64::MAX;
+        node.published_changes = u64::MAX;
         let mut config = self.config.clone();
         if let Some(policy) = &node.policy {
             config.provider = policy.clone();

@@ -1,7 +1,7 @@
 //! Benchmark of placement latency and message count over real WAN distances, with one region down and 1 % message loss.
 
 use super::{federation, in_words};
-use crate::experiment::{Experiment, Weather};
+use crate::experiment::{Experiment, FaultPlan};
 use crate::report::Report;
 use crate::trace::Detail;
 use anyhow::Context as _;
@@ -53,7 +53,7 @@ pub fn experiment(ask: &Ask, seed: u64) -> anyhow::Result<Experiment> {
     experiment.policy.commit_if = !ask.compare;
     experiment.durability = Durability::Quorum;
     if !ask.fair {
-        experiment.weather = Weather { loss_permille: 10, jitter_permille: 50, down: Some(down), dies_at_s: None };
+        experiment.weather = FaultPlan { loss_permille: 10, jitter_permille: 50, down: Some(down), dies_at_s: None };
     }
     if ask.crowded {
         let half_s = experiment.tasks.last().map_or(0.0, |task| task.submit_s / 2.0);

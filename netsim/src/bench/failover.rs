@@ -78,7 +78,7 @@ pub fn once(seed: u64, tasks: u64) -> anyhow::Result<(f64, f64, usize)> {
 /// Runs all seeds and prints the results.
 pub fn run(seeds: u64, tasks: u64) -> anyhow::Result<()> {
     let lives: Vec<_> = (1..=seeds).map(|seed| once(seed, tasks)).collect::<Result<_, _>>()?;
-    let placed: usize = lives.iter().map(|life| life.2).min().unwrap_or(0);
+    let placed: usize = lives.iter().map(|run| run.2).min().unwrap_or(0);
     println!("{tasks} tasks in a failing region, {} surviving regions, {seeds} seeds", SERVERS.len());
     println!("  tasks restarted, worst seed              {placed}");
     println!(

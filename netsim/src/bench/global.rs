@@ -148,7 +148,7 @@ fn popular<'a>(tasks: impl Iterator<Item = &'a Shape>, memory: bool, most: usize
 type Judged = (u64, Option<(f64, usize)>);
 
 /// `AskEverybody` recomputes the popular shapes after this many tasks.
-const LOOK_EVERY: usize = 250;
+const REFRESH_EVERY: usize = 250;
 
 /// Places the tasks in order, with no departures, and returns the allocated GPU thousandths. `tuning` indexes the
 /// rule's tunings in [`Rule::ALL`]. Ties go to the first server in the list.
@@ -164,7 +164,7 @@ pub fn place(servers: &[Server], tasks: &[Shape], rule: Rule, tuning: usize, rng
     let mut versions = vec![0u64; servers.len()];
     let (mut allocated, mut next) = (0, 0);
     for (number, task) in tasks.iter().enumerate() {
-        if rule == Rule::AskEverybody && (number % LOOK_EVERY == 0 || number == LOOK_EVERY / 5) {
+        if rule == Rule::AskEverybody && (number % REFRESH_EVERY == 0 || number == REFRESH_EVERY / 5) {
             shapes = popular(tasks[..number].iter(), true, 64);
             cache.clear();
         }
@@ -193,7 +193,7 @@ pub fn place(servers: &[Server], tasks: &[Shape], rule: Rule, tuning: usize, rng
                 let gpus = if task.gpu > 0 && task.gpu < 1000 {
                     vec![gpu]
                 } else {
-                    servers[index].gpus_for(task).expect("it was found to fit")
+                    servers[index].gpus_for(task).expect("the task fits the chosen server")
                 };
                 (index, gpus)
             })
@@ -210,7 +210,7 @@ pub fn place(servers: &[Server], tasks: &[Shape], rule: Rule, tuning: usize, rng
                 }),
             };
             next = pick.map_or(next, |index| index + 1);
-            pick.map(|index| (index, servers[index].gpus_for(task).expect("it was found to fit")))
+            pick.map(|index| (index, servers[index].gpus_for(task).expect("the task fits the chosen server")))
         };
         if let Some((index, gpus)) = chosen {
             servers[index].take(task, &gpus);

@@ -59,12 +59,12 @@ fn once(data: &Path, seed: u64, tasks: usize, weight: u32) -> anyhow::Result<Liv
 fn show(name: &str, weight: u32, lives: &[Lived]) {
     let each = |pick: &dyn Fn(&Lived) -> f64| in_words(&lives.iter().map(pick).collect::<Vec<_>>(), 1);
     println!("  {name} (weight {weight})");
-    println!("    start error, static rule, ms         {}", each(&|life| life.report.start_error_ms[0]));
-    println!("    start error, learned, ms             {}", each(&|life| life.report.start_error_ms[1]));
-    println!("    start error, median link speed, ms   {}", each(&|life| life.by_median_ms));
-    println!("    wait until the start, p50, ms        {}", each(&|life| life.report.waiting_ms.p50));
-    println!("    wait until the start, mean, ms       {}", each(&|life| life.report.waiting_ms.mean));
-    println!("    wait until the start, p95, ms        {}", each(&|life| life.report.waiting_ms.p95));
+    println!("    start error, static rule, ms         {}", each(&|run| run.report.start_error_ms[0]));
+    println!("    start error, learned, ms             {}", each(&|run| run.report.start_error_ms[1]));
+    println!("    start error, median link speed, ms   {}", each(&|run| run.by_median_ms));
+    println!("    wait until the start, p50, ms        {}", each(&|run| run.report.waiting_ms.p50));
+    println!("    wait until the start, mean, ms       {}", each(&|run| run.report.waiting_ms.mean));
+    println!("    wait until the start, p95, ms        {}", each(&|run| run.report.waiting_ms.p95));
 }
 
 /// Runs as many seeds as fit in `limit`, but at least two, and prints the results with confidence intervals and a
@@ -85,7 +85,7 @@ pub fn run(data: &Path, seeds: u64, tasks: usize, weight: u32, limit: Duration) 
     }
     show("shown only", 0, &shown);
     show("used in ranking", weight, &weighed);
-    let error = |life: &Lived| 1.0 - life.report.start_error_ms[1] / life.report.start_error_ms[0];
+    let error = |run: &Lived| 1.0 - run.report.start_error_ms[1] / run.report.start_error_ms[0];
     let less_error: Vec<f64> = shown.iter().map(error).collect();
     let both = shown.iter().zip(&weighed);
     let longer_wait: Vec<f64> =
@@ -98,7 +98,7 @@ pub fn run(data: &Path, seeds: u64, tasks: usize, weight: u32, limit: Duration) 
 /// error against the static rule, and the increase in wait when ranking uses learned estimates.
 fn verdict(less_error: (f64, f64), longer_wait: (f64, f64)) -> String {
     let percent = |(mean, half): (f64, f64)| format!("{:.0} ± {:.0} %", 100.0 * mean, 100.0 * half);
-    let tells = less_error.0 - less_error.1 >= LESS_ERROR_MIN;
+    let more_accurate = less_error.0 - less_error.1 >= LESS_ERROR_MIN;
     let helps = longer_wait.0 + longer_wait.1 < 0.0;
     let error = format!(
         "their error is {} lower than the static rule's (target: at least {:.0} %)",
@@ -106,7 +106,7 @@ fn verdict(less_error: (f64, f64), longer_wait: (f64, f64)) -> String {
         100.0 * LESS_ERROR_MIN
     );
     let wait = format!("using them in ranking changes the mean wait by {}", percent(longer_wait));
-    match (tells, helps) {
+    match (more_accurate, helps) {
         (true, true) => format!("Verdict: learned estimates are better and should be on by default: {error}; {wait}."),
         (true, false) => {
             format!(
@@ -123,14 +123,14 @@ mod tests {
 
     #[test]
     fn the_verdict_requires_both_lower_error_and_shorter_waits() {
-        let says = |less_error, longer_wait, what: &str| {
+        let assert_verdict = |less_error, longer_wait, what: &str| {
             let verdict = verdict(less_error, longer_wait);
             assert!(verdict.contains(what), "{verdict}");
         };
-        says((0.5, 0.1), (-0.1, 0.05), "are better and should be on by default");
-        says((0.5, 0.1), (0.12, 0.05), "do not shorten waits, so they stay off");
-        says((0.5, 0.1), (-0.1, 0.2), "do not shorten waits, so they stay off");
-        says((0.25, 0.1), (-0.1, 0.05), "are not better, so they stay off");
-        says((-0.3, 0.0), (0.0, 0.0), "their error is -30 ± 0 % lower than the static rule's");
+        assert_verdict((0.5, 0.1), (-0.1, 0.05), "are better and should be on by default");
+        assert_verdict((0.5, 0.1), (0.12, 0.05), "do not shorten waits, so they stay off");
+        assert_verdict((0.5, 0.1), (-0.1, 0.2), "do not shorten waits, so they stay off");
+        assert_verdict((0.25, 0.1), (-0.1, 0.05), "are not better, so they stay off");
+        assert_verdict((-0.3, 0.0), (0.0, 0.0), "their error is -30 ± 0 % lower than the static rule's");
     }
 }

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// Time between arrivals, in seconds.
 const EVERY_S: f64 = 0.5;
 /// Time after which an unplaced task is cancelled, in seconds.
-const PATIENCE_S: f64 = 10.0;
+const GIVE_UP_S: f64 = 10.0;
 
 /// Benchmark options.
 #[derive(Debug)]
@@ -185,7 +185,7 @@ pub fn run(ask: &Ask) -> anyhow::Result<()> {
             Some(path) => input::read_policy(path)?,
             None => packing(),
         };
-        experiment.give_up_s = Some(PATIENCE_S);
+        experiment.give_up_s = Some(GIVE_UP_S);
         experiment.detail = Detail::Off;
         experiment.oracle = false;
         experiment.check_every = 2_000;

@@ -110,10 +110,10 @@ mod tests {
         let ask = Ask { data: None, regions: 3, tasks: 600, load: 1.2, seeds: 1 };
         let (report, world) = experiment(&ask, drawn(ask.tasks, 1), 1).live();
         assert_eq!((report.tasks.submitted, report.tasks.completed), (600, 600));
-        let told = &report.told_starts;
-        assert!(told.count > 10 * told.untold && told.inside >= 0.8, "{told:?}");
+        let estimates = &report.told_starts;
+        assert!(estimates.count > 10 * estimates.untold && estimates.inside >= 0.8, "{estimates:?}");
         for task in world.metrics.tasks.iter().filter(|task| task.told_start_us.is_some()) {
-            assert!(task.started_us > task.submitted_us, "it was told to wait: {task:?}");
+            assert!(task.started_us > task.submitted_us, "it was given a start estimate: {task:?}");
         }
     }
 }

@@ -22,7 +22,7 @@ const ASKED_AFTER_MS: u64 = 15_000;
 const LONG_MS: u64 = 600_000;
 
 /// The task whose reason is checked, and when to check it.
-pub enum Afflicted {
+pub enum AffectedTask {
     /// Check shortly after submission.
     Soon(TaskId),
     /// Check after the task has ended.
@@ -111,7 +111,7 @@ impl Stage {
     }
 
     /// Feeds an input to both regions with accelerators.
-    pub fn tell_both(&mut self, input: impl Fn() -> Input) {
+    pub fn feed_both(&mut self, input: impl Fn() -> Input) {
         WITH_CHIPS.iter().for_each(|node| self.world.feed(*node, input()));
         self.wait(2_000);
     }
@@ -134,13 +134,13 @@ impl Stage {
     }
 
     /// Waits as `afflicted` specifies, then returns the first reason shown.
-    pub fn shown(&mut self, afflicted: &Afflicted) -> Option<ReasonCode> {
-        let task = match afflicted {
-            Afflicted::Soon(task) => {
+    pub fn shown(&mut self, affected: &AffectedTask) -> Option<ReasonCode> {
+        let task = match affected {
+            AffectedTask::Soon(task) => {
                 self.wait(ASKED_AFTER_MS);
                 *task
             }
-            Afflicted::AtEnd(task) => {
+            AffectedTask::AtEnd(task) => {
                 let task = *task;
                 self.world.run_while(300_000, |world| world.end(ORIGIN, task).is_some());
                 self.wait(1_000);

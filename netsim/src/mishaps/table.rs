@@ -1,7 +1,7 @@
 //! The definitions of the thirty fault scenarios.
 
-use super::Mishap;
-use super::stage::{Afflicted, ORIGIN, Stage, WITH_CHIPS};
+use super::FaultCase;
+use super::stage::{AffectedTask, ORIGIN, Stage, WITH_CHIPS};
 use crate::testing::{gpu_task, place, plan_request, submission, task, task_id};
 use crate::world::Job;
 use consensus_core::negotiation::{Input, ProviderPolicy};
@@ -14,102 +14,97 @@ use cpi::units::DurationText;
 const FLOOD: u64 = 4_300;
 
 /// Applies `change` to `spec` and submits it. The reason is checked shortly afterwards.
-fn asked(stage: &mut Stage, mut spec: TaskSpec, change: impl FnOnce(&mut TaskSpec)) -> Afflicted {
+fn asked(stage: &mut Stage, mut spec: TaskSpec, change: impl FnOnce(&mut TaskSpec)) -> AffectedTask {
     change(&mut spec);
-    Afflicted::Soon(stage.submit(&spec))
+    AffectedTask::Soon(stage.submit(&spec))
 }
 
 /// Scenarios in which the task's request cannot be satisfied.
-pub fn of_the_task() -> Vec<Mishap> {
-    let mishap = |name, about, cause, happen| Mishap { name, about, cause, happen };
+pub fn of_the_task() -> Vec<FaultCase> {
+    let fault = |name, about, cause, happen| FaultCase { name, about, cause, happen };
     vec![
-        mishap("no_such_country", "residency names a country without regions", ReasonCode::ResidencyViolated, |s| {
+        fault("no_such_country", "residency names a country without regions", ReasonCode::ResidencyViolated, |s| {
             asked(s, task(), |spec| spec.placement.residency = vec!["FR".to_owned()])
         }),
-        mishap("misspelt_region", "the region's name is misspelt", ReasonCode::RegionExcluded, |s| {
+        fault("misspelt_region", "the region's name is misspelt", ReasonCode::RegionExcluded, |s| {
             asked(s, task(), |spec| spec.placement.regions = vec!["guangzhuo".parse().expect("a valid name")])
         }),
-        mishap("no_such_chip", "no region has the model", ReasonCode::ChipUnavailable, |s| {
+        fault("no_such_chip", "no region has the model", ReasonCode::ChipUnavailable, |s| {
             asked(s, task(), |spec| {
                 let model = Some("HWA910B3".to_owned());
                 spec.resources.chips = Some(ChipRequest { model, kind: None, count: Some(1), milli: None });
             })
         }),
-        mishap("too_many_chips", "16 chips, servers have 8", ReasonCode::ShapeTooLarge, |s| {
+        fault("too_many_chips", "16 chips, servers have 8", ReasonCode::ShapeTooLarge, |s| {
             asked(s, gpu_task(16), |_| {})
         }),
-        mishap("image_for_commands", "an image where pools run commands only", ReasonCode::BackendUnsupported, |s| {
+        fault("image_for_commands", "an image where pools run commands only", ReasonCode::BackendUnsupported, |s| {
             asked(s, task(), |spec| spec.image = Some("registry/tool:1".to_owned()))
         }),
-        mishap("too_cheap", "a budget of one fen", ReasonCode::BudgetExceeded, |s| {
+        fault("too_cheap", "a budget of one fen", ReasonCode::BudgetExceeded, |s| {
             asked(s, task(), |spec| {
                 spec.budget = Some(Budget { amount_minor: 1, currency: "CNY".to_owned() });
                 spec.max_runtime = DurationText::from_secs(36_000);
             })
         }),
-        mishap("no_such_prefix", "a prefix that no identifier has", ReasonCode::FilterMismatch, |s| {
+        fault("no_such_prefix", "a prefix that no identifier has", ReasonCode::FilterMismatch, |s| {
             asked(s, task(), |spec| spec.placement.prefix = Some("cpi:1:PNOBODY".to_owned()))
         }),
-        mishap("stale_plan", "an expired plan is run", ReasonCode::OfferExpired, |s| {
+        fault("stale_plan", "an expired plan is run", ReasonCode::OfferExpired, |s| {
             let mut late = submission(1, &gpu_task(1));
             late.plan = Some(PlanId([7; 16]));
-            Afflicted::Soon(s.hand_in(ORIGIN, late, Job::default()))
+            AffectedTask::Soon(s.hand_in(ORIGIN, late, Job::default()))
         }),
-        mishap(
-            "deadline_too_near",
-            "starts take a minute, the deadline is in 30 s",
-            ReasonCode::DeadlineTooSoon,
-            |s| {
-                for node in WITH_CHIPS {
-                    let mut spec = gpu_task(1);
-                    spec.placement.regions = vec![place(node).region];
-                    let job = Job { run_ms: 600_000, input_bytes: 7_500_000_000, ..Job::default() };
-                    let slow = s.submit_at(ORIGIN, &spec, job);
-                    s.running(slow);
-                }
-                asked(s, gpu_task(1), |spec| spec.deadline = Some(DurationText::from_secs(30)))
-            },
-        ),
+        fault("deadline_too_near", "starts take a minute, the deadline is in 30 s", ReasonCode::DeadlineTooSoon, |s| {
+            for node in WITH_CHIPS {
+                let mut spec = gpu_task(1);
+                spec.placement.regions = vec![place(node).region];
+                let job = Job { run_ms: 600_000, input_bytes: 7_500_000_000, ..Job::default() };
+                let slow = s.submit_at(ORIGIN, &spec, job);
+                s.running(slow);
+            }
+            asked(s, gpu_task(1), |spec| spec.deadline = Some(DurationText::from_secs(30)))
+        }),
     ]
 }
 
 /// Scenarios in which the suitable regions are unavailable or refuse the task.
-pub fn of_the_regions() -> Vec<Mishap> {
-    let mishap = |name, about, cause, happen| Mishap { name, about, cause, happen };
+pub fn of_the_regions() -> Vec<FaultCase> {
+    let fault = |name, about, cause, happen| FaultCase { name, about, cause, happen };
     vec![
-        mishap("all_full", "every chip is in use", ReasonCode::NoCapacityNow, |s| {
+        fault("all_full", "every chip is in use", ReasonCode::NoCapacityNow, |s| {
             s.occupy(8);
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("scattered", "three chips free on each server, six asked", ReasonCode::Fragmented, |s| {
+        fault("scattered", "three chips free on each server, six asked", ReasonCode::Fragmented, |s| {
             s.occupy(5);
             asked(s, gpu_task(6), |_| {})
         }),
-        mishap("cordoned", "the pools with chips are cordoned", ReasonCode::PoolCordoned, |s| {
-            s.tell_both(|| Input::Cordon { pool: "gpu".to_owned(), cordoned: true });
+        fault("cordoned", "the pools with chips are cordoned", ReasonCode::PoolCordoned, |s| {
+            s.feed_both(|| Input::Cordon { pool: "gpu".to_owned(), cordoned: true });
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("drained", "the regions with chips are drained", ReasonCode::RegionDraining, |s| {
-            s.tell_both(|| Input::Draining(true));
+        fault("drained", "the regions with chips are drained", ReasonCode::RegionDraining, |s| {
+            s.feed_both(|| Input::Draining(true));
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("power_cut", "the regions with chips lost their power", ReasonCode::PeerUnreachable, |s| {
+        fault("power_cut", "the regions with chips lost their power", ReasonCode::PeerUnreachable, |s| {
             WITH_CHIPS.iter().for_each(|node| s.world.destroy(*node));
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("cable_cut", "the regions with chips are cut off", ReasonCode::PeerUnreachable, |s| {
+        fault("cable_cut", "the regions with chips are cut off", ReasonCode::PeerUnreachable, |s| {
             s.world.cut(&WITH_CHIPS, &[0, 3, 4, 5]);
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("hung", "the regions with chips ignore all requests", ReasonCode::PeerTimeout, |s| {
+        fault("hung", "the regions with chips ignore all requests", ReasonCode::PeerTimeout, |s| {
             WITH_CHIPS.iter().for_each(|node| s.world.nodes[*node].manners.ignores_asks = true);
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("backend_down", "the backend of the pools with chips does not answer", ReasonCode::AdapterDown, |s| {
-            s.tell_both(|| Input::PoolDown { pool: "gpu".to_owned(), why: Some("connection refused".to_owned()) });
+        fault("backend_down", "the backend of the pools with chips does not answer", ReasonCode::AdapterDown, |s| {
+            s.feed_both(|| Input::PoolDown { pool: "gpu".to_owned(), why: Some("connection refused".to_owned()) });
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("quota", "one run per origin is allowed, and two run", ReasonCode::QuotaExceeded, |s| {
+        fault("quota", "one run per origin is allowed, and two run", ReasonCode::QuotaExceeded, |s| {
             s.set_policy(&ProviderPolicy { leases_per_origin_max: 1, ..ProviderPolicy::default() });
             for _ in WITH_CHIPS {
                 let earlier = s.submit(&gpu_task(1));
@@ -118,21 +113,21 @@ pub fn of_the_regions() -> Vec<Mishap> {
             s.wait(2_000);
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("not_served", "the regions with chips do not serve this origin", ReasonCode::PolicyRefused, |s| {
+        fault("not_served", "the regions with chips do not serve this origin", ReasonCode::PolicyRefused, |s| {
             s.set_policy(&ProviderPolicy { refuse_regions: vec![place(ORIGIN).region], ..ProviderPolicy::default() });
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("too_long", "two hours requested, the limit is one hour", ReasonCode::PolicyRefused, |s| {
+        fault("too_long", "two hours requested, the limit is one hour", ReasonCode::PolicyRefused, |s| {
             s.set_policy(&ProviderPolicy { runtime_ms_max: 3_600_000, ..ProviderPolicy::default() });
             asked(s, gpu_task(1), |spec| spec.max_runtime = DurationText::from_secs(7_200))
         }),
-        mishap("inputs_too_large", "1 GiB of inputs where 1 MiB is allowed", ReasonCode::StagingFull, |s| {
+        fault("inputs_too_large", "1 GiB of inputs where 1 MiB is allowed", ReasonCode::StagingFull, |s| {
             s.set_policy(&ProviderPolicy { input_bytes_max: 1 << 20, ..ProviderPolicy::default() });
             let mut large = submission(1, &gpu_task(1));
             large.need.input_bytes = 1 << 30;
-            Afflicted::Soon(s.hand_in(ORIGIN, large, Job::default()))
+            AffectedTask::Soon(s.hand_in(ORIGIN, large, Job::default()))
         }),
-        mishap("suspended", "the members with chips are suspended", ReasonCode::MemberSuspended, |s| {
+        fault("suspended", "the members with chips are suspended", ReasonCode::MemberSuspended, |s| {
             for node in WITH_CHIPS {
                 let (member, place) = (s.world.nodes[node].member, s.world.nodes[node].place.clone());
                 for other in 0..s.world.nodes.len() {
@@ -141,49 +136,49 @@ pub fn of_the_regions() -> Vec<Mishap> {
             }
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("held", "plans of another region hold the last chips", ReasonCode::ChipsHeld, |s| {
+        fault("held", "plans of another region hold the last chips", ReasonCode::ChipsHeld, |s| {
             for n in 0..4 {
                 s.world.feed(3, Input::Plan(Box::new(plan_request(1_000 + n, &gpu_task(8)))));
                 s.wait(1_000);
             }
             asked(s, gpu_task(1), |_| {})
         }),
-        mishap("disk_stands_still", "the origin's disk hangs under a flood", ReasonCode::Busy, |s| {
+        fault("disk_stands_still", "the origin's disk hangs under a flood", ReasonCode::Busy, |s| {
             s.world.nodes[ORIGIN].sync_us = Some(60_000_000);
             let tasks: Vec<TaskId> = (0..FLOOD).map(|_| s.submit(&task())).collect();
-            Afflicted::Soon(tasks.last().copied().unwrap_or(task_id(0)))
+            AffectedTask::Soon(tasks.last().copied().unwrap_or(task_id(0)))
         }),
     ]
 }
 
 /// Scenarios in which the task is accepted and fails later.
-pub fn of_the_run() -> Vec<Mishap> {
-    let mishap = |name, about, cause, happen| Mishap { name, about, cause, happen };
+pub fn of_the_run() -> Vec<FaultCase> {
+    let fault = |name, about, cause, happen| FaultCase { name, about, cause, happen };
     vec![
-        mishap("exits", "the program exits with 1", ReasonCode::ExitNonzero, |s| {
+        fault("exits", "the program exits with 1", ReasonCode::ExitNonzero, |s| {
             let job = Job { run_ms: 3_000, fails: Some(ReasonCode::ExitNonzero), ..Job::default() };
-            Afflicted::AtEnd(s.submit_at(ORIGIN, &gpu_task(1), job))
+            AffectedTask::AtEnd(s.submit_at(ORIGIN, &gpu_task(1), job))
         }),
-        mishap("out_of_memory", "the program takes more memory than it asked for", ReasonCode::Oom, |s| {
+        fault("out_of_memory", "the program takes more memory than it asked for", ReasonCode::Oom, |s| {
             let job = Job { run_ms: 3_000, fails: Some(ReasonCode::Oom), ..Job::default() };
-            Afflicted::AtEnd(s.submit_at(ORIGIN, &gpu_task(1), job))
+            AffectedTask::AtEnd(s.submit_at(ORIGIN, &gpu_task(1), job))
         }),
-        mishap("never_its_turn", "all chips stay in use until the deadline", ReasonCode::DeadlinePassed, |s| {
+        fault("never_its_turn", "all chips stay in use until the deadline", ReasonCode::DeadlinePassed, |s| {
             s.occupy(8);
             let mut spec = gpu_task(1);
             spec.deadline = Some(DurationText::from_secs(20));
-            Afflicted::AtEnd(s.submit(&spec))
+            AffectedTask::AtEnd(s.submit(&spec))
         }),
-        mishap("region_lost", "its region dies, one attempt was allowed", ReasonCode::RunLost, |s| {
+        fault("region_lost", "its region dies, one attempt was allowed", ReasonCode::RunLost, |s| {
             let mut spec = gpu_task(1);
             spec.retry.max_attempts = 1;
             let id = s.submit(&spec);
             if let Some(node) = s.running(id) {
                 s.world.destroy(node);
             }
-            Afflicted::AtEnd(id)
+            AffectedTask::AtEnd(id)
         }),
-        mishap("regions_lost", "both its regions die, two attempts were allowed", ReasonCode::AttemptsExhausted, |s| {
+        fault("regions_lost", "both its regions die, two attempts were allowed", ReasonCode::AttemptsExhausted, |s| {
             let mut spec = gpu_task(1);
             spec.retry.max_attempts = 2;
             let id = s.submit(&spec);
@@ -192,9 +187,9 @@ pub fn of_the_run() -> Vec<Mishap> {
                     s.world.destroy(node);
                 }
             }
-            Afflicted::AtEnd(id)
+            AffectedTask::AtEnd(id)
         }),
-        mishap("plan_overtaken", "the planned place is taken before the plan is run", ReasonCode::PlanChanged, |s| {
+        fault("plan_overtaken", "the planned place is taken before the plan is run", ReasonCode::PlanChanged, |s| {
             let spec = gpu_task(8);
             s.world.feed(ORIGIN, Input::Plan(Box::new(plan_request(1_000, &spec))));
             s.wait(3_000);
@@ -203,7 +198,7 @@ pub fn of_the_run() -> Vec<Mishap> {
             s.occupy(8);
             let mut planned = submission(1, &spec);
             planned.plan = Some(PlanId(task_id(1_000).0));
-            Afflicted::AtEnd(s.hand_in(ORIGIN, planned, Job::default()))
+            AffectedTask::AtEnd(s.hand_in(ORIGIN, planned, Job::default()))
         }),
     ]
 }

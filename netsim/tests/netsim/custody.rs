@@ -4,7 +4,7 @@ use consensus_core::negotiation::{Input, NegotiationConfig, TaskState};
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use netsim::World;
-use netsim::node::{Manners, Node};
+use netsim::node::{Misbehaviour, Node};
 use netsim::testing::{place, pool, task};
 use netsim::wan::Wan;
 
@@ -94,7 +94,7 @@ fn a_lying_custodian_cannot_adopt_the_task_of_a_live_origin() {
             let first = Epoch { counter: 1, member: MemberId(1) };
             assert!(holders.into_iter().all(|epoch| epoch == first), "seed {seed}: {liar} was promised the task");
             assert!(world.machine(0).custodian().is_holding(id));
-            world.nodes[*liar].manners = Manners::default();
+            world.nodes[*liar].manners = Misbehaviour::default();
             world.run_until(world.now_ms + 20_000);
         }
         assert!(world.run_while(300_000, |w| w.end(0, id) == Some(None)), "seed {seed}: it does not end");
@@ -113,10 +113,11 @@ fn an_adopter_reports_that_the_latest_events_may_be_missing() {
     assert_eq!((running, states(&world).len()), (1, 3), "only the origin knows that it runs");
     world.keep_lines();
     world.lose(0);
-    let says = |w: &World, what: &str| w.lines().iter().any(|line| line.contains(" event ") && line.contains(what));
+    let has_event =
+        |w: &World, what: &str| w.lines().iter().any(|line| line.contains(" event ") && line.contains(what));
     let resumed = "beijing managed this task until now; its last events may be missing";
-    assert!(world.run_while(60_000, |w| says(w, resumed)), "nobody says so");
-    assert!(world.run_while(5_000, |w| says(w, "Started") && states(w).contains(&TaskState::Running)));
+    assert!(world.run_while(60_000, |w| has_event(w, resumed)), "no event reports it");
+    assert!(world.run_while(5_000, |w| has_event(w, "Started") && states(w).contains(&TaskState::Running)));
     sound(&world);
 }
 

@@ -149,13 +149,13 @@ fn every_scenario_keeps_every_invariant() {
 
 #[test]
 fn every_simulated_failure_mode_has_a_scenario() {
-    let told: BTreeSet<String> = catalogue::all().into_iter().map(|s| s.story).collect();
+    let covered: BTreeSet<String> = catalogue::all().into_iter().map(|s| s.story).collect();
     // A5, A8, A11, B14 to B17, B19, B25 and B26 concern components that the simulator does not model. docs/netsim.md
     // lists the node and registry tests that cover them.
-    for story in
+    for failure_mode in
         ["A1", "A2", "A3", "A4", "A6", "A7", "A9", "A10", "A12", "A17", "B13", "B18", "B20", "B21", "B22", "B23", "B24"]
     {
-        assert!(told.contains(story), "no scenario covers failure mode {story}");
+        assert!(covered.contains(failure_mode), "no scenario covers failure mode {failure_mode}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 #[test]
 fn known_causes_are_reported_correctly() {
-    let names: BTreeSet<&str> = all().iter().map(|mishap| mishap.name).collect();
+    let names: BTreeSet<&str> = all().iter().map(|fault| fault.name).collect();
     assert_eq!(names.len(), 30);
     for seed in 1..=3 {
         let (lines, right) = report(seed);

@@ -158,7 +158,7 @@ fn plans_over_thirty_regions_complete_within_a_second() {
     world.run_until(5_000);
     for number in 1..=200 {
         world.feed((number % 30) as usize, Input::Plan(Box::new(plan_request(number, &gpu_task(1)))));
-        assert!(world.run_while(10_000, |w| w.plans.len() as u64 == number), "plan {number} is told");
+        assert!(world.run_while(10_000, |w| w.plans.len() as u64 == number), "plan {number} is reported");
     }
     assert!(world.plans.iter().all(|plan| plan.offers.len() + plan.refusals.len() == 30), "every region has a line");
     let mut took: Vec<u64> = world.plans.iter().map(|plan| plan.took_ms).collect();
