@@ -1,4 +1,4 @@
-//! Tells a node's first start from a start after its Raft log was lost.
+//! Distinguishes a node's first start from a start after its Raft log was lost.
 //!
 //! An empty log looks the same in both cases. On its first start a founder creates the registry and a joiner votes under
 //! its initial Raft id; doing either again would split the federation or elect two leaders. `init` and `member join`
@@ -39,8 +39,8 @@ impl FirstStart {
     /// Unless this is the first start, records that the member's Raft id has had a log, so that the registry reports an
     /// empty one as lost. The folder must be locked.
     pub fn prepare(&self, membership: &Membership) -> io::Result<()> {
-        let seat = self.data_dir.join(SEAT);
-        if seat.exists() || self.data_dir.join(MARKER).exists() {
+        let marker = self.data_dir.join(SEAT);
+        if marker.exists() || self.data_dir.join(MARKER).exists() {
             return Ok(());
         }
         if self.unused {
@@ -49,7 +49,7 @@ impl FirstStart {
         let mut file = tempfile::Builder::new().prefix(".seat").tempfile_in(&self.data_dir)?;
         writeln!(file, "{}", membership.raft_id)?;
         file.as_file().sync_all()?;
-        file.persist(seat)?;
+        file.persist(marker)?;
         File::open(&self.data_dir)?.sync_all()
     }
 

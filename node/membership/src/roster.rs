@@ -30,23 +30,23 @@ pub type Members = watch::Receiver<Arc<Vec<MemberRecord>>>;
 pub fn follow(
     registry: RegistryHandle,
     mesh: MeshHandle,
-    mut standings: MemberStatuses,
+    mut statuses: MemberStatuses,
     stop: CancellationToken,
 ) -> (Members, tokio::task::JoinHandle<()>) {
     let (sender, members) = watch::channel(Arc::new(Vec::new()));
     let mut applied = registry.watch_applied();
     let mut seen = None;
     applied.mark_unchanged();
-    refresh(&registry, &mesh, &mut standings, &sender, &mut seen);
+    refresh(&registry, &mesh, &mut statuses, &sender, &mut seen);
     let task = tokio::spawn(async move {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
-                changed = standings.changed() => if changed.is_err() { return },
+                changed = statuses.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(EXPIRY_CHECK_INTERVAL) => {}
             }
-            refresh(&registry, &mesh, &mut standings, &sender, &mut seen);
+            refresh(&registry, &mesh, &mut statuses, &sender, &mut seen);
         }
     });
     (members, task)
@@ -78,7 +78,7 @@ type RosterInputs = (u64, Arc<BTreeMap<MemberId, Standing>>, Option<Timestamp>, 
 fn refresh(
     registry: &RegistryHandle,
     mesh: &MeshHandle,
-    standings: &mut MemberStatuses,
+    statuses: &mut MemberStatuses,
     sender: &watch::Sender<Arc<Vec<MemberRecord>>>,
     seen: &mut Option<RosterInputs>,
 ) {
@@ -86,7 +86,7 @@ fn refresh(
     let is_admitted = registry.has_applied_admission();
     let reader = registry.reader();
     let Some(summary) = reader.summary() else { return };
-    let by_votes = Arc::clone(&standings.borrow_and_update());
+    let by_votes = Arc::clone(&statuses.borrow_and_update());
     // Registry time advances only on writes, so also consult the wall clock.
     let now = summary.time.max(Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs()));
     if let Some((revision, votes, expiry, was_admitted)) = &*seen
@@ -99,8 +99,8 @@ fn refresh(
     }
     let mut members = reader.members();
     for record in &mut members {
-        if let Some(standing) = by_votes.get(&record.member) {
-            record.standing = record.standing.max(*standing);
+        if let Some(status) = by_votes.get(&record.member) {
+            record.standing = record.standing.max(*status);
         }
     }
     let (mut roster, expelled) = split(&members, now);

@@ -4,7 +4,7 @@ use crate::join::{AdmissionRegistry, Approvals, ApproveError, InviteError, Pendi
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
 use async_trait::async_trait;
-use consensus_core::membership::MotionView as OpenMotion;
+use consensus_core::membership::OpenProposal;
 use consensus_core::registry::command::{ENTERPRISES_FROM, GOVERNANCE_FROM};
 use consensus_core::registry::motion::{MOTION_ENTERPRISES_MAX, REASON_CHARS_MAX};
 use consensus_core::registry::{
@@ -47,7 +47,7 @@ pub struct MemberService {
     me: MemberId,
     registry: RegistryHandle,
     mesh: MeshHandle,
-    motions: ProposalDriver,
+    proposals: ProposalDriver,
     approvals: Arc<Approvals>,
     /// This node's version and configured location.
     own: Option<(String, RegionPlace)>,
@@ -59,10 +59,10 @@ impl MemberService {
         me: MemberId,
         registry: RegistryHandle,
         mesh: MeshHandle,
-        motions: ProposalDriver,
+        proposals: ProposalDriver,
         approvals: Arc<Approvals>,
     ) -> Self {
-        Self { me, registry, mesh, motions, approvals, own: None }
+        Self { me, registry, mesh, proposals, approvals, own: None }
     }
 
     /// Adds this node's version and configured location to its own entry in the member list.
@@ -94,7 +94,7 @@ impl MemberService {
     fn view_now(&self, record: MemberRecord) -> MemberView {
         let records = self.registry.reader().members();
         let record = records.iter().find(|one| one.member == record.member).cloned().unwrap_or(record);
-        self.view(&record, &self.seen(&records))
+        self.view(&record, &self.view_context(&records))
     }
 
     fn view(&self, record: &MemberRecord, seen: &ViewContext) -> MemberView {
@@ -106,17 +106,17 @@ impl MemberService {
         };
         let now = Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs());
         let own = self.own.as_ref().filter(|_| record.member == self.me);
-        let motions = seen.motions.iter().filter(|open| open.motion.about() == Some(record.member));
+        let proposals = seen.proposals.iter().filter(|open| open.motion.about() == Some(record.member));
         MemberView {
             id: record.member.to_string(),
             region: record.place.region.to_string(),
             city: record.place.city.clone(),
             country: record.place.country.clone(),
-            state: seen.standing(record).name().to_owned(),
+            state: seen.effective_status(record).name().to_owned(),
             role: seen.role(record).to_owned(),
             enterprise_codes: record.enterprises.clone(),
             addresses: record.addresses.clone(),
-            signing_keys: keys_in_force(record, now),
+            signing_keys: valid_keys(record, now),
             connection: connection.to_owned(),
             relay: peer.and_then(|peer| seen.peers.get(&peer.relay?)).map(|relay| relay.region.to_string()),
             rtt_ms: peer.and_then(|peer| peer.rtt_ms),
@@ -126,20 +126,20 @@ impl MemberService {
             ring_position: seen.ring.iter().position(|member| *member == record.member).map(|at| at as u32),
             approvals: None,
             request: None,
-            motions: motions.map(|open| motion_view(open, &self.registry.reader())).collect(),
+            motions: proposals.map(|open| proposal_view(open, &self.registry.reader())).collect(),
             version: own.map(|(version, _)| version.clone()).or_else(|| version_of(peer?.agent.as_deref()?)),
             holders: Vec::new(),
             configured_location: own.and_then(|(_, configured)| location::differing(configured, &record.place)),
         }
     }
 
-    fn seen(&self, records: &[MemberRecord]) -> ViewContext {
+    fn view_context(&self, records: &[MemberRecord]) -> ViewContext {
         ViewContext {
             peers: self.mesh.peers().into_iter().map(|peer| (peer.member, peer)).collect(),
             ring: ring(records.iter().filter(|record| record.standing == Standing::Active).map(|r| r.member)),
             status: self.registry.status(),
-            motions: self.motions.open_motions(),
-            by_votes: Arc::clone(&self.motions.standings().borrow()),
+            proposals: self.proposals.open_proposals(),
+            by_votes: Arc::clone(&self.proposals.standings().borrow()),
         }
     }
 
@@ -154,8 +154,8 @@ impl MemberService {
     }
 
     /// Casts this member's vote. Waiting for more votes or for a quorum is not an error; the returned view shows it.
-    async fn vote(&self, motion: Proposal, reason: &str) -> Result<(), ApiError> {
-        match self.motions.vote(motion, reason).await {
+    async fn vote(&self, proposal: Proposal, reason: &str) -> Result<(), ApiError> {
+        match self.proposals.vote(proposal, reason).await {
             Ok(ProposalOutcome::Applied(Response::Refused(refusal))) => Err(refusal.into()),
             Ok(_) => Ok(()),
             Err(ProposalError::Sign(error)) => Err(error.into()),
@@ -166,7 +166,7 @@ impl MemberService {
         }
     }
 
-    async fn set_standing(&self, id: &str, standing: Standing, reason: Option<&str>) -> Result<MemberView, ApiError> {
+    async fn set_status(&self, id: &str, status: Standing, reason: Option<&str>) -> Result<MemberView, ApiError> {
         let record = self.named(id).ok_or_else(|| ApiError::new(Code::NotFound, format!("there is no member {id}")))?;
         let reason = reason.unwrap_or_default();
         if reason.chars().count() > REASON_CHARS_MAX {
@@ -174,9 +174,9 @@ impl MemberService {
                 node_api::problem::FieldError::new("reason", format!("expected at most {REASON_CHARS_MAX} characters"));
             return Err(ApiError::field(field));
         }
-        if record.standing != standing {
+        if record.standing != status {
             let (member, changes) = (record.member, record.standing_changes);
-            self.vote(Proposal::Standing { member, changes, standing }, reason).await?;
+            self.vote(Proposal::Standing { member, changes, standing: status }, reason).await?;
         }
         Ok(self.view_now(record))
     }
@@ -216,14 +216,14 @@ fn shown_approvals(policy: &FederationPolicy, active: u64) -> u32 {
 
 /// Lists only the currently valid signing keys: proofs are verified against this list, and a rotated key may be
 /// compromised.
-fn keys_in_force(record: &MemberRecord, now: Timestamp) -> Vec<String> {
+fn valid_keys(record: &MemberRecord, now: Timestamp) -> Vec<String> {
     let keys = record.signing_keys.iter().filter(|span| record.signs_with(&span.key, now));
     keys.map(|span| data_encoding::HEXLOWER.encode(&span.key)).collect()
 }
 
-fn motion_view(open: &OpenMotion, reader: &RegistryReader) -> MotionView {
-    let (standing, enterprises) = match &open.motion {
-        Proposal::Standing { standing, .. } => (standing.name(), Vec::new()),
+fn proposal_view(open: &OpenProposal, reader: &RegistryReader) -> MotionView {
+    let (status, enterprises) = match &open.motion {
+        Proposal::Standing { standing: status, .. } => (status.name(), Vec::new()),
         Proposal::Enterprises { enterprises, .. } => ("", enterprises.clone()),
         Proposal::Policy { .. } | Proposal::Recover { .. } | Proposal::Location { .. } => ("", Vec::new()),
     };
@@ -232,7 +232,7 @@ fn motion_view(open: &OpenMotion, reader: &RegistryReader) -> MotionView {
         _ => None,
     };
     MotionView {
-        standing: standing.to_owned(),
+        standing: status.to_owned(),
         enterprises,
         reason: open.reason.clone(),
         have: open.tally.have(),
@@ -250,14 +250,14 @@ struct ViewContext {
     peers: BTreeMap<MemberId, PeerView>,
     ring: Vec<MemberId>,
     status: RegistryStatus,
-    motions: Vec<OpenMotion>,
+    proposals: Vec<OpenProposal>,
     by_votes: Arc<BTreeMap<MemberId, Standing>>,
 }
 
 impl ViewContext {
     /// A member's effective status at this node. Votes apply before the registry commits them.
-    fn standing(&self, record: &MemberRecord) -> Standing {
-        self.by_votes.get(&record.member).map_or(record.standing, |standing| record.standing.max(*standing))
+    fn effective_status(&self, record: &MemberRecord) -> Standing {
+        self.by_votes.get(&record.member).map_or(record.standing, |status| record.standing.max(*status))
     }
 
     fn role(&self, record: &MemberRecord) -> &'static str {
@@ -331,7 +331,7 @@ fn waiting_view(join: PendingJoin, reader: &RegistryReader) -> MemberView {
 impl MemberPort for MemberService {
     fn list(&self) -> Vec<MemberView> {
         let records = self.registry.reader().members();
-        let seen = self.seen(&records);
+        let seen = self.view_context(&records);
         let mut views: Vec<MemberView> = records.iter().map(|record| self.view(record, &seen)).collect();
         views.extend(self.approvals.pending().into_iter().map(|join| waiting_view(join, &self.registry.reader())));
         views
@@ -339,19 +339,20 @@ impl MemberPort for MemberService {
 
     fn has_region(&self, region: &RegionName) -> bool {
         self.registry.reader().member_of_region(region).is_some_and(|record| {
-            let by_votes = self.motions.standings().borrow().get(&record.member).copied();
+            let by_votes = self.proposals.standings().borrow().get(&record.member).copied();
             record.standing != Standing::Expelled && by_votes != Some(Standing::Expelled)
         })
     }
 
     async fn invite(&self, request: &InviteRequest) -> Result<InvitationView, ApiError> {
         let ttl_s = request.ttl_s.unwrap_or(INVITATION_TTL_S);
-        let made = self.approvals.desk().invite(request.region.as_deref(), &request.enterprises, ttl_s, None);
+        let made =
+            self.approvals.admission_handler().invite(request.region.as_deref(), &request.enterprises, ttl_s, None);
         let (token, expires_at) = made.map_err(|error| {
             let InviteError::Invalid { field, .. } = &error;
             ApiError::field(node_api::problem::FieldError::new(*field, error.to_string()))
         })?;
-        let id = match self.approvals.desk().invitations() {
+        let id = match self.approvals.admission_handler().invitations() {
             Some(invitations) => invitations.record(&token).await?,
             None => String::new(),
         };
@@ -364,7 +365,7 @@ impl MemberPort for MemberService {
         let reader = self.registry.reader();
         let (revision, active) =
             reader.summary().map_or((0, 0), |summary| (summary.policy_revision, summary.active_members));
-        let proposed = self.motions.open_motions().into_iter().filter_map(|open| {
+        let proposed = self.proposals.open_proposals().into_iter().filter_map(|open| {
             let Proposal::Policy { policy, .. } = open.motion else { return None };
             Some(PolicyMotionView {
                 admission_approvals: shown_approvals(&policy, active),
@@ -420,7 +421,7 @@ impl MemberPort for MemberService {
             return Err(ApiError::new(Code::Conflict, format!("request {request} does not belong to region {region}")));
         }
         match self.approvals.approve(&digest).await {
-            Ok(Some(record)) => Ok(self.view(&record, &self.seen(&self.registry.reader().members()))),
+            Ok(Some(record)) => Ok(self.view(&record, &self.view_context(&self.registry.reader().members()))),
             Ok(None) => waits()
                 .map(|join| waiting_view(join, &self.registry.reader()))
                 .ok_or_else(|| ApiError::new(Code::NotFound, format!("request {request} is no longer pending"))),
@@ -431,15 +432,15 @@ impl MemberPort for MemberService {
     }
 
     async fn suspend(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
-        self.set_standing(id, Standing::Suspended, reason).await
+        self.set_status(id, Standing::Suspended, reason).await
     }
 
     async fn resume(&self, id: &str) -> Result<MemberView, ApiError> {
-        self.set_standing(id, Standing::Active, None).await
+        self.set_status(id, Standing::Active, None).await
     }
 
     async fn expel(&self, id: &str, reason: Option<&str>) -> Result<MemberView, ApiError> {
-        self.set_standing(id, Standing::Expelled, reason).await
+        self.set_status(id, Standing::Expelled, reason).await
     }
 
     async fn set_enterprises(&self, id: &str, enterprises: &[String]) -> Result<MemberView, ApiError> {
@@ -455,8 +456,8 @@ impl MemberPort for MemberService {
         let record = self.named(id).ok_or_else(|| ApiError::new(Code::NotFound, format!("there is no member {id}")))?;
         if record.enterprises != enterprises {
             let (member, expected_revision) = (record.member, record.revision);
-            let motion = Proposal::Enterprises { member, expected_revision, enterprises: enterprises.to_vec() };
-            self.vote(motion, "").await?;
+            let proposal = Proposal::Enterprises { member, expected_revision, enterprises: enterprises.to_vec() };
+            self.vote(proposal, "").await?;
         }
         Ok(self.view_now(record))
     }
@@ -469,9 +470,9 @@ impl MemberPort for MemberService {
             return Err(ApiError::new(Code::Conflict, detail.to_owned()));
         }
         let epoch = self.registry.federation().epoch + 1;
-        let motion = Proposal::Recover { epoch, founder: record.member };
-        self.vote(motion.clone(), "").await?;
-        let open = self.motions.open_motions().into_iter().find(|open| open.motion == motion);
+        let proposal = Proposal::Recover { epoch, founder: record.member };
+        self.vote(proposal.clone(), "").await?;
+        let open = self.proposals.open_proposals().into_iter().find(|open| open.motion == proposal);
         let gone = || ApiError::new(Code::Conflict, "the registry has already been recovered".to_owned());
         let tally = open.ok_or_else(gone)?.tally;
         Ok(RecoveryView {
@@ -516,7 +517,7 @@ mod tests {
             admitted_at: Timestamp(1),
             admitted_by: MemberId(1),
         };
-        assert_eq!(keys_in_force(&record, Timestamp(99)), ["02".repeat(32), "01".repeat(32)]);
-        assert_eq!(keys_in_force(&record, Timestamp(100)), ["02".repeat(32)]);
+        assert_eq!(valid_keys(&record, Timestamp(99)), ["02".repeat(32), "01".repeat(32)]);
+        assert_eq!(valid_keys(&record, Timestamp(100)), ["02".repeat(32)]);
     }
 }

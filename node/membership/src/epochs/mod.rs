@@ -1,8 +1,15 @@
 //! How running nodes follow a registry recovery. Members of the new epoch announce it to members of older ones, which
 //! switch to it. Each member then resubmits its own entries that the recovered registry is missing.
 
-mod news;
+mod announcements;
 pub mod resend;
 
-pub use news::{EpochNews, tell};
+pub use announcements::{EpochAnnouncements, announce_epoch};
 pub use resend::resend;
+
+/// The name of [`EpochAnnouncements`] in release 0.1.0.
+#[deprecated(note = "renamed to `EpochAnnouncements`")]
+pub type EpochNews = EpochAnnouncements;
+// The name in release 0.1.0. A re-export cannot be marked as deprecated.
+#[doc(hidden)]
+pub use announcements::announce_epoch as tell;

@@ -221,10 +221,10 @@ impl AdmissionHandler {
 
     /// Waits for the local replica to show a member that was admitted elsewhere. Returns `None` on timeout.
     pub(super) async fn member(&self, member: MemberId) -> Option<MemberRecord> {
-        let patience = tokio::time::Instant::now() + APPLY_TIMEOUT;
+        let deadline = tokio::time::Instant::now() + APPLY_TIMEOUT;
         loop {
             let record = self.registry.reader().member(member);
-            if record.is_some() || tokio::time::Instant::now() > patience {
+            if record.is_some() || tokio::time::Instant::now() > deadline {
                 return record;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -289,8 +289,8 @@ impl AdmissionHandler {
             Err(error) => return refused(error),
         };
         // A retry after admission gets the same response, even if the invitation has expired since.
-        if let Some(answer) = self.admitted(&signing_key, &peer.transport_key) {
-            return answer;
+        if let Some(response) = self.admitted(&signing_key, &peer.transport_key) {
+            return response;
         }
         if let Err(error) = self.check_token(&token, &body, &peer.transport_key) {
             return refused(error);
@@ -370,9 +370,9 @@ impl AdmissionHandler {
         };
         let outcome = self.registry.propose(envelope, COMMIT_WAIT).await;
         // Check regardless of this attempt's outcome: an earlier one may have committed.
-        if let Some(answer) = self.admitted(&keys.0, &keys.1) {
+        if let Some(response) = self.admitted(&keys.0, &keys.1) {
             self.waiting().remove(request);
-            return Some(answer);
+            return Some(response);
         }
         Some(match outcome {
             Ok(Response::Refused(Refusal::NeedsApprovals { have, need })) => Answer::Waiting { have, need },
@@ -417,11 +417,11 @@ pub(super) fn request_of(approval: &Envelope) -> Option<[u8; 32]> {
 impl JoinHandler for AdmissionHandler {
     async fn on_join(&self, peer: JoinPeer, frame: Bytes) -> Result<Bytes, String> {
         let ask = Ask::from_bytes(&frame).map_err(|error| error.to_string())?;
-        let answer = self.answer(&peer, ask).await;
-        if let Answer::Refused { reason } = &answer {
+        let response = self.answer(&peer, ask).await;
+        if let Answer::Refused { reason } = &response {
             let key = node_mesh::peer_name(&peer.transport_key).unwrap_or_default();
             tracing::warn!(peer = %key, reason, "refused join request");
         }
-        Ok(answer.to_bytes().into())
+        Ok(response.to_bytes().into())
     }
 }

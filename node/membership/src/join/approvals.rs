@@ -77,7 +77,7 @@ struct RemoteJoin {
 
 /// Exchanges approvals for joins pending at any member.
 pub struct Approvals {
-    desk: Arc<AdmissionHandler>,
+    admission: Arc<AdmissionHandler>,
     mesh: MeshHandle,
     /// Keyed by admitting member and request digest.
     seen: Mutex<BTreeMap<(MemberId, [u8; 32]), RemoteJoin>>,
@@ -85,13 +85,19 @@ pub struct Approvals {
 
 impl Approvals {
     /// Creates the exchange on top of this member's admission handler.
-    pub fn new(desk: Arc<AdmissionHandler>, mesh: MeshHandle) -> Self {
-        Self { desk, mesh, seen: Mutex::default() }
+    pub fn new(admission: Arc<AdmissionHandler>, mesh: MeshHandle) -> Self {
+        Self { admission, mesh, seen: Mutex::default() }
     }
 
     /// This member's admission handler.
+    pub fn admission_handler(&self) -> &Arc<AdmissionHandler> {
+        &self.admission
+    }
+
+    /// The name of [`Self::admission_handler`] in release 0.1.0.
+    #[deprecated(note = "renamed to `admission_handler`")]
     pub fn desk(&self) -> &Arc<AdmissionHandler> {
-        &self.desk
+        self.admission_handler()
     }
 
     fn seen(&self) -> std::sync::MutexGuard<'_, BTreeMap<(MemberId, [u8; 32]), RemoteJoin>> {
@@ -102,7 +108,7 @@ impl Approvals {
 
     /// Returns all known pending joins, at this member and at others.
     pub fn pending(&self) -> Vec<PendingJoin> {
-        let mut all = self.desk.pending();
+        let mut all = self.admission.pending();
         for ((_, request), seen) in self.seen().iter() {
             if !all.iter().any(|join| join.request == *request) {
                 all.push(PendingJoin {
@@ -122,7 +128,7 @@ impl Approvals {
     /// Approves `request` as this member, wherever it is pending. Returns `Ok(None)` if more approvals are needed, or
     /// if the admitting member is unreachable and will collect the approval later.
     pub async fn approve(&self, request: &[u8; 32]) -> Result<Option<MemberRecord>, ApproveError> {
-        let own = match self.desk.approve(request).await {
+        let own = match self.admission.approve(request).await {
             Err(ApproveError::NotWaiting { .. }) => None,
             own => Some(own),
         };
@@ -131,7 +137,7 @@ impl Approvals {
             .iter_mut()
             .filter(|((_, seen), _)| seen == request)
             .map(|((collector, _), seen)| {
-                let approval = self.desk.sign_approval(*request).to_bytes();
+                let approval = self.admission.sign_approval(*request).to_bytes();
                 seen.approval = Some(approval.clone());
                 (*collector, ApprovalMessage::Approve { approval })
             })
@@ -143,8 +149,8 @@ impl Approvals {
             return Err(ApproveError::NotWaiting { request: data_encoding::HEXLOWER.encode(request) });
         }
         for (collector, note) in sent {
-            match self.tell(collector, &note).await {
-                Some(Reply::Counted { admitted: Some(member) }) => return Ok(self.desk.member(member).await),
+            match self.send(collector, &note).await {
+                Some(Reply::Counted { admitted: Some(member) }) => return Ok(self.admission.member(member).await),
                 Some(Reply::Refused { reason }) => return Err(ApproveError::Registry(reason)),
                 Some(_) => {}
                 None => {
@@ -155,10 +161,10 @@ impl Approvals {
         Ok(None)
     }
 
-    async fn tell(&self, to: MemberId, note: &ApprovalMessage) -> Option<Reply> {
+    async fn send(&self, to: MemberId, note: &ApprovalMessage) -> Option<Reply> {
         let frame = RegistryTopic::Admission.frame(&note.to_bytes());
         match self.mesh.request(to, StreamClass::Registry, frame, REQUEST_TIMEOUT).await {
-            Ok(answer) => codec::decode(VERSION, &answer, NOTE_BYTES_MAX).ok(),
+            Ok(response) => codec::decode(VERSION, &response, NOTE_BYTES_MAX).ok(),
             Err(error) => {
                 tracing::debug!(member = %to, %error, "no response to admission message");
                 None
@@ -168,25 +174,25 @@ impl Approvals {
 
     /// Announces this member's pending joins and collects approvals until `stop` is cancelled. Run it once per node.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut told = false;
+        let mut announced = false;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(ANNOUNCE_INTERVAL) => {}
             }
             // Joins that need only one approval are not announced.
-            let waiting = self.desk.waiting_joins().into_iter().filter(|join| join.need > 1);
+            let waiting = self.admission.waiting_joins().into_iter().filter(|join| join.need > 1);
             let joins: Vec<WaitingJoin> = waiting.take(JOINS_PER_MEMBER_MAX).collect();
             // Announce an empty list once, so others drop their entries.
-            if joins.is_empty() && !std::mem::take(&mut told) {
+            if joins.is_empty() && !std::mem::take(&mut announced) {
                 continue;
             }
-            told |= !joins.is_empty();
+            announced |= !joins.is_empty();
             let note = ApprovalMessage::Waiting { joins };
             let mut asked = JoinSet::new();
             for peer in self.mesh.peers().into_iter().filter(|peer| peer.connected) {
                 let (me, note) = (Arc::clone(&self), note.clone());
-                asked.spawn(async move { (peer.member, me.tell(peer.member, &note).await) });
+                asked.spawn(async move { (peer.member, me.send(peer.member, &note).await) });
             }
             let mut requests = std::collections::BTreeSet::new();
             while let Some(answered) = asked.join_next().await {
@@ -195,7 +201,7 @@ impl Approvals {
                 requests.extend(taken.filter_map(|approval| self.take_approval(from, &approval)));
             }
             for request in requests {
-                self.desk.try_admit(&request).await;
+                self.admission.try_admit(&request).await;
             }
         }
     }
@@ -203,7 +209,7 @@ impl Approvals {
     /// Adds an approval received from `from`. Returns its request digest if it counts.
     fn take_approval(&self, from: MemberId, approval: &[u8]) -> Option<[u8; 32]> {
         let opened = Envelope::from_bytes(approval).ok();
-        let counts = opened.filter(|approval| self.desk.add_approval(approval));
+        let counts = opened.filter(|approval| self.admission.add_approval(approval));
         if counts.is_none() {
             tracing::warn!(member = %from, "ignored approval: it is invalid, or its request is not pending here");
         }
@@ -211,18 +217,18 @@ impl Approvals {
     }
 
     /// Records the joins pending at `from` and returns this member's approvals of them.
-    fn hear(&self, from: MemberId, joins: Vec<WaitingJoin>) -> Result<Reply, String> {
+    fn record_joins(&self, from: MemberId, joins: Vec<WaitingJoin>) -> Result<Reply, String> {
         if joins.len() > JOINS_PER_MEMBER_MAX {
             return Err(format!("expected at most {JOINS_PER_MEMBER_MAX} joins"));
         }
         let mut checked = BTreeMap::new();
         for join in joins {
-            let proven = check_proofs(&join.request, &self.desk.federation());
+            let proven = check_proofs(&join.request, &self.admission.federation());
             let (body, _) = proven.map_err(|error: InvitationError| error.to_string())?;
             checked.insert(Admission::approval_of(&join.request, &join.enterprises), (join, body));
         }
         let mut seen = self.seen();
-        seen.retain(|(desk, request), _| *desk != from || checked.contains_key(request));
+        seen.retain(|(collector, request), _| *collector != from || checked.contains_key(request));
         let mut approvals = Vec::new();
         for (request, (join, body)) in checked {
             let place = (from, request);
@@ -242,9 +248,9 @@ impl Approvals {
 impl FrameHandler for Approvals {
     async fn on_request(&self, from: MemberId, _: StreamClass, frame: Bytes) -> Result<Bytes, String> {
         let reply = match ApprovalMessage::from_bytes(&frame).map_err(|error| error.to_string())? {
-            ApprovalMessage::Waiting { joins } => self.hear(from, joins)?,
+            ApprovalMessage::Waiting { joins } => self.record_joins(from, joins)?,
             ApprovalMessage::Approve { approval } => match self.take_approval(from, &approval) {
-                Some(request) => match self.desk.admit(&request).await {
+                Some(request) => match self.admission.admit(&request).await {
                     Ok(admitted) => Reply::Counted { admitted },
                     Err(reason) => Reply::Refused { reason },
                 },

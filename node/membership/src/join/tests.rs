@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Fixed wall-clock time, in milliseconds.
 const NOW: u64 = 1_800_000_000_000;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn now() -> Timestamp {
     Timestamp(NOW)
@@ -65,7 +65,7 @@ impl AdmissionRegistry for OneReplica {
 /// The founder: an admission handler served over a mesh.
 struct Founder {
     folder: tempfile::TempDir,
-    desk: Arc<AdmissionHandler>,
+    admission: Arc<AdmissionHandler>,
     registry: Arc<OneReplica>,
     signer: Signer,
     mesh: MeshHandle,
@@ -87,7 +87,7 @@ async fn founder() -> Founder {
     let identity = Identity::load(&folder.path().join("keys")).expect("made by init");
     let records = Records::open(&folder.path().join("records")).expect("opened");
     let signer = Signer::open(&identity, federation, records).expect("opened");
-    let desk = Arc::new(AdmissionHandler::new(
+    let admission = Arc::new(AdmissionHandler::new(
         MemberId(1),
         membership.genesis,
         identity.transport_key(),
@@ -97,7 +97,7 @@ async fn founder() -> Founder {
     ));
     let settings = MeshSettings { listen: vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()], ..MeshSettings::default() };
     let config = MeshConfig { me: MemberId(1), federation, settings };
-    let handlers = Handlers { join: Some(desk.clone()), ..Handlers::default() };
+    let handlers = Handlers { join: Some(admission.clone()), ..Handlers::default() };
     let mesh = Mesh::start(&identity.transport_seed(), config, handlers).await.expect("started");
     // The mesh accepts no connections, not even join requests, until it has a roster.
     mesh.set_roster(vec![RosterEntry {
@@ -113,7 +113,7 @@ async fn founder() -> Founder {
         transport_key: None,
         signing_key: None,
     };
-    let founder = Founder { folder, desk, registry, signer, mesh };
+    let founder = Founder { folder, admission, registry, signer, mesh };
     founder.command(&Command::UpdateMember(update)).await;
     founder
 }
@@ -121,20 +121,20 @@ async fn founder() -> Founder {
 impl Founder {
     async fn command(&self, command: &Command) -> Response {
         let envelope = self.signer.seal_command(command.to_bytes()).expect("signed").to_bytes();
-        self.registry.propose(envelope, PATIENCE).await.expect("a quorum of one")
+        self.registry.propose(envelope, TIMEOUT).await.expect("a quorum of one")
     }
 
     fn invite(&self, region: Option<&str>) -> String {
-        self.desk.invite(region, &["C91210231MA00CP027A".to_owned()], 3_600, None).expect("invited").0
+        self.admission.invite(region, &["C91210231MA00CP027A".to_owned()], 3_600, None).expect("invited").0
     }
 }
 
-fn joiner(region: &str, patience: Duration) -> Joiner {
-    Joiner { place: place(region), addresses: vec!["/ip4/127.0.0.1/tcp/2".to_owned()], patience, now: now() }
+fn joiner(region: &str, timeout: Duration) -> Joiner {
+    Joiner { place: place(region), addresses: vec!["/ip4/127.0.0.1/tcp/2".to_owned()], patience: timeout, now: now() }
 }
 
-async fn try_join(data_dir: &Path, token: &str, region: &str, patience: Duration) -> Result<Membership, JoinError> {
-    join(data_dir, token, &joiner(region, patience), |_| {}).await
+async fn try_join(data_dir: &Path, token: &str, region: &str, timeout: Duration) -> Result<Membership, JoinError> {
+    join(data_dir, token, &joiner(region, timeout), |_| {}).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,7 +142,7 @@ async fn a_region_joins_by_token_and_asking_again_is_safe() {
     let founder = founder().await;
     let token = founder.invite(Some("dalian"));
     let folder = tempfile::tempdir().expect("a folder");
-    let membership = try_join(folder.path(), &token, "dalian", PATIENCE).await.expect("admitted");
+    let membership = try_join(folder.path(), &token, "dalian", TIMEOUT).await.expect("admitted");
     assert_eq!((membership.member, membership.federation), (MemberId(2), founder.registry.federation));
     assert_eq!(membership.roster.len(), 2, "it knows whom to connect to");
     assert_eq!(Membership::load(folder.path()).expect("written"), membership);
@@ -151,13 +151,14 @@ async fn a_region_joins_by_token_and_asking_again_is_safe() {
     assert_eq!(record.standing, Standing::Active);
 
     // The same command again: nothing changes. A crash before the file was written: the same member again.
-    let again = try_join(folder.path(), &token, "dalian", PATIENCE).await.expect("nothing to do");
+    let again = try_join(folder.path(), &token, "dalian", TIMEOUT).await.expect("nothing to do");
     assert_eq!(again.member, MemberId(2));
     std::fs::remove_file(Membership::path(folder.path())).expect("it was there");
-    let repaired = try_join(folder.path(), &token, "dalian", PATIENCE).await.expect("told again");
+    let repaired =
+        try_join(folder.path(), &token, "dalian", TIMEOUT).await.expect("a repeated request gets the same response");
     assert_eq!(repaired, membership);
     assert_eq!(founder.registry.reader().members().len(), 2);
-    let elsewhere = try_join(founder.folder.path(), &token, "dalian", PATIENCE).await.expect("a member already");
+    let elsewhere = try_join(founder.folder.path(), &token, "dalian", TIMEOUT).await.expect("a member already");
     assert_eq!(elsewhere.member, MemberId(1));
 }
 
@@ -166,16 +167,16 @@ async fn a_token_admits_only_the_named_joiner_and_only_once() {
     let founder = founder().await;
     let token = founder.invite(Some("dalian"));
     let [first, second, third] = std::array::from_fn(|_| tempfile::tempdir().expect("a folder"));
-    let wrong = try_join(second.path(), &token, "jinhua", PATIENCE).await.expect_err("another region");
+    let wrong = try_join(second.path(), &token, "jinhua", TIMEOUT).await.expect_err("another region");
     assert!(matches!(wrong, JoinError::Invitation(InvitationError::Region { .. })), "{wrong}");
-    try_join(first.path(), &token, "dalian", PATIENCE).await.expect("admitted");
+    try_join(first.path(), &token, "dalian", TIMEOUT).await.expect("admitted");
     let open = founder.invite(None);
-    try_join(second.path(), &open, "jinhua", PATIENCE).await.expect("admitted");
-    let used = try_join(third.path(), &open, "guangzhou", PATIENCE).await.expect_err("used");
+    try_join(second.path(), &open, "jinhua", TIMEOUT).await.expect("admitted");
+    let used = try_join(third.path(), &open, "guangzhou", TIMEOUT).await.expect_err("used");
     assert!(used.to_string().contains("used already"), "{used}");
     let own = Identity::generate().transport_key();
-    let (bound, _) = founder.desk.invite(None, &[], 3_600, Some(own)).expect("invited");
-    let other = try_join(third.path(), &bound, "guangzhou", PATIENCE).await.expect_err("another key");
+    let (bound, _) = founder.admission.invite(None, &[], 3_600, Some(own)).expect("invited");
+    let other = try_join(third.path(), &bound, "guangzhou", TIMEOUT).await.expect_err("another key");
     assert!(matches!(other, JoinError::Invitation(InvitationError::Joiner)), "{other}");
 }
 
@@ -184,7 +185,7 @@ async fn bad_tokens_are_refused_with_clear_messages() {
     let founder = founder().await;
     let folder = tempfile::tempdir().expect("a folder");
     let bad = async |token: String| {
-        let error = try_join(folder.path(), &token, "dalian", PATIENCE).await.expect_err("refused");
+        let error = try_join(folder.path(), &token, "dalian", TIMEOUT).await.expect_err("refused");
         assert!(!Membership::path(folder.path()).exists(), "nothing was written");
         error.to_string()
     };
@@ -195,23 +196,23 @@ async fn bad_tokens_are_refused_with_clear_messages() {
     bytes[at] ^= 1;
     let changed = format!("{}{}", super::invitation::PREFIX, data_encoding::BASE64URL_NOPAD.encode(&bytes));
     assert!(bad(changed).await.contains("signature"));
-    let stranger = Identity::generate();
+    let non_member = Identity::generate();
     let mut forged = Token::parse(&token).expect("a token").invitation;
     forged.enterprises.push("C91110108MA00CP019A".to_owned());
     let federation = forged.federation;
     let forged = consensus_core::envelope::Envelope::seal(
         StatementKind::Invitation,
         federation,
-        stranger.signing_key(),
+        non_member.signing_key(),
         0,
         forged.to_bytes(),
     );
     assert!(bad(Token::text(&forged)).await.contains("no active member"));
-    let typo = founder.desk.invite(None, &["C91210231MA00CP072A".to_owned()], 3_600, None).expect_err("a typo");
+    let typo = founder.admission.invite(None, &["C91210231MA00CP072A".to_owned()], 3_600, None).expect_err("a typo");
     assert!(typo.to_string().contains("check character"), "{typo}");
-    let ttl = founder.desk.invite(None, &[], 5, None).expect_err("too short").to_string();
+    let ttl = founder.admission.invite(None, &[], 5, None).expect_err("too short").to_string();
     assert!(ttl.contains("ttl_s") && ttl.contains("60"), "{ttl}");
-    let mut late = joiner("dalian", PATIENCE);
+    let mut late = joiner("dalian", TIMEOUT);
     late.now = Timestamp(NOW + 3_600_001);
     let expired = join(folder.path(), &token, &late, |_| {}).await.expect_err("expired").to_string();
     assert!(expired.contains("expired"), "{expired}");
@@ -221,7 +222,7 @@ async fn bad_tokens_are_refused_with_clear_messages() {
 async fn a_joiner_whose_city_is_in_another_country_is_refused() {
     let founder = founder().await;
     let (folder, token) = (tempfile::tempdir().expect("a folder"), founder.invite(None));
-    let mut frankfurt = joiner("frankfurt", PATIENCE);
+    let mut frankfurt = joiner("frankfurt", TIMEOUT);
     frankfurt.place.city = "UDEFRA".to_owned();
     let refused = join(folder.path(), &token, &frankfurt, |_| {}).await.expect_err("not in CN").to_string();
     assert!(refused.contains("UDEFRA is in DE, but `region.country` is CN"), "{refused}");
@@ -233,21 +234,21 @@ async fn a_joiner_whose_city_is_in_another_country_is_refused() {
 async fn the_policy_can_require_several_approvals() {
     let founder = founder().await;
     let folders: [tempfile::TempDir; 2] = std::array::from_fn(|_| tempfile::tempdir().expect("a folder"));
-    try_join(folders[0].path(), &founder.invite(None), "dalian", PATIENCE).await.expect("one is enough yet");
+    try_join(folders[0].path(), &founder.invite(None), "dalian", TIMEOUT).await.expect("one is enough yet");
     let policy = FederationPolicy { admission_approvals: 2, ..FederationPolicy::default() };
-    let motion = Proposal::Policy { expected_revision: 0, policy };
-    let vote = Vote { motion, reason: String::new(), until: Timestamp(NOW + 60_000) };
+    let proposal = Proposal::Policy { expected_revision: 0, policy };
+    let vote = Vote { motion: proposal, reason: String::new(), until: Timestamp(NOW + 60_000) };
     let votes = vec![founder.signer.seal(StatementKind::Vote, vote.to_bytes()).to_bytes()];
     let set = founder.command(&Command::Decide { votes }).await;
     assert!(set.refusal().is_none(), "{set:?}");
     let token = founder.invite(None);
     let waiting = try_join(folders[1].path(), &token, "jinhua", Duration::ZERO).await.expect_err("not yet");
     assert!(matches!(waiting, JoinError::StillWaiting { have: 1, need: 2 }), "{waiting}");
-    assert_eq!(founder.desk.pending()[0].region.as_str(), "jinhua");
+    assert_eq!(founder.admission.pending()[0].region.as_str(), "jinhua");
 
     // A second member approves exactly this request, by its own key.
     let dalian = Identity::load(&folders[0].path().join("keys")).expect("made by join");
-    let waiting = founder.desk.waiting_joins().remove(0);
+    let waiting = founder.admission.waiting_joins().remove(0);
     assert_eq!((waiting.have, waiting.need), (1, 2));
     let digest = consensus_core::registry::Admission::approval_of(&waiting.request, &waiting.enterprises);
     let fewer = consensus_core::registry::Admission::approval_of(&waiting.request, &[]);
@@ -255,32 +256,33 @@ async fn the_policy_can_require_several_approvals() {
     let approve = |body: Vec<u8>| {
         consensus_core::envelope::Envelope::seal(StatementKind::Approval, federation, dalian.signing_key(), 0, body)
     };
-    assert!(!founder.desk.add_approval(&approve(vec![0; 32])), "of something else");
-    assert!(!founder.desk.add_approval(&approve(fewer.to_vec())), "of other enterprises");
-    assert!(!founder.desk.add_approval(&approve(b"jinhua".to_vec())), "of a name");
+    assert!(!founder.admission.add_approval(&approve(vec![0; 32])), "of something else");
+    assert!(!founder.admission.add_approval(&approve(fewer.to_vec())), "of other enterprises");
+    assert!(!founder.admission.add_approval(&approve(b"jinhua".to_vec())), "of a name");
     // A second joiner with the same region name is pending too, and does not share the first one's approvals.
     let rival = tempfile::tempdir().expect("a folder");
     let token_of_rival = founder.invite(None);
     try_join(rival.path(), &token_of_rival, "jinhua", Duration::ZERO).await.expect_err("not yet");
-    let pending = founder.desk.pending();
+    let pending = founder.admission.pending();
     assert_eq!(pending.len(), 2, "both wait");
     assert!(pending.iter().all(|join| join.region.as_str() == "jinhua") && pending[0].request != pending[1].request);
-    assert!(founder.desk.add_approval(&approve(digest.to_vec())));
-    let have = |request| founder.desk.pending().into_iter().find(|join| join.request == request).map(|join| join.have);
+    assert!(founder.admission.add_approval(&approve(digest.to_vec())));
+    let have =
+        |request| founder.admission.pending().into_iter().find(|join| join.request == request).map(|join| join.have);
     assert_eq!(have(digest), Some(2));
     assert_eq!(
-        founder.desk.pending().iter().map(|join| join.have).sum::<u32>(),
+        founder.admission.pending().iter().map(|join| join.have).sum::<u32>(),
         3,
         "the rival has the invitation only"
     );
-    let joined = try_join(folders[1].path(), &token, "jinhua", PATIENCE).await.expect("two approve");
+    let joined = try_join(folders[1].path(), &token, "jinhua", TIMEOUT).await.expect("two approve");
     assert_eq!(joined.member, MemberId(3));
-    let left = founder.desk.pending();
+    let left = founder.admission.pending();
     assert_eq!((left.len(), left[0].have), (1, 1));
     // Even with enough approvals, the second joiner is refused because the name is taken.
     let rival_digest = left[0].request;
-    assert!(founder.desk.add_approval(&approve(rival_digest.to_vec())));
-    let refused = try_join(rival.path(), &token_of_rival, "jinhua", PATIENCE).await.expect_err("taken");
+    assert!(founder.admission.add_approval(&approve(rival_digest.to_vec())));
+    let refused = try_join(rival.path(), &token_of_rival, "jinhua", TIMEOUT).await.expect_err("taken");
     assert!(refused.to_string().contains("taken"), "{refused}");
 }
 
@@ -293,7 +295,7 @@ async fn a_join_fails_without_a_quorum_and_succeeds_on_retry() {
     let stuck = try_join(folder.path(), &token, "dalian", Duration::ZERO).await.expect_err("no quorum");
     assert!(stuck.to_string().contains("no quorum"), "{stuck}");
     *founder.registry.stuck.lock().expect("no panic") = false;
-    try_join(folder.path(), &token, "dalian", PATIENCE).await.expect("admitted");
+    try_join(folder.path(), &token, "dalian", TIMEOUT).await.expect("admitted");
     assert!(founder.mesh.stats().refused == 0);
 }
 

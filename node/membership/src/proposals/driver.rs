@@ -4,7 +4,7 @@ use consensus_core::codec;
 use consensus_core::codec::CodecError;
 use consensus_core::envelope::{Federation, StatementKind};
 use consensus_core::membership::{
-    KeptVote, MotionView, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes,
+    KeptVote, OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes,
 };
 use consensus_core::registry::motion::VOTE_LIFETIME_MS;
 use consensus_core::registry::propose_error::ProposeError;
@@ -97,7 +97,7 @@ pub struct ProposalDriver(Arc<Inner>);
 struct Inner {
     parts: ProposalParts,
     table: Mutex<VoteTable>,
-    in_force: watch::Sender<Arc<BTreeMap<MemberId, Standing>>>,
+    statuses: watch::Sender<Arc<BTreeMap<MemberId, Standing>>>,
     wake: Notify,
     began: Instant,
 }
@@ -106,24 +106,24 @@ impl ProposalDriver {
     /// Creates the driver and restores the persisted votes.
     pub fn open(parts: ProposalParts) -> Result<Self, StoreError> {
         let rows = parts.records.scan(tables::VOTES, &[], None, ROWS_MAX)?;
-        let (in_force, _) = watch::channel(Arc::default());
+        let (statuses, _) = watch::channel(Arc::default());
         let (table, wake, began) = (Mutex::default(), Notify::new(), Instant::now());
-        let desk = Self(Arc::new(Inner { parts, table, in_force, wake, began }));
-        let (registry, now, federation) = (desk.registry().reader(), desk.now(), desk.registry().federation());
+        let driver = Self(Arc::new(Inner { parts, table, statuses, wake, began }));
+        let (registry, now, federation) = (driver.registry().reader(), driver.now(), driver.registry().federation());
         let mut unreadable = RecordBatch::default();
         for (key, row) in rows {
             let kept = kept_of(&row).ok();
             match kept.and_then(|kept| Some((SignedVote::open(kept.envelope, &federation).ok()?, kept.since))) {
-                Some((vote, since)) => desk.table().restore(now, vote, since, &registry),
+                Some((vote, since)) => driver.table().restore(now, vote, since, &registry),
                 None => unreadable.delete(tables::VOTES, &key),
             }
         }
         if !unreadable.is_empty() {
             tracing::warn!(rows = unreadable.len(), "dropping stored votes that are no longer valid");
-            drop(desk.0.parts.records.write(unreadable));
+            drop(driver.0.parts.records.write(unreadable));
         }
-        desk.publish_standings();
-        Ok(desk)
+        driver.publish_statuses();
+        Ok(driver)
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, VoteTable> {
@@ -146,47 +146,53 @@ impl ProposalDriver {
 
     /// Subscribes to the members that are suspended or expelled by votes.
     pub fn standings(&self) -> MemberStatuses {
-        self.0.in_force.subscribe()
+        self.0.statuses.subscribe()
     }
 
     /// Returns the open proposals known to this node.
-    pub fn open_motions(&self) -> Vec<MotionView> {
+    pub fn open_proposals(&self) -> Vec<OpenProposal> {
         self.table().views(&self.registry().reader())
     }
 
-    fn publish_standings(&self) {
-        let standings = self.table().in_force(&self.registry().reader());
-        self.0.in_force.send_if_modified(|known| {
-            let differs = **known != standings;
+    /// The name of [`Self::open_proposals`] in release 0.1.0.
+    #[deprecated(note = "renamed to `open_proposals`")]
+    pub fn open_motions(&self) -> Vec<OpenProposal> {
+        self.open_proposals()
+    }
+
+    fn publish_statuses(&self) {
+        let statuses = self.table().in_force(&self.registry().reader());
+        self.0.statuses.send_if_modified(|known| {
+            let differs = **known != statuses;
             if differs {
-                for (member, standing) in &standings {
-                    if known.get(member) != Some(standing) {
-                        tracing::warn!(%member, standing = standing.name(), "enough members voted; applying the new member status locally");
+                for (member, status) in &statuses {
+                    if known.get(member) != Some(status) {
+                        tracing::warn!(%member, standing = status.name(), "enough members voted; applying the new member status locally");
                     }
                 }
-                *known = Arc::new(standings);
+                *known = Arc::new(statuses);
             }
             differs
         });
     }
 
-    /// Casts this member's vote for `motion`: persists it, gossips it, and proposes the decision to the registry if
+    /// Casts this member's vote for `proposal`: persists it, gossips it, and proposes the decision to the registry if
     /// there are enough votes.
-    pub async fn vote(&self, motion: Proposal, reason: &str) -> Result<ProposalOutcome, ProposalError> {
-        if let Proposal::Standing { member, standing: Standing::Expelled, .. } = motion
+    pub async fn vote(&self, proposal: Proposal, reason: &str) -> Result<ProposalOutcome, ProposalError> {
+        if let Proposal::Standing { member, standing: Standing::Expelled, .. } = proposal
             && self.registry().reader().roster().len() > 1
             && is_needed(member, &self.registry().status().voters)
         {
             return Err(ProposalError::Needed);
         }
-        let id = motion.digest();
-        let from = match motion {
+        let id = proposal.digest();
+        let from = match proposal {
             // A recovery vote's expiry is checked against the recovering node's wall clock.
             Proposal::Recover { .. } => self.now().wall,
             _ => now_for_votes(self.now().wall, &self.registry().reader()),
         };
         let until = Timestamp(from.0.saturating_add(VOTE_LIFETIME_MS));
-        let vote = Vote { motion: motion.clone(), reason: reason.to_owned(), until };
+        let vote = Vote { motion: proposal.clone(), reason: reason.to_owned(), until };
         let envelope = self.0.parts.signer.seal(StatementKind::Vote, vote.to_bytes()).to_bytes();
         let digest = ContentDigest::of(&envelope).0;
         let key = self.0.parts.signer.public_key();
@@ -196,14 +202,14 @@ impl ProposalDriver {
         let written = self.0.parts.records.write(self.drain(&mut Vec::new())).await;
         let failed = |error: String| ProposalError::Disk(error);
         written.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
-        self.publish_standings();
+        self.publish_statuses();
         if let Err(error) = self.mesh().publish(Topic::Votes, envelope.into()) {
             tracing::debug!(%error, "failed to gossip vote; anti-entropy will deliver it");
         }
         self.0.wake.notify_one();
         let reader = self.registry().reader();
         let tally =
-            || self.table().views(&reader).into_iter().find(|view| view.motion == motion).map(|view| view.tally);
+            || self.table().views(&reader).into_iter().find(|view| view.motion == proposal).map(|view| view.tally);
         let tally = tally().ok_or(VoteRefused::Settled)?;
         let votes = self.table().decided(&id, &reader);
         let Some(votes) = votes else { return Ok(ProposalOutcome::Waits(tally)) };
@@ -259,7 +265,7 @@ impl ProposalDriver {
         let taken = self.table().offer(now, vote, now.wall, &registry)?;
         if taken == VoteTaken::New {
             // Publish immediately, so that no further frame is accepted from a member that this vote removes.
-            self.publish_standings();
+            self.publish_statuses();
             self.0.wake.notify_one();
         }
         Ok(taken)
@@ -285,7 +291,7 @@ impl ProposalDriver {
     fn settle(&self) {
         let (now, registry) = (self.now(), self.registry().reader());
         self.table().settle(now, &registry);
-        self.publish_standings();
+        self.publish_statuses();
     }
 
     /// Drains the table's actions. Returns the writes as a batch and appends the decisions to propose to `decisions`.
@@ -296,7 +302,7 @@ impl ProposalDriver {
             match action {
                 VoteAction::Keep { id, kept } => batch.put(tables::VOTES, &id.0, &row_of(&kept)),
                 VoteAction::Drop { id } => batch.delete(tables::VOTES, &id.0),
-                VoteAction::Propose { motion, votes } => decisions.push((motion, votes)),
+                VoteAction::Propose { motion: proposal, votes } => decisions.push((proposal, votes)),
             }
         }
         batch
@@ -317,19 +323,19 @@ impl ProposalDriver {
                 }
             });
         }
-        for (motion, votes) in decisions {
-            let desk = self.clone();
+        for (proposal, votes) in decisions {
+            let driver = self.clone();
             proposals.spawn(async move {
-                match desk.propose(votes).await {
+                match driver.propose(votes).await {
                     Ok(response) => match response.refusal() {
                         None => tracing::info!("the registry applied a voted decision"),
                         Some(refusal) => tracing::info!(%refusal, "the registry refused a voted decision"),
                     },
                     Err(error) => tracing::debug!(%error, "failed to commit a voted decision; will retry"),
                 }
-                let now = desk.now();
-                desk.table().returned(now, &motion);
-                desk.settle();
+                let now = driver.now();
+                driver.table().returned(now, &proposal);
+                driver.settle();
             });
         }
     }
@@ -380,16 +386,16 @@ impl ProposalDriver {
             soon.retain(|_, at| *at > now);
             if next_repair <= now {
                 next_repair = now + REPAIR_EVERY;
-                with.extend(self.somebody());
+                with.extend(self.pick_peer());
             }
             for member in with {
-                let desk = self.clone();
-                repairs.spawn(async move { desk.repair_with(member).await });
+                let driver = self.clone();
+                repairs.spawn(async move { driver.repair_with(member).await });
             }
         }
     }
 
-    fn somebody(&self) -> Option<MemberId> {
+    fn pick_peer(&self) -> Option<MemberId> {
         let connected: Vec<MemberId> =
             self.mesh().peers().into_iter().filter(|peer| peer.connected).map(|peer| peer.member).collect();
         connected.choose(&mut rand::rng()).copied()

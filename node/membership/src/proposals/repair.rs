@@ -40,9 +40,9 @@ impl ProposalDriver {
 
     async fn exchange(&self, member: MemberId) -> Result<u32, RepairError> {
         let ids = self.table().ids().collect();
-        let answer = self.ask(member, VoteRepairRequest::Have { ids }).await?;
-        let VoteRepairResponse::Missing { items, wanted } = answer else { return Err(RepairError::Answer) };
-        let new = self.take_aside(member, items).await?;
+        let response = self.ask(member, VoteRepairRequest::Have { ids }).await?;
+        let VoteRepairResponse::Missing { items, wanted } = response else { return Err(RepairError::Answer) };
+        let new = self.accept_blocking(member, items).await?;
         let items = self.table().items(&wanted);
         if !items.is_empty() {
             self.ask(member, VoteRepairRequest::Give { items }).await?;
@@ -50,24 +50,24 @@ impl ProposalDriver {
         Ok(new)
     }
 
-    async fn ask(&self, member: MemberId, question: VoteRepairRequest) -> Result<VoteRepairResponse, RepairError> {
-        let frame = RegistryTopic::Votes.frame(&question.to_bytes());
-        let answer = self.mesh().request(member, StreamClass::Registry, frame, REQUEST_TIMEOUT).await?;
-        VoteRepairResponse::from_bytes(&answer).map_err(|_| RepairError::Answer)
+    async fn ask(&self, member: MemberId, request: VoteRepairRequest) -> Result<VoteRepairResponse, RepairError> {
+        let frame = RegistryTopic::Votes.frame(&request.to_bytes());
+        let response = self.mesh().request(member, StreamClass::Registry, frame, REQUEST_TIMEOUT).await?;
+        VoteRepairResponse::from_bytes(&response).map_err(|_| RepairError::Answer)
     }
 
     /// Verifies votes on a blocking thread and returns how many were new. Stops at the first vote that is invalid
     /// regardless of local state.
-    async fn take_aside(&self, from: MemberId, items: Vec<Vec<u8>>) -> Result<u32, VoteRefused> {
-        let desk = self.clone();
+    async fn accept_blocking(&self, from: MemberId, items: Vec<Vec<u8>>) -> Result<u32, VoteRefused> {
+        let driver = self.clone();
         let taken = tokio::task::spawn_blocking(move || {
             let mut new = 0;
             for item in items {
-                match desk.take(None, item) {
+                match driver.take(None, item) {
                     Ok(VoteTaken::New) => new += 1,
                     Ok(VoteTaken::Known) => {}
                     Err(refused) => {
-                        desk.count(from, &refused);
+                        driver.count(from, &refused);
                         if refused.is_wrong_by_itself() {
                             return Err(refused);
                         }
@@ -83,16 +83,16 @@ impl ProposalDriver {
 
 /// Serves peers' anti-entropy requests for votes.
 pub struct VoteRepair {
-    desk: ProposalDriver,
+    driver: ProposalDriver,
     budget: DefaultKeyedRateLimiter<MemberId>,
 }
 
 impl VoteRepair {
     /// Creates a handler for the votes of the given driver.
-    pub fn new(desk: ProposalDriver) -> Self {
+    pub fn new(driver: ProposalDriver) -> Self {
         let rate = |n| NonZeroU32::new(n).expect("a positive constant");
         let quota = Quota::per_second(rate(REQUESTS_PER_SECOND)).allow_burst(rate(REQUESTS_BURST));
-        Self { desk, budget: DefaultKeyedRateLimiter::keyed(quota) }
+        Self { driver, budget: DefaultKeyedRateLimiter::keyed(quota) }
     }
 }
 
@@ -102,18 +102,18 @@ impl FrameHandler for VoteRepair {
         if self.budget.check_key(&from).is_err() {
             return Err("too many vote requests: try again later".to_owned());
         }
-        let question = VoteRepairRequest::from_bytes(&frame).map_err(|error| {
-            self.desk.count(from, &VoteRefused::Malformed);
+        let request = VoteRepairRequest::from_bytes(&frame).map_err(|error| {
+            self.driver.count(from, &VoteRefused::Malformed);
             error.to_string()
         })?;
-        let answer = match question {
-            VoteRepairRequest::Have { ids } => self.desk.table().missing(&ids),
+        let response = match request {
+            VoteRepairRequest::Have { ids } => self.driver.table().missing(&ids),
             VoteRepairRequest::Give { items } => {
-                self.desk.take_aside(from, items).await.map_err(|refused| refused.to_string())?;
+                self.driver.accept_blocking(from, items).await.map_err(|refused| refused.to_string())?;
                 VoteRepairResponse::Taken
             }
         };
-        Ok(answer.to_bytes().into())
+        Ok(response.to_bytes().into())
     }
 
     fn on_frame(&self, _: MemberId, _: StreamClass, _: Bytes) {}

@@ -11,7 +11,7 @@ use node_mesh::GossipVerdict;
 use node_registry::testing::SingleNode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-fn desk(node: &SingleNode) -> ProposalDriver {
+fn start_driver(node: &SingleNode) -> ProposalDriver {
     let parts = ProposalParts {
         registry: node.registry.clone(),
         mesh: node.mesh.clone(),
@@ -33,31 +33,31 @@ fn expel(member: u64) -> Proposal {
     Proposal::Standing { member: MemberId(member), changes: 0, standing: Standing::Expelled }
 }
 
-fn body(motion: Proposal) -> Vec<u8> {
+fn body(proposal: Proposal) -> Vec<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
-    Vote { motion, reason: String::new(), until: Timestamp(now + 60_000) }.to_bytes()
+    Vote { motion: proposal, reason: String::new(), until: Timestamp(now + 60_000) }.to_bytes()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sole_members_vote_is_applied_and_a_vote_on_an_unknown_member_is_persisted() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = SingleNode::start(folder.path()).await;
-    let votes = desk(&node);
+    let votes = start_driver(&node);
     // The votes required by the policy are capped at the number of members, here one.
     let set = votes.vote(policy(0, 5), "").await.expect("votes");
     assert_eq!(set, ProposalOutcome::Applied(Response::PolicySet { revision: 1 }));
     assert_eq!(node.registry.reader().policy().admission_approvals, 5);
-    assert!(votes.open_motions().is_empty(), "decided");
+    assert!(votes.open_proposals().is_empty(), "decided");
     let again = votes.vote(policy(0, 3), "").await.expect_err("the policy went on");
     assert!(matches!(again, ProposalError::Refused(_)), "{again}");
     let last = votes.vote(expel(1), "goes").await.expect_err("nobody would be left");
     assert!(matches!(last, ProposalError::Refused(VoteRefused::LastMember)), "{last}");
-    assert!(votes.standings().borrow().is_empty() && votes.open_motions().is_empty(), "it is still in");
+    assert!(votes.standings().borrow().is_empty() && votes.open_proposals().is_empty(), "it is still in");
     let nobody = votes.vote(expel(7), "").await.expect("votes");
     assert!(matches!(nobody, ProposalOutcome::Waits(_)), "{nobody:?}");
-    assert_eq!(votes.open_motions().len(), 1);
+    assert_eq!(votes.open_proposals().len(), 1);
     drop(votes);
-    assert_eq!(desk(&node).open_motions().len(), 1, "the disk gives it back");
+    assert_eq!(start_driver(&node).open_proposals().len(), 1, "the disk gives it back");
     node.registry.shutdown().await;
 }
 
@@ -77,7 +77,7 @@ fn a_voter_is_needed_if_no_majority_remains_without_it() {
 async fn gossiped_votes_are_validated_before_forwarding() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = SingleNode::start(folder.path()).await;
-    let votes = desk(&node);
+    let votes = start_driver(&node);
     let good = node.signer.seal(StatementKind::Vote, body(policy(0, 2))).to_bytes();
     assert_eq!(votes.on_vote(MemberId(1), &good), GossipVerdict::Accept);
     assert_eq!(votes.on_vote(MemberId(1), &good), GossipVerdict::Ignore, "once");
@@ -86,8 +86,8 @@ async fn gossiped_votes_are_validated_before_forwarding() {
     forged[last] ^= 1;
     let other_kind = node.signer.seal(StatementKind::Offer, body(policy(0, 3))).to_bytes();
     let lied = node.signer.seal(StatementKind::Vote, body(policy(0, 4))).to_bytes();
-    let stranger = Identity::generate();
-    let unknown = Envelope::seal(StatementKind::Vote, node.federation, stranger.signing_key(), 1, body(policy(0, 3)));
+    let non_member = Identity::generate();
+    let unknown = Envelope::seal(StatementKind::Vote, node.federation, non_member.signing_key(), 1, body(policy(0, 3)));
     let over = node.signer.seal(
         StatementKind::Vote,
         Vote { motion: policy(0, 3), reason: String::new(), until: Timestamp(5) }.to_bytes(),
@@ -103,6 +103,6 @@ async fn gossiped_votes_are_validated_before_forwarding() {
         assert_eq!(votes.on_vote(MemberId(from), &payload), verdict, "{reason}");
         assert!(node.refused(reason), "{reason} is counted:\n{}", node.metrics.text());
     }
-    assert_eq!(votes.open_motions().len(), 1, "nothing of it waits");
+    assert_eq!(votes.open_proposals().len(), 1, "nothing of it waits");
     node.registry.shutdown().await;
 }

@@ -58,14 +58,14 @@ impl Draft {
         &self.dir
     }
 
-    /// Commits the draft, for [`finish`] to install. `membership` becomes the node's membership, and `seat` is the Raft
+    /// Commits the draft, for [`finish`] to install. `membership` becomes the node's membership, and `raft_id` is the Raft
     /// id that the log belongs to, even if that log is missing.
     ///
     /// # Errors
     /// On [`RecoveryError`], the current registry stays in use.
-    pub fn ready(self, membership: &Membership, seat: u64) -> Result<(), RecoveryError> {
+    pub fn ready(self, membership: &Membership, raft_id: u64) -> Result<(), RecoveryError> {
         membership.store(&self.dir)?;
-        write(&self.dir.join(SEAT), format!("{seat}\n").as_bytes()).map_err(io(&self.dir))?;
+        write(&self.dir.join(SEAT), format!("{raft_id}\n").as_bytes()).map_err(io(&self.dir))?;
         let next = self.data_dir.join(NEXT);
         std::fs::rename(&self.dir, &next).and_then(|()| sync(&self.data_dir)).map_err(io(&next))
     }

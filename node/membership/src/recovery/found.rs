@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 /// A registry recovered from this node's copy.
 #[derive(Debug, Clone)]
-pub struct FoundAnew {
+pub struct RecoveredRegistry {
     /// The federation in its new epoch.
     pub federation: Federation,
     /// The last log index.
@@ -31,16 +31,17 @@ pub struct FoundAnew {
 ///
 /// # Errors
 /// [`RecoveryError`], usually because too few members voted. Nothing is changed in that case.
-pub async fn found_anew(config: &NodeConfig, now: Timestamp) -> Result<FoundAnew, RecoveryError> {
+pub async fn found_new_epoch(config: &NodeConfig, now: Timestamp) -> Result<RecoveredRegistry, RecoveryError> {
     let data_dir = &config.data.dir;
     finish(data_dir)?;
     let mut membership = Membership::load(data_dir)?;
     let identity = Identity::load(&config.keys_dir())?;
-    let motion = Proposal::Recover { epoch: membership.federation.epoch + 1, founder: membership.member };
+    let proposal = Proposal::Recover { epoch: membership.federation.epoch + 1, founder: membership.member };
     let kept = kept_votes(&Records::open(&config.records_dir())?, &membership.federation)?;
     let mut votes: Vec<Vec<u8>> =
-        kept.into_iter().filter(|kept| kept.vote.motion == motion).map(|kept| kept.envelope).collect();
-    let vote = Vote { motion, reason: String::new(), until: Timestamp(now.0.saturating_add(VOTE_LIFETIME_MS)) };
+        kept.into_iter().filter(|kept| kept.vote.motion == proposal).map(|kept| kept.envelope).collect();
+    let vote =
+        Vote { motion: proposal, reason: String::new(), until: Timestamp(now.0.saturating_add(VOTE_LIFETIME_MS)) };
     let (kind, body) = (StatementKind::Vote, vote.to_bytes());
     votes.insert(0, Envelope::seal(kind, membership.federation, identity.signing_key(), now.0, body).to_bytes());
 
@@ -51,5 +52,5 @@ pub async fn found_anew(config: &NodeConfig, now: Timestamp) -> Result<FoundAnew
     membership.roster = recovered.roster.iter().filter_map(RosterSeed::of).collect();
     draft.ready(&membership, recovered.raft_id)?;
     let before = finish(data_dir)?;
-    Ok(FoundAnew { federation: recovered.federation, index: recovered.index, roster: recovered.roster, before })
+    Ok(RecoveredRegistry { federation: recovered.federation, index: recovered.index, roster: recovered.roster, before })
 }

@@ -57,7 +57,7 @@ pub fn restore(config: &NodeConfig, folder: &Path) -> Result<Restored, RecoveryE
     drop((reader, state));
     std::fs::write(draft.dir().join(RESTORED), b"").map_err(io(draft.dir()))?;
     // Record the old Raft id; its missing log makes the node request a new one.
-    let seat = membership.raft_id;
-    draft.ready(&membership, seat)?;
+    let raft_id = membership.raft_id;
+    draft.ready(&membership, raft_id)?;
     Ok(Restored { summary, before: finish(data_dir)? })
 }

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 /// Format version of an announcement.
 const VERSION: u8 = 1;
 /// Maximum announcement size: enough for many members' votes on several epochs.
-const NEWS_BYTES_MAX: usize = 1 << 20;
+const ANNOUNCEMENT_BYTES_MAX: usize = 1 << 20;
 /// Interval for checking which connected members still need the announcement.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Initial delay before resending a failed announcement; doubles up to the maximum.
@@ -37,9 +37,9 @@ const LEADER_CONTACT_MAX: Duration = Duration::from_secs(10);
 const AHEAD_MS_MAX: u64 = 24 * 3_600 * 1_000;
 
 /// Announces this epoch's recovery records to every member that connects, until `stop` is cancelled.
-pub async fn tell(registry: RegistryHandle, mesh: MeshHandle, stop: CancellationToken) {
+pub async fn announce_epoch(registry: RegistryHandle, mesh: MeshHandle, stop: CancellationToken) {
     // Per member: `None` once it has accepted, otherwise the next retry time and the current delay.
-    let mut told: BTreeMap<MemberId, Option<(Instant, Duration)>> = BTreeMap::new();
+    let mut notified: BTreeMap<MemberId, Option<(Instant, Duration)>> = BTreeMap::new();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -49,27 +49,27 @@ pub async fn tell(registry: RegistryHandle, mesh: MeshHandle, stop: Cancellation
         if recoveries.is_empty() {
             continue;
         }
-        let news = RegistryTopic::Epoch.frame(&codec::encode(VERSION, &recoveries).expect("plain fields"));
+        let announcement = RegistryTopic::Epoch.frame(&codec::encode(VERSION, &recoveries).expect("plain fields"));
         let here: Vec<MemberId> =
             mesh.peers().into_iter().filter(|peer| peer.connected).map(|peer| peer.member).collect();
-        told.retain(|member, _| here.contains(member));
+        notified.retain(|member, _| here.contains(member));
         for member in here {
-            let pause = match told.get(&member) {
+            let pause = match notified.get(&member) {
                 None => RETRY_DELAY_MIN,
                 Some(Some((due, pause))) if *due <= Instant::now() => (*pause * 2).min(RETRY_DELAY_MAX),
                 Some(_) => continue,
             };
-            let answer = mesh.request(member, StreamClass::Registry, news.clone(), ANNOUNCE_TIMEOUT).await;
-            if let Err(error) = &answer {
+            let response = mesh.request(member, StreamClass::Registry, announcement.clone(), ANNOUNCE_TIMEOUT).await;
+            if let Err(error) = &response {
                 tracing::debug!(%member, %error, "member did not accept the epoch announcement; will retry");
             }
-            told.insert(member, answer.is_err().then(|| (Instant::now() + pause, pause)));
+            notified.insert(member, response.is_err().then(|| (Instant::now() + pause, pause)));
         }
     }
 }
 
 /// Handles announcements of a newer epoch.
-pub struct EpochNews {
+pub struct EpochAnnouncements {
     registry: RegistryHandle,
     membership: Membership,
     data_dir: PathBuf,
@@ -78,14 +78,14 @@ pub struct EpochNews {
     following: Mutex<()>,
 }
 
-impl EpochNews {
+impl EpochAnnouncements {
     /// Creates the handler for the node in `data_dir`. It cancels `again` when the node must restart.
     pub fn new(registry: RegistryHandle, membership: Membership, data_dir: PathBuf, again: CancellationToken) -> Self {
         Self { registry, membership, data_dir, again, following: Mutex::default() }
     }
 
     /// Whether the local registry is healthy, in which case no recovery can have been necessary.
-    fn lives(&self) -> bool {
+    fn is_registry_healthy(&self) -> bool {
         self.registry.freshness().age_ms.is_some_and(|age| u128::from(age) < LEADER_CONTACT_MAX.as_millis())
     }
 
@@ -111,7 +111,7 @@ impl EpochNews {
         if last.at.0 > clock.saturating_add(AHEAD_MS_MAX) {
             return Err("the recovery is dated more than a day ahead of this node's clock".to_owned());
         }
-        if self.lives() {
+        if self.is_registry_healthy() {
             tracing::error!(
                 %from, founder = %first.founder, epoch = first.epoch,
                 "the registry was recovered elsewhere but is still healthy here; not following, see docs/recovery.md"
@@ -125,8 +125,8 @@ impl EpochNews {
         membership.roster = reader.roster().iter().filter_map(RosterSeed::of).collect();
         let data_dir = self.data_dir.clone();
         let made = tokio::task::spawn_blocking(move || {
-            let seat = membership.raft_id;
-            Draft::begin(&data_dir)?.ready(&membership, seat)
+            let raft_id = membership.raft_id;
+            Draft::begin(&data_dir)?.ready(&membership, raft_id)
         });
         made.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         tracing::warn!(%from, founder = %last.founder, epoch = last.epoch, "the registry was recovered; restarting in the new epoch");
@@ -136,9 +136,9 @@ impl EpochNews {
 }
 
 #[async_trait]
-impl FrameHandler for EpochNews {
+impl FrameHandler for EpochAnnouncements {
     async fn on_request(&self, from: MemberId, _: StreamClass, frame: Bytes) -> Result<Bytes, String> {
-        let recoveries = codec::decode(VERSION, &frame, NEWS_BYTES_MAX).map_err(|error| error.to_string())?;
+        let recoveries = codec::decode(VERSION, &frame, ANNOUNCEMENT_BYTES_MAX).map_err(|error| error.to_string())?;
         self.follow(from, recoveries).await.map(|()| Bytes::new())
     }
 
