@@ -45,12 +45,12 @@ impl Batches {
 
     /// Commits a change, batched with concurrent ones.
     pub async fn submit(&self, change: IdentifierChange) -> Result<Outcome, RegistryError> {
-        let (answer, answered) = oneshot::channel();
-        self.0.try_send((change, answer)).map_err(|error| match error {
+        let (reply, reply_rx) = oneshot::channel();
+        self.0.try_send((change, reply)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RegistryError::Busy,
             mpsc::error::TrySendError::Closed(_) => RegistryError::NoQuorum,
         })?;
-        answered.await.unwrap_or(Err(RegistryError::NoQuorum))
+        reply_rx.await.unwrap_or(Err(RegistryError::NoQuorum))
     }
 }
 
@@ -61,29 +61,29 @@ impl Queue {
         F: Future<Output = Result<Outcome, RegistryError>> + Send + 'static,
     {
         let mut waiting: Vec<(IdentifierChange, ReplySender)> = Vec::new();
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         let (mut last, mut gather) = (Instant::now(), Gather::new(LINGER_MAX));
         loop {
-            let room = WAITING_MAX.saturating_sub(waiting.len());
-            let next = match under_way.len() {
+            let remaining = WAITING_MAX.saturating_sub(waiting.len());
+            let next = match in_flight.len() {
                 many if many >= IN_FLIGHT_MAX => None,
                 few if few < EAGER_BATCHES => Some(gather.until(Instant::now(), waiting.len()).unwrap_or(last)),
                 _ => Some(last + SLOW_BATCH),
             };
             tokio::select! {
                 biased;
-                came = self.0.recv_many(&mut waiting, room), if room > 0 => if came == 0 { break },
-                Some(back) = under_way.join_next() => if let Ok((count, sent)) = back {
+                came = self.0.recv_many(&mut waiting, remaining), if remaining > 0 => if came == 0 { break },
+                Some(back) = in_flight.join_next() => if let Ok((count, sent)) = back {
                     let now = Instant::now();
                     gather.back(now, count, waiting.len(), now - sent);
                 },
                 () = tokio::time::sleep_until(next.unwrap_or(last)), if !waiting.is_empty() && next.is_some() => {}
             }
-            while !waiting.is_empty() && under_way.len() < IN_FLIGHT_MAX {
+            while !waiting.is_empty() && in_flight.len() < IN_FLIGHT_MAX {
                 let items: usize = waiting.iter().map(|(change, _)| change.items()).sum();
                 let now = Instant::now();
                 let may = items >= FULL_BATCH_ITEMS
-                    || if under_way.len() < EAGER_BATCHES {
+                    || if in_flight.len() < EAGER_BATCHES {
                         gather.until(now, waiting.len()).is_none()
                     } else {
                         now - last >= SLOW_BATCH
@@ -91,17 +91,17 @@ impl Queue {
                 if !may {
                     break;
                 }
-                let (changes, answers): (Vec<_>, Vec<_>) = waiting.drain(..fitting(&waiting)).unzip();
+                let (changes, replies): (Vec<_>, Vec<_>) = waiting.drain(..fitting(&waiting)).unzip();
                 last = now;
                 let committed = commit(together(changes));
-                under_way.spawn(async move {
-                    let count = answers.len();
-                    hand_out(committed.await, answers);
+                in_flight.spawn(async move {
+                    let count = replies.len();
+                    send_outcomes(committed.await, replies);
                     (count, now)
                 });
             }
         }
-        while under_way.join_next().await.is_some() {}
+        while in_flight.join_next().await.is_some() {}
     }
 }
 
@@ -130,16 +130,16 @@ fn together(mut changes: Vec<IdentifierChange>) -> Command {
     }
 }
 
-fn hand_out(outcome: Result<Outcome, RegistryError>, answers: Vec<ReplySender>) {
+fn send_outcomes(outcome: Result<Outcome, RegistryError>, replies: Vec<ReplySender>) {
     match outcome {
         Ok(Outcome::Committed { index, response: Response::Batch(outcomes) }) => {
-            for (answer, outcome) in answers.into_iter().zip(outcomes) {
-                let _ = answer.send(Ok(Outcome::Committed { index, response: outcome.into() }));
+            for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                let _ = reply.send(Ok(Outcome::Committed { index, response: outcome.into() }));
             }
         }
         same => {
-            for answer in answers {
-                let _ = answer.send(same.clone());
+            for reply in replies {
+                let _ = reply.send(same.clone());
             }
         }
     }
@@ -208,7 +208,7 @@ mod tests {
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(*sizes.lock().unwrap(), [1; EAGER_BATCHES], "few wait for those that are under way");
+        assert_eq!(*sizes.lock().unwrap(), [1; EAGER_BATCHES], "a small batch waits for the batches in flight");
         gate.add_permits(EAGER_BATCHES + 1);
         while let Some(done) = callers.join_next().await {
             let (number, outcome) = done.expect("it ran");

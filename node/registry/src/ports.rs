@@ -120,9 +120,9 @@ impl IdentifierPort for IdentifierService {
     }
 
     async fn register_many(&self, texts: &[String]) -> Result<Vec<Result<Written, ApiError>>, ApiError> {
-        let answers = IdentifierService::register_many(self, texts).await?;
+        let responses = IdentifierService::register_many(self, texts).await?;
         let one = |written: WrittenIdentifier| Written { view: written.view, committed: written.committed };
-        Ok(answers.into_iter().map(|answer| answer.map(one).map_err(ApiError::from)).collect())
+        Ok(responses.into_iter().map(|response| response.map(one).map_err(ApiError::from)).collect())
     }
 
     async fn revise(&self, key: StableKey, text: &str, expected_revision: u64) -> Result<Written, ApiError> {

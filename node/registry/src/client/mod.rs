@@ -73,23 +73,23 @@ impl LiveRegistry {
         let (batches, queue) = Batches::new();
         let refused = RefusedClaims::new(records.clone());
         let inner = Inner { me, handle, signer, records, commit_wait, pending, kept, in_hand, refused, fresh, batches };
-        let door = Self(Arc::new(inner));
+        let registry = Self(Arc::new(inner));
         // A weak reference lets the task end when the last client is dropped.
-        let weak = Arc::downgrade(&door.0);
+        let weak = Arc::downgrade(&registry.0);
         tokio::spawn(queue.run(move |command| {
-            let door = weak.upgrade().map(Self);
+            let registry = weak.upgrade().map(Self);
             async move {
-                match door {
-                    Some(door) => door.commit(command).await,
+                match registry {
+                    Some(registry) => registry.commit(command).await,
                     None => Err(RegistryError::NoQuorum),
                 }
             }
         }));
-        for (key, envelope) in door.waiting() {
-            door.0.pending.show(&envelope);
-            door.kept().insert(key);
+        for (key, envelope) in registry.waiting() {
+            registry.0.pending.show(&envelope);
+            registry.kept().insert(key);
         }
-        door
+        registry
     }
 
     /// The underlying Raft handle.
@@ -109,11 +109,11 @@ impl LiveRegistry {
             )));
         }
         let _in_hand = InFlightGuard::new(self, envelope.sequence);
-        self.bring(&envelope, &bytes).await
+        self.propose_or_persist(&envelope, &bytes).await
     }
 
     /// Proposes a signed command. If that takes longer than `PENDING_AFTER`, persists it and announces it as pending.
-    async fn bring(&self, sealed: &Envelope, bytes: &[u8]) -> Result<Outcome, RegistryError> {
+    async fn propose_or_persist(&self, sealed: &Envelope, bytes: &[u8]) -> Result<Outcome, RegistryError> {
         let sequence = sealed.sequence;
         let mut proposal = std::pin::pin!(self.0.handle.propose_own(sealed, self.0.commit_wait));
         let mut kept = false;
@@ -191,8 +191,9 @@ impl Registry for LiveRegistry {
         // A member that lost its log cannot use the place of its old Raft id.
         let is_current =
             |(id, member): &&(u64, MemberId)| reader.member(*member).is_none_or(|record| record.raft_id <= *id);
-        let seats =
-            |seats: &[(u64, MemberId)]| seats.iter().filter(is_current).map(|(_, member)| member.to_string()).collect();
+        let names = |replicas: &[(u64, MemberId)]| {
+            replicas.iter().filter(is_current).map(|(_, member)| member.to_string()).collect()
+        };
         let registered = reader.statistics(StatisticsDimension::All).first().map_or(0, |all| all.totals.identifiers);
         let hex = |bytes: &[u8]| data_encoding::HEXLOWER.encode(bytes);
         RegistryStatusView {
@@ -212,8 +213,8 @@ impl Registry for LiveRegistry {
             snapshot_index: (status.snapshot_index > 0).then_some(status.snapshot_index),
             as_of: status.freshness.as_of.map(rfc3339),
             age_ms: status.freshness.age_ms,
-            voters: seats(&status.voters),
-            learners: seats(&status.learners),
+            voters: names(&status.voters),
+            learners: names(&status.learners),
             identifiers: registered,
             pending: self.kept().len() as u64,
             state_hash: summary.map(|summary| hex(&summary.hash)),

@@ -36,12 +36,12 @@ impl LiveRegistry {
             return;
         }
         // A suspension is temporary, but a command refused during it would be refused permanently.
-        if self.standing() == Some(Standing::Suspended) {
+        if self.own_status() == Some(Standing::Suspended) {
             return;
         }
-        for (key, envelope) in self.waiting_aside().await {
+        for (key, envelope) in self.load_waiting().await {
             let sequence = key.as_slice().try_into().map(u64::from_be_bytes);
-            if sequence.is_ok_and(|sequence| self.in_hand().contains(&sequence)) {
+            if sequence.is_ok_and(|sequence| self.in_flight().contains(&sequence)) {
                 continue;
             }
             if self.is_of_an_older_epoch(&envelope) {
@@ -59,7 +59,7 @@ impl LiveRegistry {
                         Some(Refusal::UnknownSigner) => self.is_of_a_replaced_key(&envelope),
                         Some(Refusal::SequenceTooOld { .. }) => true,
                         // This node did not yet know that it was suspended.
-                        Some(Refusal::SignerNotActive { .. }) => self.standing() != Some(Standing::Expelled),
+                        Some(Refusal::SignerNotActive { .. }) => self.own_status() != Some(Standing::Expelled),
                         _ => false,
                     };
                     if again {
@@ -70,7 +70,7 @@ impl LiveRegistry {
                         None => tracing::info!(index = committed.index, "pending command committed"),
                         Some(refusal) => {
                             tracing::warn!(%refusal, "pending command refused");
-                            self.tell_refused(&envelope, &committed.response).await;
+                            self.record_refusals(&envelope, &committed.response).await;
                         }
                     }
                     self.forget(&key);
@@ -90,7 +90,7 @@ impl LiveRegistry {
     }
 
     /// This member's status according to the local replica.
-    fn standing(&self) -> Option<Standing> {
+    fn own_status(&self) -> Option<Standing> {
         self.0.handle.reader().member(self.0.me).map(|record| record.standing)
     }
 
@@ -138,7 +138,7 @@ impl LiveRegistry {
         }
     }
 
-    fn in_hand(&self) -> std::sync::MutexGuard<'_, BTreeSet<u64>> {
+    fn in_flight(&self) -> std::sync::MutexGuard<'_, BTreeSet<u64>> {
         self.0.in_hand.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -147,12 +147,12 @@ impl LiveRegistry {
     }
 
     /// Records refusals of an acknowledged command, so that the submitter can look them up.
-    async fn tell_refused(&self, envelope: &[u8], response: &Response) {
+    async fn record_refusals(&self, envelope: &[u8], response: &Response) {
         let Ok(statement) = Statement::open(envelope.to_vec(), &self.0.handle.federation()) else { return };
         let refused = refused_claims(&statement, response);
         if !refused.is_empty() {
-            let book = self.0.refused.clone();
-            let kept = tokio::task::spawn_blocking(move || book.remember(wall(), &refused)).await;
+            let refusals = self.0.refused.clone();
+            let kept = tokio::task::spawn_blocking(move || refusals.remember(wall(), &refused)).await;
             if let Err(error) = kept {
                 tracing::error!(%error, "failed to store a refusal; it appears only in this log");
             }
@@ -160,9 +160,9 @@ impl LiveRegistry {
     }
 
     /// Runs [`Self::waiting`] on a blocking thread.
-    async fn waiting_aside(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let door = self.clone();
-        tokio::task::spawn_blocking(move || door.waiting()).await.unwrap_or_default()
+    async fn load_waiting(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let registry = self.clone();
+        tokio::task::spawn_blocking(move || registry.waiting()).await.unwrap_or_default()
     }
 
     pub(super) fn waiting(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -211,20 +211,20 @@ impl LiveRegistry {
 
 /// A guard that excludes a command from resending while its caller waits. It is also dropped if the caller gives up.
 pub(super) struct InFlightGuard<'a> {
-    door: &'a LiveRegistry,
+    registry: &'a LiveRegistry,
     sequence: u64,
 }
 
 impl<'a> InFlightGuard<'a> {
-    pub(super) fn new(door: &'a LiveRegistry, sequence: u64) -> Self {
-        door.in_hand().insert(sequence);
-        Self { door, sequence }
+    pub(super) fn new(registry: &'a LiveRegistry, sequence: u64) -> Self {
+        registry.in_flight().insert(sequence);
+        Self { registry, sequence }
     }
 }
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        self.door.in_hand().remove(&self.sequence);
+        self.registry.in_flight().remove(&self.sequence);
     }
 }
 
@@ -245,11 +245,11 @@ mod tests {
     async fn the_pending_count_survives_a_restart() {
         let folder = tempfile::tempdir().expect("a folder");
         let node = SingleNode::start(folder.path()).await;
-        let door = || {
+        let registry = || {
             let (registry, signer, records) = (node.registry.clone(), node.signer.clone(), node.records.clone());
-            LiveRegistry::new(MemberId(1), registry, signer, records, node.desk(1), Duration::from_secs(1))
+            LiveRegistry::new(MemberId(1), registry, signer, records, node.pending_driver(1), Duration::from_secs(1))
         };
-        let first = door();
+        let first = registry();
         for sequence in [7, 8, 8, 9] {
             first.keep(sequence, b"a command").await.expect("written");
         }
@@ -258,7 +258,7 @@ mod tests {
         first.forget(&7_u64.to_be_bytes());
         assert_eq!(first.status().pending, 2);
         drop(first);
-        assert_eq!(door().status().pending, 2);
+        assert_eq!(registry().status().pending, 2);
         node.registry.shutdown().await;
     }
 
@@ -294,15 +294,16 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let node = SingleNode::start(folder.path()).await;
         let (registry, signer, records) = (node.registry.clone(), node.signer.clone(), node.records.clone());
-        let door = LiveRegistry::new(MemberId(1), registry, signer, records, node.desk(1), Duration::from_secs(5));
+        let registry =
+            LiveRegistry::new(MemberId(1), registry, signer, records, node.pending_driver(1), Duration::from_secs(5));
         let propose = async |envelope: Envelope| {
             let committed = node.registry.propose(envelope.to_bytes(), Duration::from_secs(20)).await.expect("quorum");
             assert_eq!(committed.response.refusal(), None);
         };
         let mine = |command: &Command| node.signer.seal_command(command.to_bytes()).expect("signed");
-        let vote = |changes: u64, standing: Standing| {
-            let motion = Proposal::Standing { member: MemberId(1), changes, standing };
-            Vote { motion, reason: String::new(), until: Timestamp(u64::MAX) }.to_bytes()
+        let vote = |changes: u64, status: Standing| {
+            let proposal = Proposal::Standing { member: MemberId(1), changes, standing: status };
+            Vote { motion: proposal, reason: String::new(), until: Timestamp(u64::MAX) }.to_bytes()
         };
         let other = Identity::generate();
         propose(mine(&Command::Admit(Box::new(admission(&other, node.federation))))).await;
@@ -311,16 +312,16 @@ mod tests {
 
         let waiting = node.registration(1, "C91110108MA00CP019A");
         let sequence = Envelope::from_bytes(&waiting).expect("an envelope").sequence;
-        door.keep(sequence, &waiting).await.expect("written");
-        let pending_and_registered = || (door.status().pending, door.status().identifiers);
-        door.resend_once().await;
+        registry.keep(sequence, &waiting).await.expect("written");
+        let pending_and_registered = || (registry.status().pending, registry.status().identifiers);
+        registry.resend_once().await;
         assert_eq!(pending_and_registered(), (1, 0), "it was acknowledged, and a suspension passes");
 
         let by_other = |kind, number, body| Envelope::seal(kind, node.federation, other.signing_key(), number, body);
         let returns = by_other(StatementKind::Vote, 1, vote(1, Standing::Active));
         let decision = Command::Decide { votes: vec![returns.to_bytes()] };
         propose(by_other(StatementKind::RegistryCommand, 2, decision.to_bytes())).await;
-        door.resend_once().await;
+        registry.resend_once().await;
         assert_eq!(pending_and_registered(), (0, 1));
         node.registry.shutdown().await;
     }

@@ -38,11 +38,11 @@ pub fn over_filter(
 ) -> Result<Vec<StatisticsRow>, IdentifierError> {
     let mut sums = Sums { names, rows: BTreeMap::new(), pools: BTreeSet::new() };
     let mut query = SearchQuery { filter, limit: 1000, ..SearchQuery::default() };
-    let mut looked_at = 0;
+    let mut scanned = 0;
     loop {
         let page = reader.search(&query, dictionary);
-        looked_at += page.scanned;
-        if looked_at > SUMMED_MAX {
+        scanned += page.scanned;
+        if scanned > SUMMED_MAX {
             return Err(IdentifierError::TooMany { max: SUMMED_MAX });
         }
         page.items.iter().filter_map(|record| Cpi::parse(&record.text).ok()).for_each(|cpi| sums.add(&cpi));
@@ -108,7 +108,8 @@ mod tests {
         let mut sums = Sums { names: &names, rows: BTreeMap::new(), pools: BTreeSet::new() };
         for serial in ["S000000000001", "S000000000002"] {
             let pool = "cpi:1:PTESTR000-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-128";
-            let cpi = Cpi::seal(&format!("{pool}/N0A0/GPU/NVH800S80/{serial}")).expect("it follows the grammar");
+            let cpi =
+                Cpi::seal(&format!("{pool}/N0A0/GPU/NVH800S80/{serial}")).expect("the text is a valid identifier");
             sums.add(&cpi);
         }
         let rows: Vec<StatisticsRow> = sums.rows.into_values().collect();

@@ -49,7 +49,7 @@ impl IdentifierService {
                 Err(Refusal::OtherIdentity { expected, found: cpi.stable_key() }.into())
             }
             // Without a key, undecodable text fails with the position of the error.
-            _ => self.register_many(&[text.to_owned()]).await?.pop().expect("one answer for one text"),
+            _ => self.register_many(&[text.to_owned()]).await?.pop().expect("one result for each identifier"),
         }
     }
 
@@ -77,7 +77,7 @@ impl IdentifierService {
         let written =
             |cpi: &Cpi, revision: u64| Ok(RegistrationAck { key: cpi.stable_key(), revision, committed: true });
         let texts = [text.to_owned()];
-        self.register_each(&texts, pending, written).await?.pop().expect("one answer for one text")
+        self.register_each(&texts, pending, written).await?.pop().expect("one result for each identifier")
     }
 
     /// Registers `texts` in one command and maps each success with `pending` or `written`.

@@ -79,9 +79,9 @@ impl PendingDriver {
         let quota = Quota::per_second(rate(PUBLISH_PER_SECOND)).allow_burst(rate(PUBLISH_BURST));
         let table = Mutex::new(PendingTable::new(parts.me, limits, rand::random()));
         let budget = DefaultDirectRateLimiter::direct(quota);
-        let desk = Self(Arc::new(Inner { parts, table, wake: Notify::new(), budget, began: Instant::now() }));
-        let (registry, now) = (desk.registry().reader(), desk.now());
-        let federation = desk.registry().federation();
+        let driver = Self(Arc::new(Inner { parts, table, wake: Notify::new(), budget, began: Instant::now() }));
+        let (registry, now) = (driver.registry().reader(), driver.now());
+        let federation = driver.registry().federation();
         let mut unreadable = RecordBatch::default();
         for (key, row) in rows {
             let statement = kept_of(&row).ok().and_then(|kept| {
@@ -89,15 +89,15 @@ impl PendingDriver {
                 Some((statement, kept.since))
             });
             match statement {
-                Some((statement, since)) => desk.table().restore(now, statement, since, &registry),
+                Some((statement, since)) => driver.table().restore(now, statement, since, &registry),
                 None => unreadable.delete(tables::PENDING_STATEMENTS, &key),
             }
         }
         if !unreadable.is_empty() {
             tracing::warn!(rows = unreadable.len(), "dropping stored pending statements that are no longer valid");
-            drop(desk.0.parts.records.write(unreadable));
+            drop(driver.0.parts.records.write(unreadable));
         }
-        Ok(desk)
+        Ok(driver)
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, PendingTable> {
@@ -175,13 +175,13 @@ impl PendingDriver {
         let federation = self.registry().federation();
         // Skip signature verification for a known statement.
         let id = StatementId::of(&cpi::ids::ContentDigest::of(&envelope).0);
-        if !self.table().is_news(&id) {
+        if !self.table().is_unseen(&id) {
             return Ok(Taken::Known);
         }
-        let said = Envelope::from_bytes(&envelope).map(|envelope| envelope.federation);
-        let statement = Statement::open(envelope, &federation).map_err(|error| match said {
+        let claimed = Envelope::from_bytes(&envelope).map(|envelope| envelope.federation);
+        let statement = Statement::open(envelope, &federation).map_err(|error| match claimed {
             // This node may not have learned of a new epoch yet.
-            Ok(said) if said.id == federation.id && said.epoch != federation.epoch => ClaimRefused::Epoch,
+            Ok(claimed) if claimed.id == federation.id && claimed.epoch != federation.epoch => ClaimRefused::Epoch,
             _ => ClaimRefused::from(&error),
         })?;
         let registry = self.registry().reader();
@@ -245,7 +245,7 @@ impl PendingDriver {
         loop {
             self.turn(&mut proposals);
             let waits = !self.table().is_empty();
-            let nap = if waits { self.nap() } else { REPAIR_EVERY };
+            let nap = if waits { self.sleep_duration() } else { REPAIR_EVERY };
             let first_repair = soon.values().min().copied().map_or(next_repair, |at| at.min(next_repair));
             let mut until = (Instant::now() + nap).min(first_repair);
             until = settle_at.map_or(until, |at| at.min(until));
@@ -283,12 +283,12 @@ impl PendingDriver {
             soon.retain(|_, at| *at > now);
             if next_repair <= now {
                 next_repair = now + repair_pause();
-                with.extend(self.somebody());
+                with.extend(self.pick_peer());
             }
             for member in with {
                 if repairs.len() < REPAIRS_MAX {
-                    let desk = self.clone();
-                    repairs.spawn(async move { desk.repair_with(member).await });
+                    let driver = self.clone();
+                    repairs.spawn(async move { driver.repair_with(member).await });
                 } else {
                     soon.insert(member, now + REPAIR_AFTER_CONNECT);
                 }
@@ -296,13 +296,13 @@ impl PendingDriver {
         }
     }
 
-    fn somebody(&self) -> Option<MemberId> {
+    fn pick_peer(&self) -> Option<MemberId> {
         let connected: Vec<MemberId> =
             self.mesh().peers().into_iter().filter(|peer| peer.connected).map(|peer| peer.member).collect();
         connected.choose(&mut rand::rng()).copied()
     }
 
-    fn nap(&self) -> Duration {
+    fn sleep_duration(&self) -> Duration {
         let now = self.now();
         let due = self.table().poll_timeout(now);
         due.map_or(SLEEP_MAX, |due| Duration::from_millis(due.since_ms(now.mono)))
@@ -329,8 +329,8 @@ impl PendingDriver {
                 PendingAction::Keep { id, kept } => batch.put(tables::PENDING_STATEMENTS, &id.0, &row_of(&kept)),
                 PendingAction::Drop { id } => batch.delete(tables::PENDING_STATEMENTS, &id.0),
                 PendingAction::Propose { id, envelope } => {
-                    let desk = self.clone();
-                    proposals.spawn(async move { desk.propose(id, envelope).await });
+                    let driver = self.clone();
+                    proposals.spawn(async move { driver.propose(id, envelope).await });
                 }
             }
         }

@@ -53,7 +53,7 @@ impl PendingDriver {
             let RepairResponse::Missing { items, wanted } = self.ask(member, RepairRequest::Have { ids }).await? else {
                 return Err(RepairError::Answer);
             };
-            let mut new = self.take_aside(member, items).await?;
+            let mut new = self.accept_blocking(member, items).await?;
             let give = self.table().items(self.now(), &wanted);
             if !give.is_empty() {
                 let RepairResponse::Taken { new: there } =
@@ -71,16 +71,16 @@ impl PendingDriver {
         Ok(all)
     }
 
-    async fn ask(&self, member: MemberId, question: RepairRequest) -> Result<RepairResponse, RepairError> {
-        let frame = RegistryTopic::Repair.frame(&question.to_bytes());
-        let answer = self.mesh().request(member, StreamClass::Registry, frame, REQUEST_TIMEOUT).await?;
-        RepairResponse::from_bytes(&answer).map_err(|_| RepairError::Answer)
+    async fn ask(&self, member: MemberId, request: RepairRequest) -> Result<RepairResponse, RepairError> {
+        let frame = RegistryTopic::Repair.frame(&request.to_bytes());
+        let response = self.mesh().request(member, StreamClass::Registry, frame, REQUEST_TIMEOUT).await?;
+        RepairResponse::from_bytes(&response).map_err(|_| RepairError::Answer)
     }
 
     /// Verifies and adds `items` on a blocking thread.
-    async fn take_aside(&self, from: MemberId, items: Vec<RepairItem>) -> Result<u32, ClaimRefused> {
-        let desk = self.clone();
-        let taken = tokio::task::spawn_blocking(move || desk.take_all(from, items)).await;
+    async fn accept_blocking(&self, from: MemberId, items: Vec<RepairItem>) -> Result<u32, ClaimRefused> {
+        let driver = self.clone();
+        let taken = tokio::task::spawn_blocking(move || driver.take_all(from, items)).await;
         // The task is cancelled only at shutdown.
         taken.unwrap_or(Ok(0))
     }
@@ -88,16 +88,16 @@ impl PendingDriver {
 
 /// Handles repair requests from peers.
 pub struct PendingRepair {
-    desk: PendingDriver,
+    driver: PendingDriver,
     budget: DefaultKeyedRateLimiter<MemberId>,
 }
 
 impl PendingRepair {
     /// Creates a rate-limited handler for the given driver.
-    pub fn new(desk: PendingDriver) -> Self {
+    pub fn new(driver: PendingDriver) -> Self {
         let rate = |n| NonZeroU32::new(n).expect("a positive constant");
         let quota = Quota::per_second(rate(REQUESTS_PER_SECOND)).allow_burst(rate(REQUESTS_BURST));
-        Self { desk, budget: DefaultKeyedRateLimiter::keyed(quota) }
+        Self { driver, budget: DefaultKeyedRateLimiter::keyed(quota) }
     }
 }
 
@@ -107,24 +107,24 @@ impl FrameHandler for PendingRepair {
         if self.budget.check_key(&from).is_err() {
             return Err("too many repair requests: ask later".to_owned());
         }
-        let question = RepairRequest::from_bytes(&frame).map_err(|error| {
-            self.desk.count(from, &ClaimRefused::Malformed);
+        let request = RepairRequest::from_bytes(&frame).map_err(|error| {
+            self.driver.count(from, &ClaimRefused::Malformed);
             error.to_string()
         })?;
-        let answer = match question {
-            RepairRequest::Compare { sum } if sum == self.desk.table().sum() => RepairResponse::Same,
+        let response = match request {
+            RepairRequest::Compare { sum } if sum == self.driver.table().sum() => RepairResponse::Same,
             RepairRequest::Compare { .. } => RepairResponse::Differ,
-            RepairRequest::Have { ids } if ids.len() <= IDS_MAX => self.desk.table().missing(self.desk.now(), &ids),
+            RepairRequest::Have { ids } if ids.len() <= IDS_MAX => self.driver.table().missing(self.driver.now(), &ids),
             RepairRequest::Have { .. } => return Err(format!("expected at most {IDS_MAX} ids")),
             RepairRequest::Give { items } if items.len() > PendingLimits::default().statements_max => {
                 return Err("more statements than the pending table can hold".to_owned());
             }
             RepairRequest::Give { items } => {
-                let new = self.desk.take_aside(from, items).await.map_err(|refused| refused.to_string())?;
+                let new = self.driver.accept_blocking(from, items).await.map_err(|refused| refused.to_string())?;
                 RepairResponse::Taken { new }
             }
         };
-        Ok(answer.to_bytes().into())
+        Ok(response.to_bytes().into())
     }
 
     fn on_frame(&self, _: MemberId, _: StreamClass, _: Bytes) {}

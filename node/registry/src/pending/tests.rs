@@ -12,7 +12,7 @@ use node_mesh::{FrameHandler as _, GossipVerdict, StreamClass};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn identifier(serial: u64, enterprise: &str) -> String {
     let text = format!(
@@ -22,7 +22,7 @@ fn identifier(serial: u64, enterprise: &str) -> String {
 }
 
 impl SingleNode {
-    pub(crate) fn desk(&self, me: u64) -> PendingDriver {
+    pub(crate) fn pending_driver(&self, me: u64) -> PendingDriver {
         let parts = PendingParts {
             me: MemberId(me),
             registry: self.registry.clone(),
@@ -48,22 +48,22 @@ async fn gossip_is_rejected_ignored_or_passed_on_and_refusals_are_counted() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = SingleNode::start(folder.path()).await;
     // The driver of another member of the same federation.
-    let desk = node.desk(2);
+    let driver = node.pending_driver(2);
     let author = MemberId(1);
     let good = node.registration(1, ENTERPRISE);
-    assert_eq!(desk.on_registration(author, &good), GossipVerdict::Accept);
-    assert_eq!(desk.on_registration(author, &good), GossipVerdict::Ignore, "once");
-    assert_eq!(desk.all().len(), 1);
+    assert_eq!(driver.on_registration(author, &good), GossipVerdict::Accept);
+    assert_eq!(driver.on_registration(author, &good), GossipVerdict::Ignore, "once");
+    assert_eq!(driver.all().len(), 1);
 
     let mut forged = node.registration(2, ENTERPRISE);
     let last = forged.len() - 1;
     forged[last] ^= 1;
-    let stranger = Identity::generate();
+    let non_member = Identity::generate();
     let elsewhere = Federation { id: [9; 32], epoch: 0 };
     let later = Federation { epoch: 1, ..node.federation };
     let body =
         Command::Register { items: vec![Registration { text: identifier(3, ENTERPRISE) }], release: 1 }.to_bytes();
-    let by = |federation, kind| Envelope::seal(kind, federation, stranger.signing_key(), 1, body.clone()).to_bytes();
+    let by = |federation, kind| Envelope::seal(kind, federation, non_member.signing_key(), 1, body.clone()).to_bytes();
     let policy = Command::RaiseRingVersion { version: 1 };
     let command = StatementKind::RegistryCommand;
     for (payload, from, verdict, reason) in [
@@ -79,14 +79,14 @@ async fn gossip_is_rejected_ignored_or_passed_on_and_refusals_are_counted() {
         (node.registration(4, ENTERPRISE), 7, GossipVerdict::Reject, "author"),
         (node.registration(5, "PTESTR001"), 1, GossipVerdict::Ignore, "foreign_enterprise"),
     ] {
-        assert_eq!(desk.on_registration(MemberId(from), &payload), verdict, "{reason}");
+        assert_eq!(driver.on_registration(MemberId(from), &payload), verdict, "{reason}");
         assert!(node.refused(reason), "{reason} is counted:\n{}", node.metrics.text());
     }
-    assert_eq!(desk.all().len(), 1, "nothing of it is pending");
+    assert_eq!(driver.all().len(), 1, "nothing of it is pending");
     // A committed statement is ignored if it arrives again.
     let committed = node.registration(6, ENTERPRISE);
-    node.registry.propose(committed.clone(), PATIENCE).await.expect("a quorum of one");
-    assert_eq!(desk.on_registration(author, &committed), GossipVerdict::Ignore);
+    node.registry.propose(committed.clone(), TIMEOUT).await.expect("a quorum of one");
+    assert_eq!(driver.on_registration(author, &committed), GossipVerdict::Ignore);
     assert!(node.refused("replayed"));
     node.registry.shutdown().await;
 }
@@ -97,35 +97,35 @@ async fn a_pending_statement_survives_a_restart_and_the_leader_commits_it() {
     let node = SingleNode::start(folder.path()).await;
     let envelope = node.registration(1, ENTERPRISE);
     {
-        let desk = node.desk(2);
-        assert_eq!(desk.on_registration(MemberId(1), &envelope), GossipVerdict::Accept);
+        let driver = node.pending_driver(2);
+        assert_eq!(driver.on_registration(MemberId(1), &envelope), GossipVerdict::Accept);
         let stop = CancellationToken::new();
-        let running = tokio::spawn(desk.run(stop.clone()));
-        let mut kept = node.desk(2).all().len();
+        let running = tokio::spawn(driver.run(stop.clone()));
+        let mut kept = node.pending_driver(2).all().len();
         let begin = std::time::Instant::now();
-        while kept == 0 && begin.elapsed() < PATIENCE {
+        while kept == 0 && begin.elapsed() < TIMEOUT {
             tokio::task::yield_now().await;
-            kept = node.desk(2).all().len();
+            kept = node.pending_driver(2).all().len();
         }
         stop.cancel();
         running.await.expect("stops");
     }
     // after a restart it is still there, and a fallback of about two seconds commits it
-    let desk = node.desk(2);
-    assert_eq!(desk.all().len(), 1, "found again on the disk");
-    let key = desk.all()[0].key;
+    let driver = node.pending_driver(2);
+    assert_eq!(driver.all().len(), 1, "found again on the disk");
+    let key = driver.all()[0].key;
     let stop = CancellationToken::new();
-    let running = tokio::spawn(desk.clone().run(stop.clone()));
+    let running = tokio::spawn(driver.clone().run(stop.clone()));
     let mut applied = node.registry.watch_applied();
-    let committed = tokio::time::timeout(PATIENCE, async {
+    let committed = tokio::time::timeout(TIMEOUT, async {
         while node.registry.reader().identifier(&key).is_none() {
             applied.changed().await.expect("the registry runs");
         }
     });
     committed.await.expect("committed by the leader");
     let begin = std::time::Instant::now();
-    while !(desk.all().is_empty() && node.desk(2).all().is_empty()) {
-        assert!(begin.elapsed() < PATIENCE, "what is committed is pending no more, here and on disk");
+    while !(driver.all().is_empty() && node.pending_driver(2).all().is_empty()) {
+        assert!(begin.elapsed() < TIMEOUT, "what is committed is pending no more, here and on disk");
         tokio::task::yield_now().await;
     }
     stop.cancel();
@@ -137,23 +137,23 @@ async fn a_pending_statement_survives_a_restart_and_the_leader_commits_it() {
 async fn invalid_and_excessive_repair_requests_are_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = SingleNode::start(folder.path()).await;
-    let desk = node.desk(2);
-    let repair = PendingRepair::new(desk.clone());
-    let ask = async |question: RepairRequest| {
-        let answer = repair.on_request(MemberId(3), StreamClass::Registry, question.to_bytes().into()).await;
-        answer.map(|answer| RepairResponse::from_bytes(&answer).expect("an answer"))
+    let driver = node.pending_driver(2);
+    let repair = PendingRepair::new(driver.clone());
+    let ask = async |request: RepairRequest| {
+        let response = repair.on_request(MemberId(3), StreamClass::Registry, request.to_bytes().into()).await;
+        response.map(|response| RepairResponse::from_bytes(&response).expect("an answer"))
     };
     let item = |envelope| RepairItem { age_ms: 5, envelope };
     let good = item(node.registration(1, ENTERPRISE));
     let mut forged = item(node.registration(2, ENTERPRISE));
     let last = forged.envelope.len() - 1;
     forged.envelope[last] ^= 1;
-    let sum = desk.table().sum();
+    let sum = driver.table().sum();
     assert_eq!(ask(RepairRequest::Compare { sum }).await, Ok(RepairResponse::Same));
     let given = ask(RepairRequest::Give { items: vec![good, forged] }).await;
-    assert!(given.is_err_and(|told| told.contains("signature")));
+    assert!(given.is_err_and(|refusal| refusal.contains("signature")));
     assert!(node.refused("signature"));
-    assert_eq!(desk.all().len(), 1, "what was good before it stays");
+    assert_eq!(driver.all().len(), 1, "what was good before it stays");
     assert_eq!(ask(RepairRequest::Compare { sum: [0; 32] }).await, Ok(RepairResponse::Differ));
     let Ok(RepairResponse::Missing { items, wanted }) = ask(RepairRequest::Have { ids: Vec::new() }).await else {
         panic!("not an answer to this question");
@@ -162,13 +162,13 @@ async fn invalid_and_excessive_repair_requests_are_rejected() {
     let broken = repair.on_request(MemberId(3), StreamClass::Registry, bytes::Bytes::from_static(b"\x01\xff")).await;
     assert!(broken.is_err());
     // A peer that floods requests is rate-limited.
-    let mut told = None;
+    let mut refusal = None;
     for _ in 0..2_000 {
         if let Err(message) = ask(RepairRequest::Compare { sum: [0; 32] }).await {
-            told = Some(message);
+            refusal = Some(message);
             break;
         }
     }
-    assert!(told.is_some_and(|told| told.contains("ask later")));
+    assert!(refusal.is_some_and(|refusal| refusal.contains("ask later")));
     node.registry.shutdown().await;
 }

@@ -115,19 +115,19 @@ async fn write<F: Future<Output = Result<Written, ApiError>>>(
         let etag = written.view.pending.is_none().then(|| format!("\"{}\"", written.view.revision));
         Ok(Answer { status: status.as_u16(), etag, body })
     };
-    let answer = state.repeats().once(key_of(headers)?, scope, &body, perform).await?;
-    respond(answer, state)
+    let response = state.repeats().once(key_of(headers)?, scope, &body, perform).await?;
+    respond(response, state)
 }
 
-fn respond(answer: Answer, state: &AppState) -> Result<Response, ApiError> {
-    let status = StatusCode::from_u16(answer.status).expect("a status of ours");
-    let location = answer.body["key"].as_str().map(|key| format!("/v1/identifiers/{key}"));
-    let mut response = (status, Json(answer.body)).into_response();
+fn respond(reply: Answer, state: &AppState) -> Result<Response, ApiError> {
+    let status = StatusCode::from_u16(reply.status).expect("a status of ours");
+    let location = reply.body["key"].as_str().map(|key| format!("/v1/identifiers/{key}"));
+    let mut response = (status, Json(reply.body)).into_response();
     let headers = response.headers_mut();
-    if let Some(value) = answer.etag.and_then(|tag| HeaderValue::from_str(&tag).ok()) {
+    if let Some(value) = reply.etag.and_then(|tag| HeaderValue::from_str(&tag).ok()) {
         headers.insert(header::ETAG, value);
     }
-    if let Some(value) = location.filter(|_| answer.status != 200).and_then(|path| HeaderValue::from_str(&path).ok()) {
+    if let Some(value) = location.filter(|_| reply.status != 200).and_then(|path| HeaderValue::from_str(&path).ok()) {
         headers.insert(header::LOCATION, value);
     }
     Ok(Fresh(state.services().identifiers()?.freshness(), response).into_response())
@@ -150,9 +150,9 @@ fn acknowledge(receipt: RegistrationAck) -> Response {
 
 /// Whether any `Prefer` header includes `return=minimal` (RFC 7240).
 fn prefers_minimal(headers: &HeaderMap) -> bool {
-    let wishes =
+    let preferences =
         headers.get_all("prefer").iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(','));
-    wishes.into_iter().any(|wish| wish.trim().eq_ignore_ascii_case("return=minimal"))
+    preferences.into_iter().any(|preference| preference.trim().eq_ignore_ascii_case("return=minimal"))
 }
 
 /// Registers an identifier under this member.

@@ -33,15 +33,15 @@ pub async fn register_many(
     let scope = "register-many";
     let whole = serde_json::to_value(&body).expect("texts have only plain fields");
     let perform = || perform(Arc::clone(&service), body.cpis);
-    let answer = state.repeats().once(key_of(&headers)?, scope, &whole, perform).await?;
-    let status = StatusCode::from_u16(answer.status).expect("a status of ours");
-    Ok(Fresh(service.freshness(), (status, Json(answer.body)).into_response()).into_response())
+    let response = state.repeats().once(key_of(&headers)?, scope, &whole, perform).await?;
+    let status = StatusCode::from_u16(response.status).expect("a status of ours");
+    Ok(Fresh(service.freshness(), (status, Json(response.body)).into_response()).into_response())
 }
 
 async fn perform(service: Arc<dyn IdentifierPort>, cpis: Vec<String>) -> Result<Answer, ApiError> {
-    let answers = service.register_many(&cpis).await?;
-    let waits = answers.iter().any(|answer| answer.as_ref().is_ok_and(|written| !written.committed));
-    let results = answers.into_iter().map(|answer| match answer {
+    let responses = service.register_many(&cpis).await?;
+    let waits = responses.iter().any(|response| response.as_ref().is_ok_and(|written| !written.committed));
+    let results = responses.into_iter().map(|response| match response {
         Ok(written) => RegisterResult { identifier: Some(written.view), code: None, detail: None },
         Err(error) => RegisterResult { identifier: None, code: Some(error.code.text()), detail: Some(error.detail) },
     });

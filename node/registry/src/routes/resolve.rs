@@ -46,7 +46,7 @@ pub async fn resolve(
     reach(request.consistency, &state).await?;
     let service = state.services().identifiers()?;
     let freshness = service.freshness();
-    let answer = if let Some(batch) = request.batch {
+    let response = if let Some(batch) = request.batch {
         resolve_batch(service.clone(), batch, at).await?
     } else if request.prefix.is_some() || request.path.is_some() {
         let filter = request.path.as_deref().map(path_filter).transpose()?;
@@ -61,7 +61,7 @@ pub async fn resolve(
     };
     let source = Source { source: "local" };
     state.metrics().resolve_duration.get_or_create(&source).observe(started.elapsed().as_secs_f64());
-    Ok(Fresh(freshness, Json(answer)))
+    Ok(Fresh(freshness, Json(response)))
 }
 
 /// Builds a filter from a computing path: address, chip type, model and id. `ANY` is a wildcard.
