@@ -12,16 +12,16 @@ const RESOLVED_MAX: usize = 8;
 pub(super) fn parse(key: &'static str, text: &str) -> Result<Multiaddr, StartMeshError> {
     text.parse::<Multiaddr>()
         .ok()
-        .filter(is_spoken)
+        .filter(is_supported)
         .ok_or_else(|| StartMeshError::Address { key, text: text.to_owned() })
 }
 
 /// Parses other members' addresses, skipping unsupported ones.
 pub(super) fn parse_known<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<Multiaddr> {
-    texts.into_iter().filter_map(|text| text.parse().ok()).filter(is_spoken).collect()
+    texts.into_iter().filter_map(|text| text.parse().ok()).filter(is_supported).collect()
 }
 
-fn is_spoken(address: &Multiaddr) -> bool {
+fn is_supported(address: &Multiaddr) -> bool {
     use Protocol::{Dns, Dns4, Dns6, Ip4, Ip6, P2p, QuicV1, Tcp, Udp};
     let parts: Vec<_> = address.iter().filter(|part| !matches!(part, P2p(_))).collect();
     matches!(
@@ -73,7 +73,7 @@ mod tests {
             "/dns4/node.example/tcp/1",
             "/ip4/10.0.0.1/tcp/1/p2p/12D3KooWGzBvLrjbZ8bTRmMHCwTkm4gRkJnsRj5bzyMBhBCEpCFj",
         ] {
-            assert!(good.parse::<Multiaddr>().map(|a| is_spoken(&a)).unwrap_or(good.contains("p2p")), "{good}");
+            assert!(good.parse::<Multiaddr>().map(|a| is_supported(&a)).unwrap_or(good.contains("p2p")), "{good}");
         }
         for bad in ["/ip4/127.0.0.1/udp/7400", "/ip4/127.0.0.1", "127.0.0.1:7400", "/ip4/127.0.0.1/tcp/1/ws", ""] {
             let error = parse("mesh.listen", bad).expect_err(bad).to_string();

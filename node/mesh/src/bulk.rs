@@ -3,7 +3,7 @@
 //! traffic.
 
 use crate::core::Core;
-use crate::frame::{Welcome, say};
+use crate::frame::{Welcome, send_welcome};
 use crate::lane::{OPEN_TIMEOUT, open_stream};
 use crate::link::Link;
 use crate::stats::add;
@@ -99,16 +99,16 @@ pub(super) async fn serve(core: Arc<Core>, link: Arc<Link>, mut stream: Stream) 
         _ => return,
     };
     let Some(handler) = core.handlers.bulk.clone() else {
-        let _ = say(&mut stream, Welcome::Unserved).await;
+        let _ = send_welcome(&mut stream, Welcome::Unserved).await;
         return;
     };
     let Ok(permit) = Arc::clone(&link.bulk_permits).try_acquire_owned() else {
         add(&core.stats.class(StreamClass::Bulk).busy, 1);
-        let _ = say(&mut stream, Welcome::Busy).await;
+        let _ = send_welcome(&mut stream, Welcome::Busy).await;
         return;
     };
     add(&core.stats.class(StreamClass::Bulk).frames_in, 1);
-    if say(&mut stream, Welcome::Yes).await.is_err() {
+    if send_welcome(&mut stream, Welcome::Yes).await.is_err() {
         return;
     }
     let stream = BulkStream { inner: Inner::Wire(stream.compat()), _permit: Some(permit) };

@@ -34,22 +34,22 @@ pub(super) enum ConnectionDecision {
 /// The active connections of all peers.
 pub(super) struct Connections {
     me: PeerId,
-    standing: HashMap<PeerId, ActiveConnection>,
+    active: HashMap<PeerId, ActiveConnection>,
 }
 
 impl Connections {
     pub fn new(me: PeerId) -> Self {
-        Self { me, standing: HashMap::new() }
+        Self { me, active: HashMap::new() }
     }
 
     /// Whether `peer` has an active connection.
-    pub fn stands(&self, peer: &PeerId) -> bool {
-        self.standing.contains_key(peer)
+    pub fn is_connected(&self, peer: &PeerId) -> bool {
+        self.active.contains_key(peer)
     }
 
     /// Whether `peer` has an active connection that is not relayed.
     pub fn is_direct(&self, peer: &PeerId) -> bool {
-        self.standing.get(peer).is_some_and(|active| !active.endpoint.is_relayed())
+        self.active.get(peer).is_some_and(|active| !active.endpoint.is_relayed())
     }
 
     /// Whether `connection` is the active connection to `peer`.
@@ -59,18 +59,18 @@ impl Connections {
 
     /// Whether `connection` is the active connection to any peer.
     pub fn is_active(&self, connection: ConnectionId) -> bool {
-        self.standing.values().any(|active| active.id == connection)
+        self.active.values().any(|active| active.id == connection)
     }
 
     /// The active connection to `peer`.
     pub fn of(&self, peer: &PeerId) -> Option<ConnectionId> {
-        self.standing.get(peer).map(|standing| standing.id)
+        self.active.get(peer).map(|active| active.id)
     }
 
     /// Decides on a new connection.
     pub fn settle(&mut self, peer: PeerId, id: ConnectionId, endpoint: ConnectedPoint) -> ConnectionDecision {
         let dialled = endpoint.is_dialer();
-        if let Some(old) = self.standing.get(&peer) {
+        if let Some(old) = self.active.get(&peer) {
             let simultaneous = old.endpoint.is_dialer() != dialled && old.since.elapsed() < SIMULTANEOUS;
             let keep_old = match old.endpoint.is_relayed() == endpoint.is_relayed() {
                 // Of a simultaneous pair, keep the connection dialled by the smaller peer id.
@@ -81,21 +81,21 @@ impl Connections {
                 return ConnectionDecision::Surplus;
             }
         }
-        ConnectionDecision::Counts(self.standing.insert(peer, ActiveConnection { id, endpoint, since: Instant::now() }))
+        ConnectionDecision::Counts(self.active.insert(peer, ActiveConnection { id, endpoint, since: Instant::now() }))
     }
 
     /// Removes a closed connection and returns whether it was the active one.
     pub fn remove(&mut self, peer: &PeerId, id: ConnectionId) -> bool {
         let counted = self.counts(peer, id);
         if counted {
-            self.standing.remove(peer);
+            self.active.remove(peer);
         }
         counted
     }
 
     /// Removes a connection that failed to establish.
     pub fn withdraw(&mut self, id: ConnectionId) {
-        self.standing.retain(|_, standing| standing.id != id);
+        self.active.retain(|_, active| active.id != id);
     }
 }
 
@@ -150,6 +150,6 @@ mod tests {
         assert!(!connections.remove(&peer, old), "the new one still stands");
         assert!(connections.counts(&peer, new));
         assert!(connections.remove(&peer, new));
-        assert!(!connections.stands(&peer));
+        assert!(!connections.is_connected(&peer));
     }
 }

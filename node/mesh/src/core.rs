@@ -80,8 +80,8 @@ impl Core {
     }
 
     /// Returns the link to `member` and keeps it connected. In a large federation the member may not be a chosen peer;
-    /// it is then dialled on demand, and callers wait up to `patience` for the connection.
-    pub async fn reach(&self, member: MemberId, patience: Duration) -> Result<Arc<Link>, MeshError> {
+    /// it is then dialled on demand, and callers wait up to `timeout` for the connection.
+    pub async fn reach(&self, member: MemberId, timeout: Duration) -> Result<Arc<Link>, MeshError> {
         let link = self.link(member)?;
         self.keep(&link);
         if *link.connected.borrow() {
@@ -92,7 +92,7 @@ impl Core {
         if !left.is_zero() {
             let mut connected = link.connected.subscribe();
             let stands = async { connected.wait_for(|connected| *connected).await.is_ok() };
-            let _ = tokio::time::timeout(patience.min(left), stands).await;
+            let _ = tokio::time::timeout(timeout.min(left), stands).await;
         }
         Ok(link)
     }

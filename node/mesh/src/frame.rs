@@ -158,7 +158,7 @@ impl Welcome {
 }
 
 /// Sends `welcome` to the opener of a stream.
-pub(super) async fn say(stream: &mut Stream, welcome: Welcome) -> std::io::Result<()> {
+pub(super) async fn send_welcome(stream: &mut Stream, welcome: Welcome) -> std::io::Result<()> {
     stream.write_all(&[welcome as u8]).await?;
     stream.flush().await
 }

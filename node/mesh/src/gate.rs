@@ -35,7 +35,7 @@ pub(super) enum Denied {
     #[error("the peer was expelled")]
     Expelled,
     #[error("too many non-members are connected")]
-    TooManyStrangers,
+    TooManyNonMembers,
 }
 
 /// A refusal, reported to the swarm task.
@@ -50,23 +50,23 @@ pub(super) enum GateEvent {
 /// Accepts or denies connections according to the roster.
 pub(super) struct Gate {
     roster: Arc<ArcSwap<Roster>>,
-    strangers: HashMap<ConnectionId, PeerId>,
+    non_members: HashMap<ConnectionId, PeerId>,
     events: VecDeque<GateEvent>,
 }
 
 impl Gate {
     pub fn new(roster: Arc<ArcSwap<Roster>>) -> Self {
-        Self { roster, strangers: HashMap::new(), events: VecDeque::new() }
+        Self { roster, non_members: HashMap::new(), events: VecDeque::new() }
     }
 
     /// Whether the peer was a non-member when the connection was established.
-    pub fn is_stranger(&self, connection: ConnectionId) -> bool {
-        self.strangers.contains_key(&connection)
+    pub fn is_non_member(&self, connection: ConnectionId) -> bool {
+        self.non_members.contains_key(&connection)
     }
 
     /// The connections that `peer` established as a non-member.
-    pub fn strangers_of(&self, peer: &PeerId) -> Vec<ConnectionId> {
-        self.strangers.iter().filter(|(_, of)| *of == peer).map(|(connection, _)| *connection).collect()
+    pub fn non_member_connections(&self, peer: &PeerId) -> Vec<ConnectionId> {
+        self.non_members.iter().filter(|(_, of)| *of == peer).map(|(connection, _)| *connection).collect()
     }
 
     fn decide(&mut self, connection: ConnectionId, peer: PeerId) -> Result<GateHandler, ConnectionDenied> {
@@ -81,11 +81,11 @@ impl Gate {
         if roster.member_of(&peer).is_some() {
             return Ok(GateHandler { refused: Vec::new(), seen: VecDeque::new(), member: true });
         }
-        if self.strangers.len() >= NON_MEMBERS_MAX {
+        if self.non_members.len() >= NON_MEMBERS_MAX {
             self.events.push_back(GateEvent::Denied { peer, reason: "too many non-members" });
-            return Err(ConnectionDenied::new(Denied::TooManyStrangers));
+            return Err(ConnectionDenied::new(Denied::TooManyNonMembers));
         }
-        self.strangers.insert(connection, peer);
+        self.non_members.insert(connection, peer);
         let mut refused: Vec<_> = StreamClass::ALL.into_iter().map(StreamClass::protocol).collect();
         refused.push(StreamProtocol::new(GOSSIP_PROTOCOL));
         Ok(GateHandler { refused, seen: VecDeque::new(), member: false })
@@ -119,9 +119,9 @@ impl NetworkBehaviour for Gate {
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match event {
-            FromSwarm::ConnectionClosed(closed) => drop(self.strangers.remove(&closed.connection_id)),
-            FromSwarm::ListenFailure(failure) => drop(self.strangers.remove(&failure.connection_id)),
-            FromSwarm::DialFailure(failure) => drop(self.strangers.remove(&failure.connection_id)),
+            FromSwarm::ConnectionClosed(closed) => drop(self.non_members.remove(&closed.connection_id)),
+            FromSwarm::ListenFailure(failure) => drop(self.non_members.remove(&failure.connection_id)),
+            FromSwarm::DialFailure(failure) => drop(self.non_members.remove(&failure.connection_id)),
             _ => {}
         }
     }

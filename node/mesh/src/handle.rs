@@ -56,12 +56,12 @@ impl MeshHandle {
         let began = Instant::now();
         let link = self.core.reach(to, deadline).await?;
         let left = deadline.saturating_sub(began.elapsed());
-        let answer = link.lane(class)?.request(frame, left).await.map_err(|error| match error {
+        let response = link.lane(class)?.request(frame, left).await.map_err(|error| match error {
             MeshError::Deadline { .. } => missed(to, class, deadline),
             other => other,
         });
-        self.count_busy(class, &answer);
-        answer
+        self.count_busy(class, &response);
+        response
     }
 
     /// Opens a dedicated stream for an artifact or snapshot. `header` describes the transfer and is at most 64 KiB.
@@ -196,7 +196,7 @@ impl MeshHandle {
         let handler =
             self.core.handlers.frames.get(&class).ok_or(MeshError::Refused { member, reason: "not served here" })?;
         match tokio::time::timeout(deadline, handler.on_request(member, class, frame)).await {
-            Ok(Ok(answer)) => Ok(answer),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(message)) => Err(MeshError::Remote { member, message }),
             Err(_) => Err(missed(member, class, deadline)),
         }

@@ -1,7 +1,7 @@
 //! Inbound streams: accepts or refuses them, passes frames to the handlers, and writes responses.
 
 use crate::core::Core;
-use crate::frame::{Frame, FrameError, FrameKind, Hello, Welcome, say};
+use crate::frame::{Frame, FrameError, FrameKind, Hello, Welcome, send_welcome};
 use crate::handlers::FrameHandler;
 use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
@@ -57,7 +57,7 @@ async fn greet(core: Arc<Core>, class: StreamClass, peer: PeerId, mut stream: St
             add(&core.stats.refused, 1);
             tracing::warn!(%peer, class = class.name(), reason = welcome.reason(), "stream refused");
         }
-        let _ = tokio::time::timeout(OPEN_TIMEOUT, say(&mut stream, welcome)).await;
+        let _ = tokio::time::timeout(OPEN_TIMEOUT, send_welcome(&mut stream, welcome)).await;
         return;
     };
     if class == StreamClass::Bulk {
@@ -65,7 +65,7 @@ async fn greet(core: Arc<Core>, class: StreamClass, peer: PeerId, mut stream: St
     }
     let Some(handler) = core.handlers.frames.get(&class).cloned() else { return };
     let replaced = link.replace_inbound(class);
-    if say(&mut stream, Welcome::Yes).await.is_err() {
+    if send_welcome(&mut stream, Welcome::Yes).await.is_err() {
         return;
     }
     let ended = tokio::select! {
@@ -88,9 +88,9 @@ async fn serve(
     stream: Stream,
 ) -> StreamEnd {
     let (reader, writer) = stream.split();
-    let (answers, mut waiting) = mpsc::channel(class.limits().serving_max.min(RESPONSES_MAX));
+    let (responses, mut waiting) = mpsc::channel(class.limits().serving_max.min(RESPONSES_MAX));
     tokio::select! {
-        ended = read_frames(core, link, class, handler, reader, answers) => ended,
+        ended = read_frames(core, link, class, handler, reader, responses) => ended,
         ended = write_frames(core, class, &mut waiting, |_| true, writer) => ended,
     }
 }
@@ -101,7 +101,7 @@ async fn read_frames(
     class: StreamClass,
     handler: Arc<dyn FrameHandler>,
     reader: impl futures::AsyncRead + Unpin,
-    answers: mpsc::Sender<Frame>,
+    responses: mpsc::Sender<Frame>,
 ) -> StreamEnd {
     let permits = Arc::new(Semaphore::new(class.limits().serving_max));
     let mut frames = FrameReader::new(core, class, reader);
@@ -114,12 +114,12 @@ async fn read_frames(
             FrameKind::OneWay => frame.trace.sync_scope(|| handler.on_frame(link.member, class, frame.payload)),
             FrameKind::Request => match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
-                    let (handler, answers, from) = (Arc::clone(&handler), answers.clone(), link.member);
+                    let (handler, responses, from) = (Arc::clone(&handler), responses.clone(), link.member);
                     let trace = frame.trace;
                     let mut served = Box::pin(trace.scope(async move {
-                        let answer = answer(&*handler, from, class, frame).await;
-                        if let Some(answer) = answer {
-                            let _ = answers.send(answer).await;
+                        let response = answer(&*handler, from, class, frame).await;
+                        if let Some(response) = response {
+                            let _ = responses.send(response).await;
                         }
                         drop(permit);
                     }));
@@ -138,7 +138,7 @@ async fn read_frames(
                     add(&core.stats.class(class).busy, 1);
                     let busy = Frame { kind: FrameKind::Busy, payload: Bytes::new(), deadline_ms: 0, ..frame };
                     // If the response queue is full too, the peer's request times out.
-                    let _ = answers.try_send(busy);
+                    let _ = responses.try_send(busy);
                 }
             },
             other @ (FrameKind::Response | FrameKind::Failed | FrameKind::Busy) => {
@@ -156,8 +156,8 @@ async fn answer(
     frame: Frame,
 ) -> Option<Frame> {
     let deadline = Duration::from_millis(u64::from(frame.deadline_ms)).min(DEADLINE_MAX);
-    let answer = tokio::time::timeout(deadline, handler.on_request(from, class, frame.payload)).await.ok()?;
-    let (kind, payload) = match answer {
+    let response = tokio::time::timeout(deadline, handler.on_request(from, class, frame.payload)).await.ok()?;
+    let (kind, payload) = match response {
         Ok(payload) if payload.len() <= class.limits().frame_bytes_max => (FrameKind::Response, payload),
         Ok(_) => (FrameKind::Failed, Bytes::from_static(b"the response exceeds its class's size limit")),
         Err(mut message) => {

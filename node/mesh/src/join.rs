@@ -96,8 +96,12 @@ async fn ask_peer(
     let exchange = async {
         let mut stream = control.open_stream(peer, PROTOCOL).await.map_err(|error| unreachable(&error))?;
         write(&mut stream, 0, &request).await.map_err(|_| AskError::Refused)?;
-        let (status, answer) = read(&mut stream, RESPONSE_BYTES_MAX).await.map_err(|_| AskError::Refused)?;
-        if status == 0 { Ok(answer) } else { Err(AskError::Answered(String::from_utf8_lossy(&answer).into_owned())) }
+        let (status, response) = read(&mut stream, RESPONSE_BYTES_MAX).await.map_err(|_| AskError::Refused)?;
+        if status == 0 {
+            Ok(response)
+        } else {
+            Err(AskError::Answered(String::from_utf8_lossy(&response).into_owned()))
+        }
     };
     let run = async {
         loop {
@@ -105,7 +109,7 @@ async fn ask_peer(
         }
     };
     tokio::select! {
-        answer = exchange => answer,
+        response = exchange => response,
         () = run => Err(AskError::Refused),
     }
 }
@@ -132,7 +136,7 @@ pub(super) async fn serve(core: Arc<Core>, mut incoming: IncomingStreams) {
             let served = tokio::time::timeout(SERVE_TIMEOUT, async {
                 let (_, request) = read(&mut stream, REQUEST_BYTES_MAX).await?;
                 match handler.on_join(JoinPeer { transport_key }, request).await {
-                    Ok(answer) => write(&mut stream, 0, &answer).await?,
+                    Ok(response) => write(&mut stream, 0, &response).await?,
                     Err(message) => write(&mut stream, 1, message.as_bytes()).await?,
                 }
                 // If the peer was just admitted, its connection will be replaced. Wait until it has read the response

@@ -47,10 +47,10 @@ impl LaneShared {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn answer(&self, correlation: u64, answer: Result<Bytes, MeshError>) {
+    fn answer(&self, correlation: u64, response: Result<Bytes, MeshError>) {
         let waiting = self.pending().remove(&correlation);
         if let Some(waiting) = waiting {
-            let _ = waiting.send(answer);
+            let _ = waiting.send(response);
         }
     }
 }
@@ -73,19 +73,19 @@ impl Lane {
     /// Queues a request and waits for its response.
     pub async fn request(&self, payload: Bytes, deadline: Duration) -> Result<Bytes, MeshError> {
         let correlation = self.shared.next_correlation.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
+        let (reply, reply_rx) = oneshot::channel();
         {
             let mut pending = self.shared.pending();
             if pending.len() >= self.class.limits().queue_frames_max {
                 return Err(MeshError::Busy { member: self.member, class: self.class });
             }
-            pending.insert(correlation, answer);
+            pending.insert(correlation, reply);
         }
         let _forget = PendingRequestGuard(&self.shared, correlation);
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1);
         self.enqueue(FrameKind::Request, correlation, deadline_ms, payload)?;
-        match tokio::time::timeout(deadline, answered).await {
-            Ok(Ok(answer)) => answer,
+        match tokio::time::timeout(deadline, reply_rx).await {
+            Ok(Ok(response)) => response,
             Ok(Err(_)) => Err(MeshError::Disconnected { member: self.member }),
             Err(_) => {
                 Err(MeshError::Deadline { member: self.member, class: self.class, deadline_ms: u64::from(deadline_ms) })
@@ -303,7 +303,7 @@ async fn read_answers(
             Ok(frame) => frame,
             Err(ended) => return ended,
         };
-        let answer = match frame.kind {
+        let response = match frame.kind {
             FrameKind::Response => Ok(frame.payload),
             FrameKind::Failed => {
                 Err(MeshError::Remote { member, message: String::from_utf8_lossy(&frame.payload).into_owned() })
@@ -316,6 +316,6 @@ async fn read_answers(
                 return StreamEnd::Violation(FrameError::Kind(other as u8));
             }
         };
-        shared.answer(frame.correlation, answer);
+        shared.answer(frame.correlation, response);
     }
 }

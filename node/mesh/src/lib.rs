@@ -143,7 +143,7 @@ async fn listen(
         let address = addresses::parse("mesh.listen", text)?;
         let id = swarm
             .listen_on(address)
-            .map_err(|error| StartMeshError::Listen { address: text.clone(), reason: in_words(&error) })?;
+            .map_err(|error| StartMeshError::Listen { address: text.clone(), reason: error_chain(&error) })?;
         texts.insert(id, text.clone());
         waiting.insert(text.clone());
     }
@@ -158,7 +158,7 @@ async fn listen(
             }
             SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                 let address = texts.get(&listener_id).cloned().unwrap_or_default();
-                let reason = reason.err().map_or_else(|| "closed".to_owned(), |error| in_words(&error));
+                let reason = reason.err().map_or_else(|| "closed".to_owned(), |error| error_chain(&error));
                 return Err(StartMeshError::Listen { address, reason });
             }
             _ => {}
@@ -168,7 +168,7 @@ async fn listen(
 }
 
 /// Formats an error with its sources, because the transport's top-level messages are often empty.
-fn in_words(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let texts: Vec<String> = causes.map(ToString::to_string).filter(|text| !text.is_empty()).collect();
     texts.join(": ")

@@ -128,8 +128,8 @@ impl<'a, R: futures::AsyncRead + Unpin> FrameReader<'a, R> {
                 return Ok(frame);
             }
             self.buffer.reserve(self.read_bytes);
-            let mut room = (&mut self.buffer).limit(self.read_bytes);
-            let read = tokio::io::AsyncReadExt::read_buf(&mut self.reader, &mut room).await?;
+            let mut spare = (&mut self.buffer).limit(self.read_bytes);
+            let read = tokio::io::AsyncReadExt::read_buf(&mut self.reader, &mut spare).await?;
             self.read_bytes = (2 * read).clamp(BUFFER_BYTES, READ_BYTES_MAX);
             if read == 0 {
                 return Err(match self.buffer.is_empty() {

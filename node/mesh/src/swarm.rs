@@ -92,17 +92,17 @@ impl SwarmTask {
         let roster = core.roster.load();
         let connected: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
         for peer in connected {
-            let strangers = self.swarm.behaviour().gate.strangers_of(&peer);
+            let connections = self.swarm.behaviour().gate.non_member_connections(&peer);
             match roster.member_of(&peer) {
                 // A non-member connection supports only the join protocol. Replace it once the new member has its
                 // response.
-                Some(member) if !strangers.is_empty() && !core.is_joining(&peer) => {
+                Some(member) if !connections.is_empty() && !core.is_joining(&peer) => {
                     tracing::info!(%member, %peer, "peer admitted; closing its join-only connection");
-                    for connection in strangers {
+                    for connection in connections {
                         self.swarm.close_connection(connection);
                     }
                 }
-                None if self.stands(&peer) || roster.is_denied(&peer) => {
+                None if self.is_connected(&peer) || roster.is_denied(&peer) => {
                     tracing::info!(%peer, "disconnecting peer that is no longer a member");
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
@@ -112,7 +112,7 @@ impl SwarmTask {
         let links = core.links.load();
         self.dialer.retain(|peer| links.values().any(|link| link.peer == *peer));
         for link in links.values() {
-            if self.stands(&link.peer) {
+            if self.is_connected(&link.peer) {
                 link.connected.send_if_modified(|connected| !std::mem::replace(connected, true));
             } else if link.is_kept() {
                 // The smaller member id dials first and the other waits briefly, to avoid duplicate connections.
@@ -122,8 +122,8 @@ impl SwarmTask {
     }
 
     /// Whether `peer` has an active member connection.
-    fn stands(&self, peer: &PeerId) -> bool {
-        self.swarm.behaviour().members.connections().stands(peer)
+    fn is_connected(&self, peer: &PeerId) -> bool {
+        self.swarm.behaviour().members.connections().is_connected(peer)
     }
 
     fn report(&mut self, id: &gossipsub::MessageId, source: &PeerId, acceptance: MessageAcceptance) {
@@ -191,7 +191,7 @@ impl SwarmTask {
         if self.swarm.behaviour().members.connections().is_direct(&peer) || addresses.is_empty() {
             return;
         }
-        let is_relayed = self.stands(&peer);
+        let is_relayed = self.is_connected(&peer);
         let condition = if is_relayed { PeerCondition::NotDialing } else { PeerCondition::DisconnectedAndNotDialing };
         let options = DialOpts::peer_id(peer).addresses(addresses).condition(condition).build();
         if let Err(error) = self.swarm.dial(options) {
@@ -248,7 +248,7 @@ impl SwarmTask {
         if let Some(relays) = &mut self.relays {
             relays.dial_ended(&peer, connection);
         }
-        if behaviour.gate.is_stranger(connection) {
+        if behaviour.gate.is_non_member(connection) {
             tracing::info!(%peer, %address, "non-member connected; it may only use the join protocol");
             return;
         }
@@ -284,7 +284,7 @@ impl SwarmTask {
     }
 
     fn on_closed(&mut self, peer: PeerId, cause: &str) {
-        if self.stands(&peer) {
+        if self.is_connected(&peer) {
             return;
         }
         if let Some(relays) = &mut self.relays {

@@ -11,13 +11,13 @@ async fn no_stream_stays_behind_on_a_connection_that_was_replaced() {
         one.mesh.set_roster(vec![entry(1, &one), entry(2, &old)]);
         ask(&one, 2, StreamClass::Logs, b"who").await.expect("the stream stands");
 
-        let hanging = one.mesh.request(MemberId(2), StreamClass::Logs, Bytes::from_static(b"hang"), PATIENCE);
+        let hanging = one.mesh.request(MemberId(2), StreamClass::Logs, Bytes::from_static(b"hang"), TIMEOUT);
         let replacing = async {
             within(old.frames.recv()).await.expect("the request has arrived");
             new.mesh.set_roster(vec![entry(1, &one), entry(2, &new)]);
         };
-        let (answer, ()) = tokio::join!(hanging, replacing);
-        assert!(matches!(answer, Err(MeshError::Disconnected { .. })), "{listen}: {answer:?}");
+        let (response, ()) = tokio::join!(hanging, replacing);
+        assert!(matches!(response, Err(MeshError::Disconnected { .. })), "{listen}: {response:?}");
         ask(&one, 2, StreamClass::Logs, b"who").await.expect("the new connection serves");
     }
 }

@@ -5,37 +5,37 @@ use std::time::Duration;
 
 async fn join(seed_of: u64, node: &Node, frame: &'static [u8]) -> Result<Bytes, AskError> {
     let key = transport_key(node.mesh.me().0);
-    within(crate::ask(&seed(seed_of), &key, &node.mesh.listening(), Bytes::from_static(frame), PATIENCE)).await
+    within(crate::ask(&seed(seed_of), &key, &node.mesh.listening(), Bytes::from_static(frame), TIMEOUT)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_non_member_can_use_only_the_join_protocol() {
     for listen in [QUIC, TCP] {
         let member = start(1, listen).await;
-        let stranger = start(2, listen).await;
+        let non_member = start(2, listen).await;
         member.mesh.set_roster(vec![entry(1, &member)]);
-        let answer = join(2, &member, b"may I").await.expect("answered");
-        assert_eq!(&answer[..], [&transport_key(2)[..], b"may I"].concat(), "its key is proven by the connection");
+        let response = join(2, &member, b"may I").await.expect("answered");
+        assert_eq!(&response[..], [&transport_key(2)[..], b"may I"].concat(), "its key is proven by the connection");
         let refused = join(2, &member, b"no").await;
         assert!(matches!(&refused, Err(AskError::Answered(text)) if text == "not invited"), "{refused:?}");
 
         // The non-member puts itself in its own roster and tries streams and gossip.
-        stranger.mesh.set_roster(vec![entry(1, &member), entry(2, &stranger)]);
-        within(stranger.mesh.connected(MemberId(1))).await.expect("in its own roster");
+        non_member.mesh.set_roster(vec![entry(1, &member), entry(2, &non_member)]);
+        within(non_member.mesh.connected(MemberId(1))).await.expect("in its own roster");
         until("counted", || member.mesh.stats().refused >= 5).await;
         // No response will come, so use a short deadline.
         let (who, some) = (Bytes::from_static(b"who"), Duration::from_secs(1));
-        let nothing = stranger.mesh.request(MemberId(1), StreamClass::Registry, who, some);
+        let nothing = non_member.mesh.request(MemberId(1), StreamClass::Registry, who, some);
         assert!(within(nothing).await.is_err());
-        stranger.mesh.publish(Topic::Digests, Bytes::from_static(b"digest")).expect("queued");
+        non_member.mesh.publish(Topic::Digests, Bytes::from_static(b"digest")).expect("queued");
         assert!(!member.mesh.is_connected(MemberId(2)));
         assert_eq!(member.mesh.stats().gossip_in, 0);
 
         // Once admitted, it connects without any restart.
-        let everyone = vec![entry(1, &member), entry(2, &stranger)];
+        let everyone = vec![entry(1, &member), entry(2, &non_member)];
         member.mesh.set_roster(everyone);
         within(member.mesh.connected(MemberId(2))).await.expect("admitted");
-        assert_eq!(ask(&stranger, 1, StreamClass::Registry, b"who").await, Ok(Bytes::from("m2")));
+        assert_eq!(ask(&non_member, 1, StreamClass::Registry, b"who").await, Ok(Bytes::from("m2")));
         assert_eq!(ask(&member, 2, StreamClass::Registry, b"who").await, Ok(Bytes::from("m1")));
     }
 }
@@ -80,7 +80,7 @@ async fn another_federation_and_an_older_epoch_are_refused() {
         within(node.mesh.connected(MemberId(1))).await.expect("in its roster");
         let refused = within(async {
             loop {
-                let asked = node.mesh.request(MemberId(1), StreamClass::Registry, Bytes::new(), PATIENCE).await;
+                let asked = node.mesh.request(MemberId(1), StreamClass::Registry, Bytes::new(), TIMEOUT).await;
                 match asked {
                     Err(MeshError::Refused { reason, .. }) => return reason,
                     Err(_) => tokio::task::yield_now().await,
@@ -101,7 +101,7 @@ async fn a_peer_with_another_key_is_not_the_member() {
     let mut claimed = entry(2, &impostor);
     claimed.transport_keys = vec![transport_key(77)];
     here.mesh.set_roster(vec![entry(1, &here), claimed]);
-    until("dialled in vain", || here.mesh.stats().dials_failed > 0).await;
+    until("the dial fails", || here.mesh.stats().dials_failed > 0).await;
     assert!(!here.mesh.is_connected(MemberId(2)));
 }
 

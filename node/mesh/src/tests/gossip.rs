@@ -7,14 +7,14 @@ async fn publish(node: &Node, payload: &'static [u8]) {
 }
 
 /// Publishes until node `at` receives the payload, because subscriptions propagate some time after connecting.
-async fn heard(nodes: &mut [Node], from: usize, at: usize, payload: &'static [u8]) {
+async fn publish_until_received(nodes: &mut [Node], from: usize, at: usize, payload: &'static [u8]) {
     let mut tick = tokio::time::interval(Duration::from_millis(50));
     within(async {
         loop {
             tokio::select! {
                 _ = tick.tick() => publish(&nodes[from], payload).await,
-                heard = nodes[at].gossip.recv() => {
-                    if heard.expect("the node runs").2 == payload {
+                received = nodes[at].gossip.recv() => {
+                    if received.expect("the node runs").2 == payload {
                         return;
                     }
                 }
@@ -28,15 +28,15 @@ async fn heard(nodes: &mut [Node], from: usize, at: usize, payload: &'static [u8
 async fn gossip_reaches_all_five_nodes() {
     let mut nodes = ring(5, QUIC).await;
     for at in 1..5 {
-        heard(&mut nodes, 0, at, b"first").await;
+        publish_until_received(&mut nodes, 0, at, b"first").await;
     }
     publish(&nodes[0], b"second").await;
     for node in &mut nodes[1..] {
         let (author, topic, payload) = within(async {
             loop {
-                let heard = node.gossip.recv().await.expect("the node runs");
-                if heard.2 != "first" {
-                    return heard;
+                let received = node.gossip.recv().await.expect("the node runs");
+                if received.2 != "first" {
+                    return received;
                 }
             }
         })
@@ -69,8 +69,8 @@ async fn line() -> Vec<Node> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gossip_is_validated_before_it_is_forwarded() {
     let mut nodes = line().await;
-    heard(&mut nodes, 0, 1, b"warm").await;
-    heard(&mut nodes, 0, 2, b"passes").await;
+    publish_until_received(&mut nodes, 0, 1, b"warm").await;
+    publish_until_received(&mut nodes, 0, 2, b"passes").await;
     assert!(!nodes[2].mesh.is_connected(MemberId(1)), "it came by way of 2");
     // Messages that 2 ignores or rejects never reach 3, but later ones do.
     publish(&nodes[0], b"?depends on state").await;
@@ -97,7 +97,7 @@ async fn gossip_is_validated_before_it_is_forwarded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_author_cannot_flood() {
     let mut nodes = ring(2, QUIC).await;
-    heard(&mut nodes, 0, 1, b"warm").await;
+    publish_until_received(&mut nodes, 0, 1, b"warm").await;
     let (_, burst) = Topic::Registrations.author_budget();
     for n in 0..2 * burst {
         let payload = Bytes::copy_from_slice(&n.to_be_bytes());
@@ -128,8 +128,8 @@ async fn gossip_works_both_ways_after_a_member_is_killed_and_restarted() {
             node.mesh.set_roster(everyone.clone());
         }
         for _ in 0..3 {
-            heard(&mut nodes, 0, 1, b"to the second").await;
-            heard(&mut nodes, 1, 0, b"to the first").await;
+            publish_until_received(&mut nodes, 0, 1, b"to the second").await;
+            publish_until_received(&mut nodes, 1, 0, b"to the first").await;
             let mut events = nodes[0].mesh.events();
             apart.shutdown_background();
             drop(nodes.pop());
@@ -138,14 +138,14 @@ async fn gossip_works_both_ways_after_a_member_is_killed_and_restarted() {
             second.mesh.set_roster(everyone.clone());
             apart = again;
             nodes.push(second);
-            let news = within(async {
+            let peer_event = within(async {
                 loop {
                     if let Ok(PeerEvent::Connected(member)) = events.recv().await {
                         return member;
                     }
                 }
             });
-            assert_eq!(news.await, MemberId(2), "whoever listens learns that what was said may be lost");
+            assert_eq!(peer_event.await, MemberId(2), "subscribers learn that messages may have been lost");
             ask(&nodes[0], 2, StreamClass::Registry, b"who").await.expect("answered");
             ask(&nodes[1], 1, StreamClass::Registry, b"who").await.expect("answered");
         }
@@ -186,7 +186,7 @@ mod liar {
         pub async fn connect(member: u64, to: &Node) -> Self {
             let key = key(member);
             let speaker = Speaker { streams: libp2p_stream::Behaviour::new(), ping: ping::Behaviour::default() };
-            let mut swarm = behaviour::swarm_of(key.clone(), PATIENCE, |_| speaker).expect("transports");
+            let mut swarm = behaviour::swarm_of(key.clone(), TIMEOUT, |_| speaker).expect("transports");
             let mut control = swarm.behaviour().streams.new_control();
             let peer = self::key(to.mesh.me().0).public().to_peer_id();
             let address: libp2p::Multiaddr = to.mesh.listening()[0].parse().expect("an address");
@@ -209,7 +209,7 @@ mod liar {
         }
 
         /// Sends a message of gossipsub. See its `rpc.proto`: from 1, data 2, seqno 3, topic 4, signature 5, key 6.
-        pub async fn say(&mut self, from: PeerId, data: &[u8], sequence: u64, signed: Option<&[u8]>) {
+        pub async fn send_raw(&mut self, from: PeerId, data: &[u8], sequence: u64, signed: Option<&[u8]>) {
             let message = |data: &[u8]| {
                 let mut out = Vec::new();
                 field(&mut out, 1, &from.to_bytes());
@@ -218,14 +218,14 @@ mod liar {
                 field(&mut out, 4, Topic::Registrations.name().as_bytes());
                 out
             };
-            let mut said = message(data);
+            let mut encoded = message(data);
             if let Some(signed) = signed {
                 let bytes = [b"libp2p-pubsub:".as_slice(), &message(signed)].concat();
-                field(&mut said, 5, &self.key.sign(&bytes).expect("ed25519"));
-                field(&mut said, 6, &self.key.public().encode_protobuf());
+                field(&mut encoded, 5, &self.key.sign(&bytes).expect("ed25519"));
+                field(&mut encoded, 6, &self.key.public().encode_protobuf());
             }
             let mut rpc = Vec::new();
-            field(&mut rpc, 2, &said);
+            field(&mut rpc, 2, &encoded);
             let mut frame = Vec::new();
             varint(&mut frame, rpc.len());
             frame.extend(rpc);
@@ -258,13 +258,13 @@ async fn forged_gossip_is_not_forwarded_and_lowers_the_senders_score() {
     for node in &nodes {
         node.mesh.set_roster(everyone.clone());
     }
-    heard(&mut nodes, 0, 1, b"warm").await;
+    publish_until_received(&mut nodes, 0, 1, b"warm").await;
     let mut liar = liar::Liar::connect(1, &nodes[0]).await;
     let score = |nodes: &[Node]| nodes[0].mesh.peers().iter().find(|p| p.member == MemberId(1)).map(|p| p.score);
     let (own, other) = (liar.key.public().to_peer_id(), liar::key(3).public().to_peer_id());
 
     // An honest message passes, which shows that the forgeries below are not rejected for their encoding.
-    liar.say(own, b"honest", 1, Some(b"honest")).await;
+    liar.send_raw(own, b"honest", 1, Some(b"honest")).await;
     let passed = async {
         loop {
             let (author, _, payload) = nodes[1].gossip.recv().await.expect("the node runs");
@@ -276,9 +276,9 @@ async fn forged_gossip_is_not_forwarded_and_lowers_the_senders_score() {
     assert_eq!(within(passed).await, MemberId(1));
     let before = score(&nodes).expect("a member");
 
-    liar.say(other, b"lie: another's name, own signature", 2, Some(b"lie: another's name, own signature")).await;
-    liar.say(other, b"lie: another's name, no signature", 3, None).await;
-    liar.say(own, b"lie: changed on the way", 4, Some(b"as it was signed")).await;
+    liar.send_raw(other, b"lie: another's name, own signature", 2, Some(b"lie: another's name, own signature")).await;
+    liar.send_raw(other, b"lie: another's name, no signature", 3, None).await;
+    liar.send_raw(own, b"lie: changed on the way", 4, Some(b"as it was signed")).await;
     until("its score falls", || score(&nodes) < Some(before - 5.0)).await;
     assert!(nodes[1].mesh.is_connected(MemberId(2)));
     publish(&nodes[0], b"marker").await;
@@ -317,7 +317,7 @@ async fn every_pair_still_exchanges_gossip_after_120_messages_a_second() {
     // Receivers do not forward this payload, so it arrives only from its author directly.
     let mut pairs = BTreeSet::new();
     let mut tick = tokio::time::interval(Duration::from_millis(250));
-    let all = tokio::time::timeout(PATIENCE, async {
+    let all = tokio::time::timeout(TIMEOUT, async {
         while pairs.len() < 10 * 9 {
             publish(&nodes, b"?direct");
             tick.tick().await;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
 /// Generous enough for an overloaded machine; a test that reaches it has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A handler that echoes requests or obeys test commands, and records frames and gossip.
 struct Recorder {
@@ -186,13 +186,13 @@ async fn ring(count: u64, listen: &str) -> Vec<Node> {
 }
 
 async fn within<F: std::future::Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("nothing here takes that long")
+    tokio::time::timeout(TIMEOUT, future).await.expect("nothing here takes that long")
 }
 
 /// Polls until `condition` holds.
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let mut tick = tokio::time::interval(Duration::from_millis(5));
-    let waited = tokio::time::timeout(PATIENCE, async {
+    let waited = tokio::time::timeout(TIMEOUT, async {
         while !condition() {
             tick.tick().await;
         }
@@ -204,8 +204,8 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 async fn ask(node: &Node, to: u64, class: StreamClass, frame: &'static [u8]) -> Result<Bytes, MeshError> {
     within(async {
         loop {
-            let answer = node.mesh.request(MemberId(to), class, Bytes::from_static(frame), PATIENCE).await;
-            match answer {
+            let response = node.mesh.request(MemberId(to), class, Bytes::from_static(frame), TIMEOUT).await;
+            match response {
                 Err(MeshError::Disconnected { .. } | MeshError::Unreachable { .. } | MeshError::Refused { .. }) => {
                     tokio::task::yield_now().await;
                 }

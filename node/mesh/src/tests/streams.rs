@@ -15,10 +15,10 @@ async fn requests_are_answered_over_quic_and_over_tcp() {
         assert_eq!(failed, Err(MeshError::Remote { member: MemberId(2), message: "as asked".into() }));
         let many = (0..1_000u32).map(|n| {
             let frame = Bytes::copy_from_slice(&n.to_be_bytes());
-            nodes[0].mesh.request(MemberId(2), StreamClass::Negotiation, frame, PATIENCE)
+            nodes[0].mesh.request(MemberId(2), StreamClass::Negotiation, frame, TIMEOUT)
         });
-        for (n, answer) in within(futures::future::join_all(many)).await.into_iter().enumerate() {
-            assert_eq!(answer.expect("answered"), (n as u32).to_be_bytes()[..], "answers find their requests");
+        for (n, response) in within(futures::future::join_all(many)).await.into_iter().enumerate() {
+            assert_eq!(response.expect("answered"), (n as u32).to_be_bytes()[..], "answers find their requests");
         }
     }
 }
@@ -128,7 +128,7 @@ async fn heartbeats_stay_on_time_during_active_and_stalled_bulk_transfers() {
         assert!(unread.iter().all(|stream| !stream.is_finished()), "nobody reads them, so they wait");
         beats.sort_unstable();
         let count = beats.len();
-        assert!(count >= 10, "too few beats beside the artifacts to say anything: {count}");
+        assert!(count >= 10, "too few heartbeats during the transfers for a result: {count}");
         // On a busy machine one heartbeat may be late, but not late enough to elect another leader.
         let (second, worst) = (beats[count - 2], beats[count - 1]);
         assert!(
@@ -156,13 +156,13 @@ async fn full_queues_and_oversized_frames_fail_immediately() {
     for _ in 0..limits.serving_max {
         let mesh = nodes[0].mesh.clone();
         hanging.push(tokio::spawn(async move {
-            mesh.request(MemberId(2), class, Bytes::from_static(b"hang"), PATIENCE).await
+            mesh.request(MemberId(2), class, Bytes::from_static(b"hang"), TIMEOUT).await
         }));
     }
     for _ in 0..limits.serving_max {
         within(nodes[1].frames.recv()).await.expect("they hang");
     }
-    let one_more = within(nodes[0].mesh.request(MemberId(2), class, Bytes::new(), PATIENCE)).await;
+    let one_more = within(nodes[0].mesh.request(MemberId(2), class, Bytes::new(), TIMEOUT)).await;
     assert_eq!(one_more, Err(MeshError::Busy { member: MemberId(2), class }));
     nodes[1].release.notify_waiters();
     for hung in hanging {
@@ -311,7 +311,7 @@ async fn requests_per_second() {
             tasks.push(tokio::spawn(async move {
                 for _ in 0..count / width {
                     let frame = Bytes::from_static(&[1; 300]);
-                    mesh.request(MemberId(2), StreamClass::Negotiation, frame, PATIENCE).await.expect("answered");
+                    mesh.request(MemberId(2), StreamClass::Negotiation, frame, TIMEOUT).await.expect("answered");
                 }
             }));
         }
@@ -323,7 +323,7 @@ async fn requests_per_second() {
         for _ in 0..2_000 {
             nodes[0]
                 .mesh
-                .request(MemberId(2), StreamClass::Negotiation, Bytes::new(), PATIENCE)
+                .request(MemberId(2), StreamClass::Negotiation, Bytes::new(), TIMEOUT)
                 .await
                 .expect("answered");
         }
