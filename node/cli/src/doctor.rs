@@ -29,7 +29,7 @@ pub(super) const COLUMNS: &[Column] = &[
     column("CHECK", "check", Kind::Text),
     column("", "verdict", Kind::Text),
     column("FACTS", "facts", Kind::Text),
-    column("MEND", "mend", Kind::Text),
+    column("FIX", "mend", Kind::Text),
 ];
 
 /// Arguments of `doctor`.
@@ -123,7 +123,12 @@ pub async fn run(arguments: DoctorArgs, context: &Context) -> Result<Exit, CliEr
         Err(error) => no_node(&mut findings, &error, config.is_some()),
     }
     let exit = findings.exit();
-    context.output.list(&json!(findings.0), COLUMNS, "check")?;
+    let mut output = context.output.clone();
+    // `--columns` also accepts the heading of release 0.1.0.
+    for heading in output.columns.iter_mut().filter(|heading| heading.eq_ignore_ascii_case("MEND")) {
+        "FIX".clone_into(heading);
+    }
+    output.list(&json!(findings.0), COLUMNS, "check")?;
     Ok(exit)
 }
 
@@ -131,11 +136,11 @@ pub async fn run(arguments: DoctorArgs, context: &Context) -> Result<Exit, CliEr
 /// yet.
 fn no_node(findings: &mut Findings, error: &CliError, has_config: bool) {
     let ok = if has_config && matches!(error, CliError::NoNode(_)) { None } else { Some(false) };
-    findings.add("node", ok, error.to_string(), &mend(error));
+    findings.add("node", ok, error.to_string(), &suggest_fix(error));
 }
 
 /// Suggests a fix for an error. Replaces the usual hint for an unreachable node, which is to run `doctor`.
-fn mend(error: &CliError) -> String {
+fn suggest_fix(error: &CliError) -> String {
     match error {
         CliError::Connect { .. } | CliError::TimedOut { .. } if !error.is_certificate() => {
             "start it with `causeway node --config FILE`, or check its log; use --addr for another node".to_owned()
@@ -225,7 +230,7 @@ fn check_ports(findings: &mut Findings, config: &NodeConfig) {
 async fn check_node(findings: &mut Findings, context: &Context, node: Option<&NodeFile>) {
     let client = match context.client() {
         Ok(client) => client,
-        Err(error) => return findings.add("api", Some(false), error.to_string(), &mend(&error)),
+        Err(error) => return findings.add("api", Some(false), error.to_string(), &suggest_fix(&error)),
     };
     match client.get_as::<Version>("/version", Vec::new()).await {
         Ok(version) => {
@@ -240,7 +245,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
                 );
             }
         }
-        Err(error) => return findings.add("api", Some(false), error.to_string(), &mend(&error)),
+        Err(error) => return findings.add("api", Some(false), error.to_string(), &suggest_fix(&error)),
     }
     match client.readiness().await.and_then(Reply::<Readiness>::parse) {
         Ok(readiness) => {
@@ -255,7 +260,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     }
     match client.get_as::<RegistryStatusView>("/v1/registry", Vec::new()).await {
         Ok(status) => clock(findings, &status),
-        Err(error) => findings.add("key", Some(false), error.to_string(), &mend(&error)),
+        Err(error) => findings.add("key", Some(false), error.to_string(), &suggest_fix(&error)),
     }
     if let Ok(members) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await {
         check_membership(findings, &members.items);
@@ -362,8 +367,8 @@ mod tests {
             &mut findings,
             &complete(json!({ "name": "slurm", "ready": false, "notes": ["slurmrestd answers 401"] })),
         );
-        let told: Vec<(&str, &str)> = findings.0.iter().map(|one| (one.verdict, one.facts.as_str())).collect();
-        assert_eq!(told, [("ok", "own user ids; no Landlock"), ("WRONG", "slurmrestd answers 401")]);
+        let verdicts: Vec<(&str, &str)> = findings.0.iter().map(|one| (one.verdict, one.facts.as_str())).collect();
+        assert_eq!(verdicts, [("ok", "own user ids; no Landlock"), ("WRONG", "slurmrestd answers 401")]);
     }
 
     #[test]
@@ -373,8 +378,8 @@ mod tests {
             let other = json!({ "id": "m1", "connection": "away", "state": "active" });
             let own = json!({ "id": "m6", "connection": "self", "state": state });
             check_membership(&mut findings, &[complete(other), complete(own)]);
-            let told = &findings.0[0];
-            assert_eq!((told.verdict, &told.facts), (verdict, &format!("m6 is {state}")));
+            let finding = &findings.0[0];
+            assert_eq!((finding.verdict, &finding.facts), (verdict, &format!("m6 is {state}")));
         }
     }
 
