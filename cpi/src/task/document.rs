@@ -110,8 +110,9 @@ pub fn parse_document(bytes: &[u8], format: Format) -> Result<TaskSpec, TaskDocu
         Format::Yaml => parse_yaml(text),
         Format::Json => serde_json::from_str(text).map_err(|error| {
             // The YAML parser also accepts JSON, and its errors let us identify the field.
-            let told = if error.is_data() { parse_yaml(text).err() } else { None };
-            told.filter(|told| matches!(told, TaskDocumentError::WrongKind { .. }))
+            let yaml_error = if error.is_data() { parse_yaml(text).err() } else { None };
+            yaml_error
+                .filter(|error| matches!(error, TaskDocumentError::WrongKind { .. }))
                 .unwrap_or_else(|| json_error(&error))
         }),
     }
@@ -162,12 +163,12 @@ fn yaml_error(error: &YamlError, text: &str) -> TaskDocumentError {
         | YamlError::SerdeUnknownVariant { .. } => place.field_of_name().or_else(|| place.field_of_value()),
         _ => None,
     };
-    let told = error.to_string();
+    let message = error.to_string();
     // Our message already starts with the line number.
-    let told = told.strip_suffix(&format!(" at line {line}, column {column}")).unwrap_or(&told);
+    let message = message.strip_suffix(&format!(" at line {line}, column {column}")).unwrap_or(&message);
     // Drop the parser's advice on its own options, which is useless to the document's author.
-    let told = told.split_once(", set DuplicateKeyPolicy").map_or(told, |(told, _)| told);
-    let message = field.map_or_else(|| told.to_owned(), |field| format!("`{field}`: {told}"));
+    let message = message.split_once(", set DuplicateKeyPolicy").map_or(message, |(message, _)| message);
+    let message = field.map_or_else(|| message.to_owned(), |field| format!("`{field}`: {message}"));
     TaskDocumentError::Malformed { message: cut(&message, 400), line, column }
 }
 

@@ -146,10 +146,10 @@ mod tests {
             let other = if kind_of(example) == "a string" { "[x]" } else { "many" };
             let wrong = document(field, other);
             let error = parse_document(wrong.as_bytes(), Format::Yaml).expect_err(&wrong);
-            let TaskDocumentError::WrongKind { field: told, example: shown, .. } = &error else {
+            let TaskDocumentError::WrongKind { field: reported, example: shown, .. } = &error else {
                 panic!("{wrong}: {error}")
             };
-            assert_eq!(told, field, "{error}");
+            assert_eq!(reported, field, "{error}");
             assert!(shown == example || *field == "command", "{error}");
         }
     }

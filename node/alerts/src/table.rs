@@ -69,7 +69,7 @@ impl Table {
             self.insert(Row { subject: key.1, alert });
             self.last_id
         });
-        let alert = self.get_mut(id).expect("it was just found or inserted");
+        let alert = self.get_mut(id).expect("the alert was found or inserted above");
         (alert.summary, alert.next_step, alert.user, alert.token) = (summary, next_step, user, token);
         (alert.address, alert.last_at) = (address.map(|address| address.to_string()), at);
         alert.count += 1;

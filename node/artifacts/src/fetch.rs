@@ -233,8 +233,8 @@ impl ArtifactFetcher {
     /// Notifies `member`, which may be this node, that the inputs of `task` are stored here. Returns whether it
     /// recorded that.
     pub async fn send_receipt(&self, member: MemberId, task: TaskId) -> bool {
-        let answer = async { self.opener.open_stream(member, TransferAck(task).to_header()).await?.read_u8().await };
-        matches!(tokio::time::timeout(STALL, answer).await, Ok(Ok(1)))
+        let response = async { self.opener.open_stream(member, TransferAck(task).to_header()).await?.read_u8().await };
+        matches!(tokio::time::timeout(STALL, response).await, Ok(Ok(1)))
     }
 
     /// Restarts the grace period of a stored copy that can stand in for a transfer from `member`, and returns whether
@@ -333,15 +333,15 @@ impl ArtifactFetcher {
         let begun = Instant::now();
         let opening = tokio::time::timeout(STALL, async {
             let mut stream = self.opener.open_stream(member, header).await?;
-            let answer = Answer::read(&mut stream).await?;
-            Ok::<_, io::Error>((stream, answer))
+            let response = Answer::read(&mut stream).await?;
+            Ok::<_, io::Error>((stream, response))
         });
-        let (mut stream, answer) = match opening.await {
+        let (mut stream, response) = match opening.await {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Ok(Step::Broke { came_bytes: 0, error }),
             Err(_) => return Ok(Step::Broke { came_bytes: 0, error: io::ErrorKind::TimedOut.into() }),
         };
-        let size_bytes = match answer {
+        let size_bytes = match response {
             Answer::Here { size_bytes } => size_bytes,
             Answer::Missing => return Err(FetchError::Missing { member, digest }),
             Answer::Denied => return Err(FetchError::Denied { member, digest }),
@@ -360,7 +360,7 @@ impl ArtifactFetcher {
             return Err(FetchError::Corrupt { member, digest });
         }
         let _room = self.room(size_bytes)?;
-        let mut writing = draft.take().expect("it was begun before its stream");
+        let mut writing = draft.take().expect("the draft is created before the stream opens");
         let (chunks, mut received) = mpsc::channel::<Bytes>(CHUNKS_WAITING);
         let writer = tokio::task::spawn_blocking(move || {
             while let Some(chunk) = received.blocking_recv() {

@@ -132,7 +132,7 @@ impl ArtifactStore {
     /// Moves a verified file to its final path. `from` must be in `partial/` and already synced.
     pub(super) fn name(&self, from: &Path, digest: &ContentDigest) -> io::Result<()> {
         let to = self.path(digest);
-        let folder = to.parent().expect("a content lies in a folder of its first digits");
+        let folder = to.parent().expect("an artifact's path has a parent folder");
         if !folder.is_dir() {
             std::fs::create_dir_all(folder)?;
             File::open(self.root().join("sha256"))?.sync_all()?;

@@ -107,11 +107,11 @@ impl ArtifactServer {
     async fn allows(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
         // Use a blocking thread: the pins lock is held while a pin is written to disk.
         let store = self.store.clone();
-        let look_up = move || {
+        let find = move || {
             let pins = store.pins();
             (pins.may_read(member, task, &digest), pins.owners_of(task, &digest).collect::<Vec<_>>())
         };
-        let (is_reader, owners) = tokio::task::spawn_blocking(look_up).await.map_err(std::io::Error::other)?;
+        let (is_reader, owners) = tokio::task::spawn_blocking(find).await.map_err(std::io::Error::other)?;
         // Anyone can take a lease under another task's id, so a lease gives access to its own run only.
         Ok(is_reader
             || owners.into_iter().any(|owner| match owner {
@@ -145,8 +145,9 @@ impl ArtifactServer {
             Check::Vouch { task, digest, member }
                 if self.allows(from, task, digest).await? && self.allows(member, task, digest).await? =>
             {
-                let answer = self.store.size(&digest).map_or(Answer::Missing, |size_bytes| Answer::Here { size_bytes });
-                answer.write(stream).await?;
+                let response =
+                    self.store.size(&digest).map_or(Answer::Missing, |size_bytes| Answer::Here { size_bytes });
+                response.write(stream).await?;
             }
             Check::Prove { .. } | Check::Vouch { .. } => Answer::Denied.write(stream).await?,
         }
@@ -165,8 +166,8 @@ impl ArtifactServer {
             if !allowed {
                 tracing::warn!(member = %from, task_id = %ask.task, digest = %ask.digest, "denied unauthorized artifact request");
             }
-            let answer = if allowed { Answer::Missing } else { Answer::Denied };
-            answer.write(stream).await?;
+            let response = if allowed { Answer::Missing } else { Answer::Denied };
+            response.write(stream).await?;
             stream.shutdown().await?;
             return Ok(0);
         };

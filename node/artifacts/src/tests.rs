@@ -103,7 +103,7 @@ async fn only_complete_artifacts_are_stored() {
     let long = kept.put(chunks(Ok(bytes)), None, 1000).await;
     assert!(matches!(long, Err(PutError::TooLarge { bytes_max: 1000 })), "{long:?}");
     assert_eq!((kept.stats().count, kept.stats().bytes, files(&dir, "a")), (1, 300_000, 0));
-    assert_eq!(store(&dir, "a").stats(), kept.stats(), "counted anew at the start");
+    assert_eq!(store(&dir, "a").stats(), kept.stats(), "recounted at startup");
 }
 
 #[tokio::test]

@@ -44,16 +44,16 @@ pub fn run(n: usize, seed: u64, out: &Path) -> Result<(), Box<dyn Error>> {
 /// Overwrites `a` with L (below the diagonal; unit diagonal implied) and U. Returns the pivot row of each step.
 fn factorise(a: &mut [f64], n: usize) -> Result<Vec<usize>, Box<dyn Error>> {
     let mut pivots = vec![0; n];
-    let mut told = 0;
+    let mut reported_percent = 0;
     for from in (0..n).step_by(BLOCK) {
         let to = (from + BLOCK).min(n);
         panel(a, n, from, to, &mut pivots)?;
         triangle(a, n, from, to);
         trailing(a, n, from, to);
         let percent = 100 - 100 * (n - to).pow(3) / n.pow(3);
-        if percent >= told + 10 || to == n {
+        if percent >= reported_percent + 10 || to == n {
             println!("lu: {to} of {n} columns, {percent} % of the work");
-            told = percent;
+            reported_percent = percent;
         }
     }
     Ok(pivots)

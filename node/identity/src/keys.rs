@@ -241,6 +241,6 @@ mod tests {
         let folder = data.path().join("keys");
         fs::create_dir(data.path().join("keys.new")).expect("ours");
         fs::write(data.path().join("keys.new").join(TRANSPORT), "half").expect("ours");
-        Identity::load_or_create(&folder).expect("made anew");
+        Identity::load_or_create(&folder).expect("regenerated");
     }
 }

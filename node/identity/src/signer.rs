@@ -162,12 +162,12 @@ mod tests {
         let federation = Federation { id: [1; 32], epoch: 0 };
         let first = Signer::open(&identity, federation, records.clone()).expect("opened");
         let mut last = first.seal_command(b"x".to_vec()).expect("signed").sequence;
-        for life in 0..3 {
+        for incarnation in 0..3 {
             // A crash: the counter in memory is gone, the records are not.
             let signer = Signer::open(&identity, federation, records.clone()).expect("opened");
             for _ in 0..1_000 {
                 let envelope = signer.seal_command(b"x".to_vec()).expect("signed");
-                assert!(envelope.sequence > last, "life {life}: {} after {last}", envelope.sequence);
+                assert!(envelope.sequence > last, "life {incarnation}: {} after {last}", envelope.sequence);
                 assert!(envelope.sequence - last <= RESERVED + 1, "a crash skips no more than a reservation");
                 last = envelope.sequence;
             }

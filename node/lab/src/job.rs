@@ -151,10 +151,10 @@ pub async fn run_task(
     task: &JobTask,
     folder: &JobFolder,
     shell: &Shell,
-    say: &dyn Fn(&str),
+    print: &dyn Fn(&str),
 ) -> anyhow::Result<TaskOutcome> {
     let document = folder.document(task).display().to_string();
-    let typed = |arguments: &[&str]| say(&format!("$ causeway {}", arguments.join(" ")));
+    let typed = |arguments: &[&str]| print(&format!("$ causeway {}", arguments.join(" ")));
 
     typed(&["task", "plan", &document]);
     let plan = shell.output(&["task", "plan", &document]).await?;
@@ -189,9 +189,9 @@ pub async fn run_task(
     let here_after_s = begin.elapsed().as_secs_f64();
     match &verdict {
         Ok(verdict) => {
-            say(&format!("verified: {} (a corrupted copy fails this check: {})", verdict.fact, verdict.trips))
+            print(&format!("verified: {} (a corrupted copy fails this check: {})", verdict.fact, verdict.trips))
         }
-        Err(problem) => say(&format!("FAILED: {problem}")),
+        Err(problem) => print(&format!("FAILED: {problem}")),
     }
 
     let explained = shell.json(&["task", "explain", &id]).await?;
@@ -214,7 +214,11 @@ pub async fn run_task(
 /// Rechecks the newest successful run of each task from earlier starts, using the artifacts stored on the node.
 ///
 /// Returns the number of tasks found and whether all of their results are correct.
-pub async fn recheck_finished(folder: &JobFolder, shell: &Shell, say: &dyn Fn(&str)) -> anyhow::Result<(usize, bool)> {
+pub async fn recheck_finished(
+    folder: &JobFolder,
+    shell: &Shell,
+    print: &dyn Fn(&str),
+) -> anyhow::Result<(usize, bool)> {
     let page = shell.json(&["task", "list", "--state", "ended", "--limit", "200"]).await?;
     let tasks = page["tasks"].as_array().or(page["items"].as_array()).cloned().unwrap_or_default();
     let mut seen = BTreeSet::new();
@@ -234,10 +238,10 @@ pub async fn recheck_finished(folder: &JobFolder, shell: &Shell, say: &dyn Fn(&s
         };
         let place = text_of(task, "/place/region");
         match checked {
-            Ok(verdict) => say(&format!("verified earlier task {name} ({id}), run in {place}: {}", verdict.fact)),
+            Ok(verdict) => print(&format!("verified earlier task {name} ({id}), run in {place}: {}", verdict.fact)),
             Err(problem) => {
                 all_right = false;
-                say(&format!("FAILED: earlier task {name} ({id}): {problem:#}"));
+                print(&format!("FAILED: earlier task {name} ({id}): {problem:#}"));
             }
         }
     }

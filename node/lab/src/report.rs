@@ -5,7 +5,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
 /// Renders a table of timings, followed by each task's placement reason and check result. The round-trip time is shown
 /// next to the decision time because it is the lower bound.
-pub fn stories(stories: &[TaskOutcome]) -> String {
+pub fn task_outcomes(outcomes: &[TaskOutcome]) -> String {
     let mut table = Table::new();
     table.load_style(presets::UTF8_NO_BORDERS).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header([
@@ -17,17 +17,18 @@ pub fn stories(stories: &[TaskOutcome]) -> String {
         "total time",
         "check",
     ]);
-    for story in stories {
+    for outcome in outcomes {
         let ms = |value: Option<u64>| value.map_or_else(|| "?".to_owned(), |value| format!("{value} ms"));
-        let place = if story.placed_right { story.place.clone() } else { format!("{} (WRONG REGION)", story.place) };
+        let place =
+            if outcome.placed_right { outcome.place.clone() } else { format!("{} (WRONG REGION)", outcome.place) };
         table.add_row([
-            story.name.clone(),
+            outcome.name.clone(),
             place,
-            format!("{:.1} ms", story.rtt_ms),
-            ms(story.decided_ms),
-            ms(story.wall_ms),
-            format!("{:.1} s", story.here_after_s),
-            if story.verdict.is_ok() { "passed".to_owned() } else { "FAILED".to_owned() },
+            format!("{:.1} ms", outcome.rtt_ms),
+            ms(outcome.decided_ms),
+            ms(outcome.wall_ms),
+            format!("{:.1} s", outcome.here_after_s),
+            if outcome.verdict.is_ok() { "passed".to_owned() } else { "FAILED".to_owned() },
         ]);
     }
     for column in 2..=5 {
@@ -36,12 +37,15 @@ pub fn stories(stories: &[TaskOutcome]) -> String {
         }
     }
     let mut out = format!("{table}\n");
-    for story in stories {
-        let check = match &story.verdict {
+    for outcome in outcomes {
+        let check = match &outcome.verdict {
             Ok(verdict) => &verdict.fact,
             Err(problem) => problem,
         };
-        out.push_str(&format!("{} ({})\n  placement: {}\n  check:     {check}\n", story.name, story.id, story.why));
+        out.push_str(&format!(
+            "{} ({})\n  placement: {}\n  check:     {check}\n",
+            outcome.name, outcome.id, outcome.why
+        ));
     }
     out
 }
@@ -52,7 +56,7 @@ mod tests {
 
     #[test]
     fn a_wrong_region_and_a_failed_check_stand_out() {
-        let story = TaskOutcome {
+        let outcome = TaskOutcome {
             name: "lu-fp64".to_owned(),
             id: "x".to_owned(),
             place: "beijing / general / xeon-112".to_owned(),
@@ -64,8 +68,8 @@ mod tests {
             here_after_s: 3.25,
             verdict: Err("the scaled residual is 1e9".to_owned()),
         };
-        assert!(!story.holds());
-        let text = stories(&[story]);
+        assert!(!outcome.holds());
+        let text = task_outcomes(&[outcome]);
         assert!(text.contains("WRONG REGION") && text.contains("FAILED") && text.contains("28.3 ms"), "{text}");
     }
 }

@@ -97,7 +97,7 @@ pub async fn up(arguments: UpArgs) -> anyhow::Result<bool> {
     let outcome = tokio::select! {
         outcome = lab.live(keep, job) => outcome,
         () = interrupted() => {
-            lab.say("stopping");
+            lab.print("stopping");
             Ok(())
         }
     };
@@ -150,7 +150,7 @@ impl Lab {
         Ok(Self { ring, data, binary, delay, nodes, relays: None, begin: Instant::now(), started: false, held: false })
     }
 
-    fn say(&self, text: &str) {
+    fn print(&self, text: &str) {
         let mut out = std::io::stdout().lock();
         let _ = writeln!(out, "[{:5.1} s] {text}", self.begin.elapsed().as_secs_f64());
         let _ = out.flush();
@@ -171,7 +171,7 @@ impl Lab {
         self.register().await?;
         self.held = !job || self.run_job().await?;
         if keep {
-            self.tell_what_next().await;
+            self.print_next_steps().await;
             std::future::pending::<()>().await;
         }
         Ok(())
@@ -188,7 +188,7 @@ impl Lab {
         if left.is_empty() {
             return Ok(());
         }
-        self.say(&format!("stopping {} nodes left over from an earlier start", left.len()));
+        self.print(&format!("stopping {} nodes left over from an earlier start", left.len()));
         for file in &left {
             let _ = kill(Pid::from_raw(file.pid as i32), Signal::SIGTERM);
         }
@@ -229,11 +229,11 @@ impl Lab {
     async fn bring_up(&mut self) -> anyhow::Result<()> {
         self.begin = Instant::now();
         let far = if self.delay { "with simulated latency between their cities" } else { "without simulated latency" };
-        self.say(&format!("starting {} regions in {}, {far}", self.nodes.len(), self.data.display()));
+        self.print(&format!("starting {} regions in {}, {far}", self.nodes.len(), self.data.display()));
         self.started = true;
         let first = self.shell(self.ring.regions[0].name.as_str());
         if self.nodes.iter().all(NodeProcess::is_founded) {
-            self.say("reusing the identities and data of an earlier start");
+            self.print("reusing the identities and data of an earlier start");
             for node in &mut self.nodes {
                 node.start()?;
             }
@@ -242,10 +242,10 @@ impl Lab {
                 let region = self.ring.regions[at].clone();
                 if at == 0 {
                     if founding::found(&self.nodes[0], &region.enterprise)? {
-                        self.say(&format!("{}: created the federation", region.title));
+                        self.print(&format!("{}: created the federation", region.title));
                     }
                 } else if founding::join(&first, &self.nodes[at], &region).await? {
-                    self.say(&format!("{}: joined the federation", region.title));
+                    self.print(&format!("{}: joined the federation", region.title));
                 }
                 self.nodes[at].start()?;
                 if at == 0 {
@@ -256,8 +256,8 @@ impl Lab {
         }
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         self.wait_ready(&all).await?;
-        self.wait_for_sight().await?;
-        self.say("the ring is ready: all nodes are connected, the registry has a quorum, and all pools are visible");
+        self.wait_for_full_mesh().await?;
+        self.print("the ring is ready: all nodes are connected, the registry has a quorum, and all pools are visible");
         Ok(())
     }
 
@@ -285,7 +285,7 @@ impl Lab {
     }
 
     /// Waits until every node is connected to all members and knows the pools of all regions.
-    async fn wait_for_sight(&mut self) -> anyhow::Result<()> {
+    async fn wait_for_full_mesh(&mut self) -> anyhow::Result<()> {
         let begin = Instant::now();
         let wanted = self.nodes.len();
         let clients: Vec<Client> =
@@ -324,10 +324,10 @@ impl Lab {
             for text in configs[&region.name].pools.iter().flat_map(|pool| pool.identifiers.clone()) {
                 let known = shell.output(&["id", "resolve", &text, "-o", "json"]).await?.status.success();
                 if known {
-                    self.say(&format!("{}: {} is already registered", region.title, short(&text)));
+                    self.print(&format!("{}: {} is already registered", region.title, short(&text)));
                 } else {
                     shell.json(&["id", "register", &text]).await?;
-                    self.say(&format!("{}: registered {}", region.title, short(&text)));
+                    self.print(&format!("{}: registered {}", region.title, short(&text)));
                 }
                 all.push(text);
             }
@@ -342,22 +342,22 @@ impl Lab {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        self.say(&format!("all {} identifiers resolve in {}", all.len(), self.ring.job.origin));
+        self.print(&format!("all {} identifiers resolve in {}", all.len(), self.ring.job.origin));
         Ok(())
     }
 
     async fn run_job(&self) -> anyhow::Result<bool> {
         let folder = JobFolder::prepare(&self.ring, &self.data, &self.binary)?;
         let shell = self.origin();
-        let say = |text: &str| self.say(text);
-        let (found, mut held) = job::recheck_finished(&folder, &shell, &say).await?;
-        let mut stories: Vec<TaskOutcome> = Vec::new();
+        let print = |text: &str| self.print(text);
+        let (found, mut held) = job::recheck_finished(&folder, &shell, &print).await?;
+        let mut outcomes: Vec<TaskOutcome> = Vec::new();
         for task in &self.ring.job.tasks {
             println!();
-            stories.push(job::run_task(&self.ring, task, &folder, &shell, &say).await?);
+            outcomes.push(job::run_task(&self.ring, task, &folder, &shell, &print).await?);
         }
-        held &= stories.iter().all(TaskOutcome::holds);
-        println!("\n{}", report::stories(&stories));
+        held &= outcomes.iter().all(TaskOutcome::holds);
+        println!("\n{}", report::task_outcomes(&outcomes));
         println!(
             "\"round trip\" is between {} and the region that ran the task{}. A placement decision takes at least one round trip.",
             self.ring.job.origin,
@@ -366,13 +366,13 @@ impl Lab {
         println!(
             "The accelerators are only declared in the regions' config files; the tasks ran on this machine's CPU."
         );
-        held &= crate::costs::show(&stories, &shell, |region| self.shell(region)).await;
+        held &= crate::costs::show(&outcomes, &shell, |region| self.shell(region)).await;
         let earlier =
             if found > 0 { format!("; {found} results from earlier starts were rechecked") } else { String::new() };
-        self.say(&if held {
+        self.print(&if held {
             format!(
                 "all checks passed: {} tasks ran in the expected regions with correct results{earlier}",
-                stories.len()
+                outcomes.len()
             )
         } else {
             "some checks FAILED: see above".to_owned()
@@ -380,7 +380,7 @@ impl Lab {
         Ok(held)
     }
 
-    async fn tell_what_next(&self) {
+    async fn print_next_steps(&self) {
         println!("\nThe ring stays up until Ctrl-C.");
         for (region, node) in self.ring.regions.iter().zip(&self.nodes) {
             if let Ok(file) = NodeFile::read(&node.data_dir.join("node.json")) {
@@ -424,12 +424,12 @@ impl Lab {
         let left = processes_of(&self.data);
         if !left.is_empty() {
             polite = false;
-            self.say(&format!("killing {} leftover task processes", left.len()));
+            self.print(&format!("killing {} leftover task processes", left.len()));
             for pid in left {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         }
-        self.say("all nodes stopped; their data is kept for the next start");
+        self.print("all nodes stopped; their data is kept for the next start");
         Ok(polite)
     }
 

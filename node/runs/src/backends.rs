@@ -47,8 +47,8 @@ impl Backends {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    fn read<T>(&self, look: impl FnOnce(&Inner) -> T) -> T {
-        look(&self.inner.read().unwrap_or_else(PoisonError::into_inner))
+    fn read<T>(&self, read: impl FnOnce(&Inner) -> T) -> T {
+        read(&self.inner.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Looks up a backend by name.

@@ -15,7 +15,7 @@ pub(super) enum BackendEvent {
 }
 
 /// Forwards the events of every backend, following changes to the backend table.
-pub(super) async fn listen_to_all(backends: Backends, heard: mpsc::Sender<BackendEvent>, stop: CancellationToken) {
+pub(super) async fn listen_to_all(backends: Backends, sender: mpsc::Sender<BackendEvent>, stop: CancellationToken) {
     let mut changes = backends.changes();
     let mut listened: BTreeMap<String, (Arc<dyn Adapter>, tokio::task::JoinHandle<()>)> = BTreeMap::new();
     loop {
@@ -30,7 +30,7 @@ pub(super) async fn listen_to_all(backends: Backends, heard: mpsc::Sender<Backen
         });
         for (name, adapter) in now {
             listened.entry(name).or_insert_with(|| {
-                let listening = tokio::spawn(listen(adapter.watch(), heard.clone(), stop.clone()));
+                let listening = tokio::spawn(listen(adapter.watch(), sender.clone(), stop.clone()));
                 (adapter, listening)
             });
         }
@@ -41,15 +41,19 @@ pub(super) async fn listen_to_all(backends: Backends, heard: mpsc::Sender<Backen
     }
 }
 
-async fn listen(mut events: broadcast::Receiver<RunEvent>, heard: mpsc::Sender<BackendEvent>, stop: CancellationToken) {
+async fn listen(
+    mut events: broadcast::Receiver<RunEvent>,
+    sender: mpsc::Sender<BackendEvent>,
+    stop: CancellationToken,
+) {
     loop {
         let received = tokio::select! {
             () = stop.cancelled() => return,
             received = events.recv() => received,
         };
         let sent = match received {
-            Ok(event) => heard.send(BackendEvent::Event(event)).await,
-            Err(broadcast::error::RecvError::Lagged(_)) => heard.send(BackendEvent::Gap).await,
+            Ok(event) => sender.send(BackendEvent::Event(event)).await,
+            Err(broadcast::error::RecvError::Lagged(_)) => sender.send(BackendEvent::Gap).await,
             Err(broadcast::error::RecvError::Closed) => return,
         };
         if sent.is_err() {

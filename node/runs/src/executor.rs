@@ -77,8 +77,8 @@ impl RunExecutor {
     async fn run(parts: ExecutorParts) {
         let ExecutorParts { backends, fetcher, table, mut commands, reports, stop, .. } = parts;
         let (done, mut done_in) = mpsc::unbounded_channel();
-        let (heard, mut heard_in) = mpsc::channel(1024);
-        tokio::spawn(listen_to_all(backends.clone(), heard, stop.clone()));
+        let (event_tx, mut event_rx) = mpsc::channel(1024);
+        tokio::spawn(listen_to_all(backends.clone(), event_tx, stop.clone()));
         let mut executor = Self {
             backends,
             fetcher,
@@ -92,8 +92,8 @@ impl RunExecutor {
             begun: Instant::now(),
             swept: false,
         };
-        let mut looks = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut poll_timer = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
+        poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -103,16 +103,16 @@ impl RunExecutor {
                     _ => return,
                 },
                 Some(done) = done_in.recv() => executor.take(done),
-                Some(heard) = heard_in.recv() => match heard {
-                    BackendEvent::Event(event) => executor.hear(event.key, event.state),
-                    BackendEvent::Gap => executor.look(),
+                Some(event_tx) = event_rx.recv() => match event_tx {
+                    BackendEvent::Event(event) => executor.apply_state(event.key, event.state),
+                    BackendEvent::Gap => executor.poll_runs(),
                 },
                 command = commands.recv() => match command {
-                    Some(command) => executor.obey(command),
+                    Some(command) => executor.handle_command(command),
                     None => return,
                 },
-                _ = looks.tick() => {
-                    executor.look();
+                _ = poll_timer.tick() => {
+                    executor.poll_runs();
                     executor.sweep();
                 }
             }
@@ -123,7 +123,7 @@ impl RunExecutor {
         self.waiting.push_back(RunReport { key, state });
     }
 
-    fn obey(&mut self, command: RunCommand) {
+    fn handle_command(&mut self, command: RunCommand) {
         match command {
             RunCommand::Prepare(lease) => self.prepare(*lease),
             RunCommand::Start { key, until } => self.start(key, until),
@@ -363,7 +363,7 @@ impl RunExecutor {
             Done::Submitted(key, submitted) => match submitted {
                 Ok(status) => {
                     let cancel = self.jobs.get(&key).is_some_and(|job| job.cancel);
-                    self.hear(key, status.state);
+                    self.apply_state(key, status.state);
                     if cancel {
                         // The cancellation may have reached the backend before the submit did.
                         self.cancel_run(key);
@@ -373,7 +373,7 @@ impl RunExecutor {
             },
             Done::Found(key, found) => match found {
                 Ok(Some(RunState::Starting)) | Err(AdapterError { retryable: true, .. }) => {}
-                Ok(Some(state)) => self.hear(key, state),
+                Ok(Some(state)) => self.apply_state(key, state),
                 Ok(None) => self.lose(key, "the backend does not know the run"),
                 Err(error) => self.lose(key, &error.to_string()),
             },
@@ -382,7 +382,7 @@ impl RunExecutor {
     }
 
     /// Applies a state reported by the backend. Late and duplicate reports are harmless.
-    fn hear(&mut self, key: RunKey, state: RunState) {
+    fn apply_state(&mut self, key: RunKey, state: RunState) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         if !matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen) {
             return;

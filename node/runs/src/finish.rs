@@ -40,7 +40,7 @@ pub(super) async fn finish(
     let store = store.for_results();
     let (mut attempt, mut has_waited) = (0, false);
     let error = loop {
-        let error = match put_away(key, &readers, &end, adapter, &store, log_bytes_max).await {
+        let error = match store_output(key, &readers, &end, adapter, &store, log_bytes_max).await {
             Ok(outcome) => return outcome,
             Err(error) => error,
         };
@@ -78,7 +78,7 @@ fn needs_space(error: &PutError) -> bool {
     }
 }
 
-async fn put_away(
+async fn store_output(
     key: RunKey,
     readers: &[MemberId],
     end: &RunEnd,
@@ -118,11 +118,11 @@ fn file_ref(path: &str, stored: Stored) -> FileRef {
 }
 
 /// If `bytes` is longer than `room`, truncates it and appends a notice. Returns whether it did.
-fn cut(bytes: &mut Vec<u8>, room: u64) -> bool {
-    let room = usize::try_from(room).unwrap_or(usize::MAX);
-    let is_over = bytes.len() > room;
+fn cut(bytes: &mut Vec<u8>, limit: u64) -> bool {
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let is_over = bytes.len() > limit;
     if is_over {
-        bytes.truncate(room);
+        bytes.truncate(limit);
         bytes.extend_from_slice(b"\n[causeway: the log was cut here: the region keeps no more of it]\n");
     }
     is_over

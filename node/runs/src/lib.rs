@@ -15,11 +15,11 @@
 //! negotiation's records. Commands and reports may be repeated.
 
 pub mod backends;
-mod care;
 pub mod channel;
 mod events;
 mod executor;
 mod finish;
+mod housekeeping;
 mod job;
 pub mod logs;
 mod stage;

@@ -101,19 +101,20 @@ impl LogService {
         }
         let frame = codec::encode(VERSION, &ask).expect("an ask has only plain fields");
         let deadline = DEADLINE + Duration::from_millis(ask.wait_ms);
-        let answer = match mesh.request(member, StreamClass::Logs, frame.into(), deadline).await {
-            Ok(answer) => answer,
+        let response = match mesh.request(member, StreamClass::Logs, frame.into(), deadline).await {
+            Ok(response) => response,
             Err(MeshError::Remote { message, .. }) => return Err(ReadLogError::Refused(message)),
             Err(source) => return Err(ReadLogError::Peer { member, source }),
         };
-        codec::decode(VERSION, &answer, CHUNK_BYTES_MAX + 64).map_err(|source| ReadLogError::Answer { member, source })
+        codec::decode(VERSION, &response, CHUNK_BYTES_MAX + 64)
+            .map_err(|source| ReadLogError::Answer { member, source })
     }
 
     async fn answer(&self, from: MemberId, ask: LogAsk) -> Result<LogChunk, String> {
         // Use the same error for an unknown run and an unauthorized reader, so that existence is not revealed.
-        let sight = self.table.get(&ask.key).filter(|sight| sight.readers.contains(&from));
+        let snapshot = self.table.get(&ask.key).filter(|snapshot| snapshot.readers.contains(&from));
         let adapter =
-            sight.and_then(|sight| sight.adapter).ok_or("no such run here, or this member may not read it")?;
+            snapshot.and_then(|snapshot| snapshot.adapter).ok_or("no such run here, or this member may not read it")?;
         let bytes_max = usize::try_from(ask.bytes_max).unwrap_or(CHUNK_BYTES_MAX).clamp(1, CHUNK_BYTES_MAX);
         let until = tokio::time::Instant::now() + Duration::from_millis(ask.wait_ms.min(WAIT_MS_MAX));
         loop {
@@ -200,8 +201,8 @@ mod tests {
         assert_eq!((rest.bytes.len(), rest.end), (0, true), "waits for the end");
         assert!(service.answer(MemberId(2), ask(0, 0)).await.is_err());
         let frame = codec::encode(VERSION, &ask(0, 0)).unwrap();
-        let answer = service.on_request(ORIGIN, StreamClass::Logs, frame.clone().into()).await.unwrap();
-        let chunk: LogChunk = codec::decode(VERSION, &answer, CHUNK_BYTES_MAX).unwrap();
+        let response = service.on_request(ORIGIN, StreamClass::Logs, frame.clone().into()).await.unwrap();
+        let chunk: LogChunk = codec::decode(VERSION, &response, CHUNK_BYTES_MAX).unwrap();
         assert_eq!(chunk.bytes, b"said");
         assert!(service.on_request(ORIGIN, StreamClass::Logs, frame[..5].to_vec().into()).await.is_err());
     }

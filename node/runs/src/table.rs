@@ -40,8 +40,8 @@ impl RunTable {
         self.runs().is_empty()
     }
 
-    pub(crate) fn set(&self, key: RunKey, sight: RunSnapshot) {
-        self.runs().insert(key, sight);
+    pub(crate) fn set(&self, key: RunKey, snapshot: RunSnapshot) {
+        self.runs().insert(key, snapshot);
     }
 
     pub(super) fn remove(&self, key: &RunKey) {

@@ -94,7 +94,7 @@ impl Region {
         Self::with(dir, fake)
     }
 
-    async fn tell(&self, command: RunCommand) {
+    async fn send(&self, command: RunCommand) {
         self.commands.send(command).await.unwrap();
     }
 

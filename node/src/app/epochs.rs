@@ -2,7 +2,7 @@
 
 use consensus_raft::RegistryHandle;
 use node_config::NodeConfig;
-use node_membership::epochs::{EpochNews, resend, tell};
+use node_membership::epochs::{EpochAnnouncements, announce_epoch, resend};
 use node_membership::join::Membership;
 use node_mesh::MeshHandle;
 use node_registry::interface::Registry;
@@ -29,15 +29,15 @@ pub(super) fn follow(
     membership: &Membership,
     frames: &RegistryFrames,
     registry: &RegistryHandle,
-    door: &Arc<dyn Registry>,
+    client: &Arc<dyn Registry>,
     mesh: &MeshHandle,
     (stop, tasks): (&CancellationToken, &TaskTracker),
 ) -> CancellationToken {
     let (again, data_dir) = (CancellationToken::new(), config.data.dir.clone());
-    let news = EpochNews::new(registry.clone(), membership.clone(), data_dir.clone(), again.clone());
-    frames.serve_epoch(Arc::new(news));
-    tasks.spawn(tell(registry.clone(), mesh.clone(), stop.clone()));
-    tasks.spawn(resend(data_dir, Arc::clone(door), stop.clone()));
-    tasks.spawn(raise(registry.clone(), Arc::clone(door), stop.clone()));
+    let announcements = EpochAnnouncements::new(registry.clone(), membership.clone(), data_dir.clone(), again.clone());
+    frames.serve_epoch(Arc::new(announcements));
+    tasks.spawn(announce_epoch(registry.clone(), mesh.clone(), stop.clone()));
+    tasks.spawn(resend(data_dir, Arc::clone(client), stop.clone()));
+    tasks.spawn(raise(registry.clone(), Arc::clone(client), stop.clone()));
     again
 }

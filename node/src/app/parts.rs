@@ -197,20 +197,25 @@ impl ReadinessCheck for RegistryReady {
     async fn check(&self) -> Check {
         let status = self.registry.status();
         let freshness = status.freshness;
-        let trouble = trouble(&status);
+        let fault = replica_fault(&status);
         let known = self.registry.reader().member(self.me).is_some();
+        let record = if known { "is" } else { "is not yet" };
         let leader = freshness.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
         Check {
             name: "registry".to_owned(),
-            ok: known && freshness.leader.is_some() && trouble.is_none(),
-            detail: trouble
-                .unwrap_or_else(|| format!("applied {}, leader {leader}, own record {known}", freshness.applied_index)),
+            ok: known && freshness.leader.is_some() && fault.is_none(),
+            detail: fault.unwrap_or_else(|| {
+                format!(
+                    "applied {}, leader {leader}, this member {record} in the local replica",
+                    freshness.applied_index
+                )
+            }),
         }
     }
 }
 
 /// Describes a fault of the local replica and its remedy, if there is a fault.
-fn trouble(status: &RegistryStatus) -> Option<String> {
+fn replica_fault(status: &RegistryStatus) -> Option<String> {
     if let Some(index) = status.diverged_at {
         return Some(format!(
             "this replica's state differs from the leader's at index {index}, so its responses cannot be trusted: stop the \
@@ -350,10 +355,15 @@ mod tests {
             diverged_at: None,
             stopped: None,
         };
-        assert_eq!(trouble(&status), None);
+        assert_eq!(replica_fault(&status), None);
         status.stopped = Some("no space".to_owned());
-        assert!(trouble(&status).is_some_and(|said| said.contains("no space") && said.contains("by itself")));
+        assert!(
+            replica_fault(&status).is_some_and(|message| message.contains("no space") && message.contains("by itself"))
+        );
         status.diverged_at = Some(5);
-        assert!(trouble(&status).is_some_and(|said| said.contains("index 5") && said.contains("move `registry/`")));
+        assert!(
+            replica_fault(&status)
+                .is_some_and(|message| message.contains("index 5") && message.contains("move `registry/`"))
+        );
     }
 }

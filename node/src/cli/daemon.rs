@@ -114,8 +114,8 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
     if let Some(problem) = mismatch {
         tracing::warn!(%problem, "the region's country does not match its city");
     }
-    if let Some(told) = unchosen {
-        tracing::info!("{told}");
+    if let Some(notice) = unchosen {
+        tracing::info!("{notice}");
     }
     if let Err(error) = adapter_contract::vault::forbid_core_files() {
         tracing::warn!(%error, "failed to disable core dumps");
@@ -244,16 +244,16 @@ pub async fn join_async(arguments: &JoinArgs, context: &Context) -> Result<Exit,
     let folder = DataFolder::open(&config.data.dir).map_err(folder)?;
     let joiner =
         Joiner { place: config.region.place(), addresses: announced(&config), patience: arguments.wait, now: now() };
-    let mut told = None;
+    let mut last_progress = None;
     let progress = |progress: JoinProgress| {
         let words = match &progress {
             JoinProgress::Asking { federation } => format!("asking to join {federation}"),
             JoinProgress::Waiting { have, need } => format!("waiting for approval: {have} of {need}"),
             JoinProgress::Retrying { reason } => format!("retrying: {reason}"),
         };
-        if told.as_ref() != Some(&progress) {
+        if last_progress.as_ref() != Some(&progress) {
             context.output.say(words);
-            told = Some(progress);
+            last_progress = Some(progress);
         }
     };
     let joined = join_by_token(folder.path(), &token, &joiner, progress).await;
@@ -264,7 +264,7 @@ pub async fn join_async(arguments: &JoinArgs, context: &Context) -> Result<Exit,
                 "region": config.region.name, "data_dir": config.data.dir,
             });
             context.output.one(&answer, COLUMNS, "member")?;
-            if told.is_none() {
+            if last_progress.is_none() {
                 context.output.say(format!(
                     "no join request was sent: this data folder already belongs to member {}. To rejoin after an expulsion, use an \
                      empty data folder",
@@ -294,13 +294,13 @@ mod tests {
 
     #[test]
     fn a_node_reports_the_default_data_folder() {
-        let told = |flags: &[&str]| {
+        let notice_for = |flags: &[&str]| {
             let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
             let input = ConfigInput { file: None, env: Vec::new(), flags };
             unchosen_folder(&ConfigLoader::load_from(&input).expect("loads"))
         };
-        let by_default = told(&[]).expect("is told");
+        let by_default = notice_for(&[]).expect("there is a notice");
         assert!(by_default.contains("/var/lib/causeway") && by_default.contains("--set data.dir="), "{by_default}");
-        assert_eq!(told(&["data.dir=/srv/causeway"]), None);
+        assert_eq!(notice_for(&["data.dir=/srv/causeway"]), None);
     }
 }

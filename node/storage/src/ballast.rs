@@ -32,8 +32,8 @@ enum BallastAction {
 
 impl Ballast {
     /// The ballast of `bytes` in `folder`; 0 for none.
-    pub fn new(folder: &Path, bytes: u64, room: DiskSpace) -> Self {
-        Self { path: folder.join("ballast"), bytes, room }
+    pub fn new(folder: &Path, bytes: u64, space: DiskSpace) -> Self {
+        Self { path: folder.join("ballast"), bytes, room: space }
     }
 
     /// Decides whether to delete or create the ballast. Costs two cheap system calls.
@@ -107,14 +107,14 @@ mod tests {
     #[test]
     fn the_ballast_is_created_once_and_deleted_if_disabled() {
         let folder = tempfile::tempdir().expect("a folder");
-        let room = DiskSpace::new(folder.path(), 0);
-        let ballast = Ballast::new(folder.path(), 1 << 20, room.clone());
+        let space = DiskSpace::new(folder.path(), 0);
+        let ballast = Ballast::new(folder.path(), 1 << 20, space.clone());
         assert_eq!(ballast.due(), Some(BallastAction::Make));
         ballast.look();
         assert_eq!(ballast.due(), None);
         ballast.look();
         assert_eq!(std::fs::metadata(folder.path().join("ballast")).expect("made").len(), 1 << 20);
-        Ballast::new(folder.path(), 0, room).look();
+        Ballast::new(folder.path(), 0, space).look();
         assert!(!folder.path().join("ballast").exists());
         // No space beyond `free_bytes_min`.
         Ballast::new(folder.path(), 1 << 20, DiskSpace::new(folder.path(), u64::MAX)).look();

@@ -119,8 +119,12 @@ impl Sender {
             .header(TIMESTAMP_HEADER, timestamp)
             .header(SIGNATURE_HEADER, sign(secret.expose(), timestamp, &body))
             .body(body);
-        let answer = request.send().await.map_err(|error| error.without_url().to_string())?;
-        if answer.status().is_success() { Ok(()) } else { Err(format!("the receiver returned {}", answer.status())) }
+        let response = request.send().await.map_err(|error| error.without_url().to_string())?;
+        if response.status().is_success() {
+            Ok(())
+        } else {
+            Err(format!("the receiver returned {}", response.status()))
+        }
     }
 }
 

@@ -71,7 +71,7 @@ impl Sso {
         let _slot = self.0.slots.take(address)?;
         let metadata = self.0.provider.metadata().await?;
         let key = Key::generate(LOGIN_S);
-        let mut url = Url::parse(&metadata.authorization_endpoint).expect("discovery checked it");
+        let mut url = Url::parse(&metadata.authorization_endpoint).expect("discovery validated the URL");
         url.query_pairs_mut()
             .append_pair("response_type", "code")
             .append_pair("client_id", &self.0.config.client_id)

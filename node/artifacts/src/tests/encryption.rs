@@ -127,5 +127,5 @@ fn keys_can_be_rotated_and_a_lost_key_is_reported() {
     std::fs::remove_file(&key).unwrap();
     assert!(matches!(open(dir.path()), Err(OpenStoreError::KeyMissing { .. })));
     std::fs::remove_dir_all(dir.path().join("artifacts")).unwrap();
-    open(dir.path()).expect("begins anew");
+    open(dir.path()).expect("starts again");
 }

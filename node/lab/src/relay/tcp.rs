@@ -53,7 +53,7 @@ async fn connect(client: TcpStream, target: SocketAddr, line: &Line) -> std::io:
 }
 
 async fn pipe(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, line: &Line) -> std::io::Result<()> {
-    let (sender, mut under_way) = mpsc::channel::<(Instant, Bytes)>(IN_FLIGHT_MAX);
+    let (sender, mut in_flight) = mpsc::channel::<(Instant, Bytes)>(IN_FLIGHT_MAX);
     let read = async move {
         let mut buffer = bytes::BytesMut::new();
         loop {
@@ -67,7 +67,7 @@ async fn pipe(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, line: &Line) -> s
         }
     };
     let write = async move {
-        while let Some((due, chunk)) = under_way.recv().await {
+        while let Some((due, chunk)) = in_flight.recv().await {
             tokio::time::sleep_until(due).await;
             to.write_all(&chunk).await?;
         }

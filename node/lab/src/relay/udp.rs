@@ -109,12 +109,12 @@ impl Client {
 }
 
 /// Sends each queued datagram at its delivery time, in order.
-async fn deliver(mut under_way: mpsc::Receiver<(Instant, Vec<u8>)>, socket: &UdpSocket, to: SocketAddr) {
+async fn deliver(mut in_flight: mpsc::Receiver<(Instant, Vec<u8>)>, socket: &UdpSocket, to: SocketAddr) {
     let mut batch = Vec::new();
     let mut waiting = VecDeque::new();
     loop {
         let Some((due, _)) = waiting.front() else {
-            if under_way.recv_many(&mut batch, 256).await == 0 {
+            if in_flight.recv_many(&mut batch, 256).await == 0 {
                 return;
             }
             waiting.extend(batch.drain(..));
@@ -126,7 +126,7 @@ async fn deliver(mut under_way: mpsc::Receiver<(Instant, Vec<u8>)>, socket: &Udp
             // A datagram to a closed port is dropped, as on a real network.
             let _ = socket.send_to(&datagram, to).await;
         }
-        while let Ok(more) = under_way.try_recv() {
+        while let Ok(more) = in_flight.try_recv() {
             waiting.push_back(more);
         }
     }

@@ -13,19 +13,19 @@ async fn missing_duplicate_and_late_events_are_tolerated() {
         let mut region = Region::new();
         let lease = lease(number as u8 + 1, PLAIN);
         region.fake.script(lease.key.task, FakeScript { run_ms: 500, lie: Some(lie), ..writes() });
-        region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
-        region.tell(start(lease.key)).await;
+        region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
+        region.send(start(lease.key)).await;
         let outcome = region.ended().await;
         assert!(outcome.is_success(), "{lie:?}: {outcome:?}");
         assert_eq!(region.fake.submitted(), 1, "{lie:?}");
         tokio::time::sleep(Duration::from_secs(20)).await;
-        assert!(region.reports.try_recv().is_err(), "{lie:?}: an end is said once");
+        assert!(region.reports.try_recv().is_err(), "{lie:?}: an end is reported once");
     }
     let mut region = Region::new();
     let vanishing = lease(9, PLAIN);
     region.fake.script(vanishing.key.task, FakeScript { run_ms: 500, lie: Some(Lie::Vanishes), ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(vanishing.clone()))).await;
-    region.tell(start(vanishing.key)).await;
+    region.send(RunCommand::Prepare(Box::new(vanishing.clone()))).await;
+    region.send(start(vanishing.key)).await;
     assert_eq!(region.next().await, RunReportState::Staged);
     assert_eq!(region.next().await, RunReportState::Started);
     assert!(matches!(region.next().await, RunReportState::Lost(_)));
@@ -38,39 +38,39 @@ async fn failures_before_the_start_report_a_reason() {
         RunReportState::Failed(reason) => reason.code,
         other => panic!("{other:?}"),
     };
-    region.tell(RunCommand::Prepare(Box::new(lease(1, "{")))).await;
+    region.send(RunCommand::Prepare(Box::new(lease(1, "{")))).await;
     assert_eq!(failed(region.next().await), ReasonCode::InvalidTask);
     let mut elsewhere = lease(2, PLAIN);
     elsewhere.pool = "nowhere".into();
-    region.tell(RunCommand::Prepare(Box::new(elsewhere))).await;
+    region.send(RunCommand::Prepare(Box::new(elsewhere))).await;
     assert_eq!(failed(region.next().await), ReasonCode::AdapterDown);
     // The input cannot be fetched.
     let digest = ContentDigest::of(b"input");
     let document = format!(r#"{{"name":"t","command":["x"],"inputs":[{{"path":"in","digest":"{digest}"}}]}}"#);
-    region.tell(RunCommand::Prepare(Box::new(lease(3, &document)))).await;
+    region.send(RunCommand::Prepare(Box::new(lease(3, &document)))).await;
     assert_eq!(failed(region.next().await), ReasonCode::PeerUnreachable);
     // A stored copy is used only if the origin is known to have the content.
     region.store.put_bytes(Bytes::from_static(b"input")).await.unwrap();
-    region.tell(RunCommand::Prepare(Box::new(lease(7, &document)))).await;
+    region.send(RunCommand::Prepare(Box::new(lease(7, &document)))).await;
     assert_eq!(failed(region.next().await), ReasonCode::PeerUnreachable);
     region.store.add_holder(ORIGIN, &digest);
     let there = lease(4, &document);
-    region.tell(RunCommand::Prepare(Box::new(there.clone()))).await;
-    region.tell(start(there.key)).await;
+    region.send(RunCommand::Prepare(Box::new(there.clone()))).await;
+    region.send(start(there.key)).await;
     assert!(region.ended().await.is_success());
     region.store.unpin(PinOwner::Run(there.key)).unwrap();
     // The input exceeds the region's limit, and the document declares no size.
     let long = region.store.put_bytes(Bytes::from_static(&[7; 101])).await.unwrap().digest;
     region.store.add_holder(ORIGIN, &long);
     let document = document.replace(&digest.to_string(), &long.to_string());
-    region.tell(RunCommand::Prepare(Box::new(lease(6, &document)))).await;
+    region.send(RunCommand::Prepare(Box::new(lease(6, &document)))).await;
     assert_eq!(failed(region.next().await), ReasonCode::StagingFull);
     // the backend is down for too long
     let down = lease(5, PLAIN);
-    region.tell(RunCommand::Prepare(Box::new(down.clone()))).await;
+    region.send(RunCommand::Prepare(Box::new(down.clone()))).await;
     assert_eq!(region.next().await, RunReportState::Staged);
     region.fake.set_down(true);
-    region.tell(start(down.key)).await;
+    region.send(start(down.key)).await;
     assert_eq!(failed(region.next().await), ReasonCode::AdapterDown);
 }
 
@@ -80,9 +80,9 @@ async fn a_run_that_survives_a_failed_start_is_cancelled_and_removed() {
     let lease = lease(1, PLAIN);
     let script = FakeScript { start_ms: 20_000, lie: Some(Lie::SubmitLostAnswer), ..writes() };
     region.fake.script(lease.key.task, script);
-    region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
     assert_eq!(region.next().await, RunReportState::Staged);
-    region.tell(start(lease.key)).await;
+    region.send(start(lease.key)).await;
     while region.fake.submitted() == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -90,7 +90,7 @@ async fn a_run_that_survives_a_failed_start_is_cancelled_and_removed() {
     region.fake.set_down(true);
     assert!(matches!(region.next().await, RunReportState::Failed(_)));
     // Release immediately, while the backend is still down.
-    region.tell(RunCommand::Release(lease.key)).await;
+    region.send(RunCommand::Release(lease.key)).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     region.fake.set_down(false);
     let gone = async {
@@ -109,14 +109,14 @@ async fn results_wait_for_space_unless_the_run_is_cancelled() {
     let (kept, cancelled) = (lease(1, PLAIN), lease(2, PLAIN));
     for lease in [&kept, &cancelled] {
         region.fake.script(lease.key.task, writes());
-        region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
-        region.tell(start(lease.key)).await;
+        region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
+        region.send(start(lease.key)).await;
     }
     tokio::time::sleep(Duration::from_secs(600)).await;
     while let Ok(report) = region.reports.try_recv() {
         assert!(matches!(report.state, RunReportState::Staged | RunReportState::Started), "{report:?}");
     }
-    region.tell(RunCommand::Cancel(cancelled.key)).await;
+    region.send(RunCommand::Cancel(cancelled.key)).await;
     assert_eq!(region.ended().await.reason.map(|reason| reason.code), Some(ReasonCode::DiskFull));
     let store = store.bounded(100, 100);
     let outcome = region.ended().await;

@@ -66,12 +66,12 @@ async fn an_expired_lease_freezes_the_run_and_a_renewal_resumes_it() {
     let mut short = lease(1, PLAIN);
     short.lease_ttl_ms = 100;
     region.fake.script(short.key.task, FakeScript { run_ms: 500, ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(short.clone()))).await;
-    region.tell(start(short.key)).await;
+    region.send(RunCommand::Prepare(Box::new(short.clone()))).await;
+    region.send(start(short.key)).await;
     for expected in [RunReportState::Staged, RunReportState::Started, RunReportState::Frozen] {
         assert_eq!(region.next().await, expected);
     }
-    region.tell(RunCommand::Renew { keys: vec![short.key], until: later() }).await;
+    region.send(RunCommand::Renew { keys: vec![short.key], until: later() }).await;
     assert_eq!(region.next().await, RunReportState::Started);
     assert!(region.ended().await.is_success());
 }
@@ -89,17 +89,17 @@ async fn a_stuck_backend_does_not_block_renewals_on_other_backends() {
     short.lease_ttl_ms = 100;
     silent.script(stuck.key.task, FakeScript { run_ms: 1_000_000, ..FakeScript::default() });
     region.fake.script(short.key.task, FakeScript { run_ms: 500, ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(stuck.clone()))).await;
-    region.tell(start(stuck.key)).await;
+    region.send(RunCommand::Prepare(Box::new(stuck.clone()))).await;
+    region.send(start(stuck.key)).await;
     for expected in [RunReportState::Staged, RunReportState::Started] {
         assert_eq!(region.next().await, expected);
     }
-    region.tell(RunCommand::Prepare(Box::new(short.clone()))).await;
-    region.tell(start(short.key)).await;
+    region.send(RunCommand::Prepare(Box::new(short.clone()))).await;
+    region.send(start(short.key)).await;
     for expected in [RunReportState::Staged, RunReportState::Started, RunReportState::Frozen] {
         assert_eq!(region.next().await, expected);
     }
-    region.tell(RunCommand::Renew { keys: vec![stuck.key, short.key], until: later() }).await;
+    region.send(RunCommand::Renew { keys: vec![stuck.key, short.key], until: later() }).await;
     assert_eq!(region.next().await, RunReportState::Started);
     assert!(region.ended().await.is_success());
 }

@@ -24,10 +24,10 @@ async fn a_run_is_staged_started_and_its_results_wait_for_the_origin() {
     let mut region = Region::new();
     let lease = lease(1, PLAIN);
     region.fake.script(lease.key.task, FakeScript { run_ms: 1000, ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
     assert_eq!(region.next().await, RunReportState::Staged);
     assert_eq!(region.fake.submitted(), 0, "nothing runs before it is bound");
-    region.tell(start(lease.key)).await;
+    region.send(start(lease.key)).await;
     assert_eq!(region.next().await, RunReportState::Started);
     let outcome = region.ended().await;
     assert!(outcome.is_success(), "{outcome:?}");
@@ -39,12 +39,12 @@ async fn a_run_is_staged_started_and_its_results_wait_for_the_origin() {
         assert!(!region.store.may_read(MemberId(9), lease.key.task, &file.digest));
     }
     // Repeated commands repeat the report and do not start the run again.
-    region.tell(start(lease.key)).await;
+    region.send(start(lease.key)).await;
     assert_eq!(region.ended().await, outcome);
-    region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
     assert_eq!(region.ended().await, outcome);
     assert_eq!(region.fake.submitted(), 1);
-    region.tell(RunCommand::Release(lease.key)).await;
+    region.send(RunCommand::Release(lease.key)).await;
     let gone = async {
         while region.store.may_read(ORIGIN, lease.key.task, &outcome.outputs[0].digest) || !region.table.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -58,8 +58,8 @@ async fn a_log_over_the_limit_is_truncated_with_a_notice() {
     let mut region = Region::new();
     let lease = lease(1, PLAIN);
     region.fake.script(lease.key.task, FakeScript { stdout: "x".repeat(5 << 20), ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
-    region.tell(start(lease.key)).await;
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(start(lease.key)).await;
     let outcome = region.ended().await;
     assert!(outcome.is_success(), "{outcome:?}");
     let kept = "x".repeat((2 << 20) + 256) + "\n[causeway: the log was cut here: the region keeps no more of it]\n";
@@ -71,20 +71,20 @@ async fn a_cancel_ends_a_run_in_any_phase() {
     let mut region = Region::new();
     let (staged, running, unknown) = (lease(1, PLAIN), lease(2, PLAIN), lease(3, PLAIN));
     region.fake.script(running.key.task, FakeScript { run_ms: 1_000_000, ..writes() });
-    region.tell(RunCommand::Prepare(Box::new(staged.clone()))).await;
+    region.send(RunCommand::Prepare(Box::new(staged.clone()))).await;
     assert_eq!(region.next().await, RunReportState::Staged);
-    region.tell(RunCommand::Cancel(staged.key)).await;
+    region.send(RunCommand::Cancel(staged.key)).await;
     let code = |outcome: RunOutcome| outcome.reason.map(|reason| reason.code);
     assert_eq!(code(region.ended().await), Some(ReasonCode::Cancelled));
     // A late start does not revive it.
-    region.tell(start(staged.key)).await;
+    region.send(start(staged.key)).await;
     assert_eq!(code(region.ended().await), Some(ReasonCode::Cancelled));
     assert_eq!(region.fake.submitted(), 0);
-    region.tell(RunCommand::Prepare(Box::new(running.clone()))).await;
-    region.tell(start(running.key)).await;
-    region.tell(RunCommand::Cancel(running.key)).await;
+    region.send(RunCommand::Prepare(Box::new(running.clone()))).await;
+    region.send(start(running.key)).await;
+    region.send(RunCommand::Cancel(running.key)).await;
     assert_eq!(code(region.ended().await), Some(ReasonCode::Cancelled));
-    region.tell(RunCommand::Cancel(unknown.key)).await;
+    region.send(RunCommand::Cancel(unknown.key)).await;
     assert_eq!(code(region.ended().await), Some(ReasonCode::Cancelled));
 }
 
@@ -100,15 +100,15 @@ async fn decrypted_inputs_are_removed_after_start_or_cancellation() {
         region.fake.script(lease.key.task, FakeScript { run_ms: 1_000_000_000, ..FakeScript::default() });
     }
     for lease in [&runs, &cancelled, &ranks] {
-        region.tell(RunCommand::Prepare(Box::new(lease.clone()))).await;
+        region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
         assert_eq!(region.next().await, RunReportState::Staged);
         assert_eq!(std::fs::read(region.store.input_path(lease.key, &digest)).unwrap(), b"input");
     }
     for lease in [&ranks, &runs] {
-        region.tell(start(lease.key)).await;
+        region.send(start(lease.key)).await;
         assert_eq!(region.next().await, RunReportState::Started);
     }
-    region.tell(RunCommand::Cancel(cancelled.key)).await;
+    region.send(RunCommand::Cancel(cancelled.key)).await;
     region.ended().await;
     let gone = async {
         while [&runs, &cancelled].iter().any(|lease| region.store.input_path(lease.key, &digest).exists()) {

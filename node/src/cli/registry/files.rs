@@ -81,12 +81,12 @@ pub fn verify(dir: &Path) -> Result<Value, CliError> {
         None => first,
     };
     let mut problems: Vec<String> = Vec::new();
-    let (mut registered, mut looked_at) = (0_u64, 0_u64);
+    let (mut registered, mut scanned) = (0_u64, 0_u64);
     let mut query = consensus_core::registry::SearchQuery { retired: true, limit: 1000, ..Default::default() };
     loop {
         let page = reader.search(&query, &dictionary);
         for record in &page.items {
-            looked_at += 1;
+            scanned += 1;
             match Relayed::parse(&record.text) {
                 Err(error) => problems.push(format!("{}: invalid identifier text: {error}", record.key)),
                 // A later format version: the owner supplied the key, and the totals exclude it.
@@ -131,7 +131,7 @@ pub fn verify(dir: &Path) -> Result<Value, CliError> {
         "applied_index": summary.applied,
         "state_hash": data_encoding::HEXLOWER.encode(&summary.hash),
         "identifiers": registered,
-        "with_retired": looked_at,
+        "with_retired": scanned,
         "sound": true,
     }))
 }

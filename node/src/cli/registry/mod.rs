@@ -56,15 +56,15 @@ pub async fn run(command: RegistryCommand, context: &Context) -> Result<Exit, Cl
     let output = &context.output;
     match command {
         RegistryCommand::Status => {
-            let answer = context.client()?.get("/v1/registry", Vec::new()).await?;
-            output.one(&answer, STATUS, "applied_index")?;
+            let response = context.client()?.get("/v1/registry", Vec::new()).await?;
+            output.one(&response, STATUS, "applied_index")?;
         }
         RegistryCommand::Snapshot => {
-            let answer = context.client()?.post("/v1/registry/snapshots", json!({})).await?;
+            let response = context.client()?.post("/v1/registry/snapshots", json!({})).await?;
             match output.format {
-                Format::Json | Format::Yaml => print(&output.document(&answer)?)?,
+                Format::Json | Format::Yaml => print(&output.document(&response)?)?,
                 _ => output.one(
-                    &answer,
+                    &response,
                     &[column("PATH", "path", Kind::Text), column("INDEX", "index", Kind::Text)],
                     "path",
                 )?,

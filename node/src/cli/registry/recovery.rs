@@ -8,7 +8,7 @@ use consensus_raft::RecoverError;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, confirm, encode};
-use node_membership::recovery::{RecoveryError, found_anew, restore as restore_in};
+use node_membership::recovery::{RecoveryError, found_new_epoch, restore as restore_in};
 use node_storage::folder::DataFolder;
 use serde_json::json;
 use std::path::PathBuf;
@@ -105,7 +105,7 @@ pub async fn recover(arguments: &RecoverArgs, context: &Context) -> Result<(), C
         "Most voters are permanently lost, and the registry will continue from this node's replica",
         arguments.yes,
     )?;
-    let found = found_anew(&config, now()).await.map_err(failed)?;
+    let found = found_new_epoch(&config, now()).await.map_err(failed)?;
     let answer = json!({
         "data_dir": config.data.dir, "epoch": found.federation.epoch, "applied_index": found.index,
         "members": found.roster.len(), "replaced": found.before,

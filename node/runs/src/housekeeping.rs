@@ -65,7 +65,7 @@ impl RunExecutor {
     }
 
     /// Polls runs whose events may have been lost, and resends cancellations that have not taken effect.
-    pub(super) fn look(&self) {
+    pub(super) fn poll_runs(&self) {
         for (key, job) in &self.jobs {
             match job.phase {
                 Phase::Running | Phase::Frozen => self.find(*key),
