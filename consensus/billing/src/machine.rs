@@ -125,7 +125,7 @@ pub enum SettleError {
     #[error("this region has received no statement from that provider for that month")]
     NoStatement,
     /// The approval is for an earlier draft.
-    #[error("the current statement was not issued at exactly that time; review it again, and copy its time")]
+    #[error("that is not the exact time of the current statement, which may have been replaced; review it again")]
     OtherStatement,
     /// The payment is not valid, for this reason.
     #[error("{0}")]
