@@ -18,6 +18,7 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     shows(&buyer, "/v1/identifiers", "-INX8480P-64-512G-1T-2~").await;
     let key = items(&buyer.get("/v1/identifiers", vec![]).await.unwrap())[0]["key"].clone();
     let identifier = format!("/v1/identifiers/{}", key.as_str().unwrap());
+    shows(&buyer, "/v1/pools", r#""name":"big""#).await;
     let long = large_task(&buyer, "long", "sleep 600").await;
     task_is(&buyer, &long, "running").await;
     cli.ok("pool change big --servers 3");

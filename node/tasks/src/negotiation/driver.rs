@@ -264,12 +264,17 @@ impl Driver {
                 let _ = answer.send(());
             }
             Control::Feed(input) => {
+                let changes_pools = matches!(*input, Input::Pools(_));
                 if let Input::Pools(pools) = &*input {
                     for pool in pools {
                         self.configured.entry(pool.spec.name.clone()).or_insert(pool.spec.cordoned);
                     }
                 }
                 self.input(*input);
+                // At once, or a task that fits only a pool that was just added would fail as too large.
+                if changes_pools {
+                    self.tell_digest();
+                }
             }
             Control::Switch(switch, answer) => {
                 self.input(switch.clone().input());
