@@ -192,7 +192,7 @@ fn to_csv(rows: &[Value], columns: &[Column]) -> anyhow::Result<String> {
     for row in rows {
         writer.write_record(columns.iter().map(|column| match value_at(row, column.path) {
             Value::Null => String::new(),
-            Value::String(text) => crate::spreadsheet::text(text).to_string(),
+            Value::String(text) => crate::spreadsheet::text(text),
             number => as_decimal(column.path, number).unwrap_or_else(|| number.to_string()),
         }))?;
     }

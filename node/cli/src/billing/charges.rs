@@ -2,6 +2,7 @@
 
 use super::focus;
 use crate::output::print_stream;
+use crate::spreadsheet::text;
 use crate::{CliError, Client, terminal};
 use clap::ValueEnum;
 use consensus_billing::money::decimal;
@@ -42,11 +43,6 @@ const CSV: &[Field] = &[
     ("currency", |it| text(&it.currency)),
     ("note", |it| of_run(it, |run| optional(&run.note))),
 ];
-
-/// Puts an apostrophe before text that a spreadsheet might run as a formula. Other regions choose much of it.
-pub(super) fn text(text: &str) -> String {
-    if text.starts_with(|c: char| !c.is_alphanumeric()) { format!("'{text}") } else { text.to_owned() }
-}
 
 pub(super) fn optional(value: &Option<String>) -> String {
     value.as_deref().map(text).unwrap_or_default()

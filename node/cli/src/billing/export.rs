@@ -52,7 +52,7 @@ pub(super) async fn export(client: &Client, format: ExportFormat) -> Result<(), 
 
 fn csv_row(entry: &LedgerEntryView) -> anyhow::Result<String> {
     // Another region chooses the currency.
-    let currency = crate::spreadsheet::text(&entry.currency).into_owned();
+    let currency = crate::spreadsheet::text(&entry.currency);
     let (number, amount) = (entry.number.to_string(), decimal(entry.amount_micro.into()));
     let LedgerEntryView { written_at, effective_at, source, debit, credit, .. } = entry;
     let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());

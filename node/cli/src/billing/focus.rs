@@ -2,7 +2,8 @@
 //!
 //! Standard columns hold only ASCII, which the validator requires; free text is in the `x_` columns.
 
-use super::charges::{Field, amount, free_time, measure, of_run, optional, text};
+use super::charges::{Field, amount, free_time, measure, of_run, optional};
+use crate::spreadsheet::text;
 use consensus_billing::money::decimal;
 use jiff::Timestamp;
 use node_api::billing::invoice::{ChargeKind, ChargeView, ChargedRun};
