@@ -51,7 +51,7 @@ async fn charged(ring: &Ring, listed: u64, max_runtime: &str, key: &str) -> u64 
     let task = submit(&client, &document(max_runtime), key).await.unwrap()["id"].as_str().unwrap().to_owned();
     assert_eq!(ended(&client, &task, PATIENCE).await.unwrap()["state"], "succeeded");
     let receipt =
-        || async { client.get("/v1/receipts", vec![("task", Some(task.clone()))]).await.unwrap()["items"][0].take() };
+        || async { client.get("/v1/receipts", vec![("task", Some(task.clone()))]).await.unwrap()["items"][0].clone() };
     until(PATIENCE, || async { receipt().await["state"] == "confirmed" }).await.unwrap();
     receipt().await["price_hour_micro"].as_u64().unwrap()
 }
