@@ -69,14 +69,14 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("PATCH", "/v1/quotas/partners/{member}", Region(Quotas)),
     ("DELETE", "/v1/quotas/partners/{member}", Region(Quotas)),
     // Tariffs and budgets.
-    ("GET", "/v1/tariffs", Region(Inspect)),
-    ("GET", "/v1/tariffs/{tariff}", Region(Inspect)),
+    ("GET", "/v1/tariffs", Region(Cost)),
+    ("GET", "/v1/tariffs/{tariff}", Region(Cost)),
     ("PUT", "/v1/tariffs/{tariff}", Region(Pools)),
     ("DELETE", "/v1/tariffs/{tariff}", Region(Pools)),
     ("GET", "/v1/budgets", AnyProject(Cost)),
     ("GET", "/v1/budgets/{project}/{currency}/{span}", AnyProject(Cost)),
-    ("PUT", "/v1/budgets/{project}/{currency}/{span}", Region(Quotas)),
-    ("DELETE", "/v1/budgets/{project}/{currency}/{span}", Region(Quotas)),
+    ("PUT", "/v1/budgets/{project}/{currency}/{span}", Region(Settle)),
+    ("DELETE", "/v1/budgets/{project}/{currency}/{span}", Region(Settle)),
     // Billing.
     ("GET", "/v1/tasks/{id}/cost", Task(Cost)),
     ("GET", "/v1/receipts", AnyProject(Cost)),

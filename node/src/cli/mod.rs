@@ -97,7 +97,7 @@ enum Command {
     /// Plugin credentials, stored encrypted on the node's disk.
     #[command(subcommand)]
     Vault(vault::VaultCommand),
-    /// Security alerts: list, show, acknowledge, remove.
+    /// Alerts about security, budgets, invoices and partners: list, show, acknowledge, remove.
     #[command(subcommand)]
     Alert(node_cli::alert::AlertCommand),
     /// Tasks: validate, plan, run, follow, cancel, fetch results.

@@ -61,10 +61,10 @@ permissions! {
     Guests, "guests", false, "Use one's region-wide task permissions on other regions' tasks and data at this node.";
     Directory, "directory", false, "Read projects, users, groups, grants and the list of tokens.";
     Users, "users", false, "Manage projects, users, groups, roles and other users' tokens.";
-    Quotas, "quotas", false, "Set quotas, shares and budgets.";
+    Quotas, "quotas", false, "Set quotas and shares.";
     Audit, "audit", false, "Read and verify the audit log.";
-    Alerts, "alerts", false, "Read and acknowledge security alerts.";
-    Settle, "settle", false, "Correct and approve receipts, close months, record payments and propose netting.";
+    Alerts, "alerts", false, "Read and acknowledge alerts.";
+    Settle, "settle", false, "Set budgets, correct and approve receipts, close months, record payments and propose netting.";
 }
 
 impl fmt::Display for Permission {
