@@ -210,6 +210,10 @@ impl<S: Store> Book<S> {
     /// Whether the buyer has yet to answer a receipt that changes the month or an earlier one. Disputed receipts do not
     /// count. Only the oldest of a long outbox are read.
     pub fn awaits_receipts(&mut self, month: MonthKey) -> Result<bool, ReadError> {
+        // A scan of an empty outbox would still step over the tombstones of its rows.
+        if !self.state.awaited.contains_key(&month.partner) {
+            return Ok(false);
+        }
         let prefix = month.partner.0.to_be_bytes();
         let outbox = self.store.scan(Table::Outbox, &prefix, BATCH_MAX)?;
         for (key, _) in outbox.iter().take_while(|(key, _)| key.starts_with(&prefix)) {

@@ -102,9 +102,14 @@ impl Collector {
         }
     }
 
-    pub fn count_receipts(&self) -> Result<(), Error> {
+    /// If the node `is_starting`, receipts of server classes that it does not know stay queued until their digest arrives.
+    pub fn count_receipts(&self, is_starting: bool) -> Result<(), Error> {
         self.drain((QUEUED_RECEIPTS, PAGE.1), |_, row, additions| {
+            let is_unknown = |change: &Change| {
+                change.after.as_ref().is_some_and(|it| !self.sites.knows(it.provider, &it.terms.pool, &it.terms.class))
+            };
             match Change::decode(row) {
+                Ok(changes) if is_starting && changes.iter().any(is_unknown) => return Ok(false),
                 Ok(changes) => changes.iter().for_each(|change| self.count_change(change, additions)),
                 Err(error) => tracing::error!(%error, "skipped damaged receipts; reports will differ from the ledger"),
             }

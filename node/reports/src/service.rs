@@ -27,6 +27,8 @@ const EVERY: Duration = Duration::from_secs(10);
 const LAG_MAX: Duration = Duration::from_secs(1);
 /// The most time that one sample stands for. A longer gap is not counted.
 const SAMPLE_MAX: Duration = Duration::from_secs(30);
+/// How long after the start the other regions' digests are waited for.
+const DIGESTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The dependencies of the reports.
 pub struct ReportParts {
@@ -55,6 +57,7 @@ struct State {
 pub struct Reports {
     parts: Arc<ReportParts>,
     rollups: Rollups,
+    started_at: Instant,
     state: Arc<Mutex<State>>,
 }
 
@@ -66,7 +69,7 @@ impl Reports {
     /// Creates the service. Nothing is sampled until it [runs](Self::run).
     pub fn new(parts: ReportParts) -> Self {
         let rollups = Rollups { records: parts.records.clone(), calendar: Calendar(parts.time_zone.clone()) };
-        Self { parts: Arc::new(parts), rollups, state: Arc::default() }
+        Self { parts: Arc::new(parts), rollups, started_at: Instant::now(), state: Arc::default() }
     }
 
     /// Keeps the rollups up to date until `stop` is cancelled.
@@ -107,7 +110,7 @@ impl Reports {
             collector.sites.update(now_ms, &registry.members(), &pools, enterprise_of);
             collector.sample(now_ms, since.as_millis() as u64, &self.parts.dictionary.current())?;
         }
-        collector.count_receipts()?;
+        collector.count_receipts(self.started_at.elapsed() < DIGESTS_WITHIN)?;
         collector.count_tasks(self.parts.negotiation.board())
     }
 

@@ -80,6 +80,11 @@ impl Sites {
         self.regions.get(&member).cloned().unwrap_or_else(unknown)
     }
 
+    /// Whether a digest has listed this server class.
+    pub fn knows(&self, member: MemberId, pool: &SmolStr, class: &SmolStr) -> bool {
+        self.classes.contains_key(&(member, pool.clone(), class.clone()))
+    }
+
     /// The labels and the carbon intensity of a server class, as far as they are known.
     pub fn describe(&self, member: MemberId, pool: &SmolStr, class: &SmolStr) -> (Labels, Option<u32>) {
         match self.classes.get(&(member, pool.clone(), class.clone())) {

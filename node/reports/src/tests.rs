@@ -76,7 +76,7 @@ fn agree(rollups: &Rollups, before: Option<&Receipt>, after: &Receipt) {
     batch.put(REPORT_QUEUE, &[QUEUED_RECEIPTS, 0], &Change::encode(&[change]));
     rollups.records.write_blocking(batch).unwrap();
     for _ in 0..2 {
-        Collector::open(rollups.clone()).unwrap().count_receipts().unwrap();
+        Collector::open(rollups.clone()).unwrap().count_receipts(false).unwrap();
     }
 }
 

@@ -48,9 +48,9 @@ fn plan() -> Value {
         "id": "01KBPLAN0000000000000000A1", "feasible": true, "took_ms": 43, "held_for_s": 60, "unasked": 12,
         "offers": [
             { "region": "dalian", "pool": "h800", "class": "h800-8", "price_hour_micro": 28000000, "currency": "CNY",
-              "start_in_ms": 0, "firmness": "held", "rtt_ms": 12, "answered_ms": 14, "data_bytes": 0, "score": 212, "chosen": true },
+              "cost_max_micro": 56000000, "start_in_ms": 0, "firmness": "held", "rtt_ms": 12, "answered_ms": 14, "data_bytes": 0, "score": 212, "chosen": true },
             { "region": "frankfurt", "pool": "h100", "class": "h100-8", "price_hour_micro": 3105000, "currency": "EUR",
-              "start_in_ms": 1500, "firmness": "estimate", "rtt_ms": 171, "answered_ms": 174, "data_bytes": 21474836480u64,
+              "cost_max_micro": 6210000, "start_in_ms": 1500, "firmness": "estimate", "rtt_ms": 171, "answered_ms": 174, "data_bytes": 21474836480u64,
               "score": 530, "chosen": false },
         ],
         "refusals": [

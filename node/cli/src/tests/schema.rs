@@ -115,7 +115,7 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<tasks::ArtifactView>(task::files::ARTIFACTS, &[]);
     check::<tasks::EventView>(task::follow::EVENTS, &[]);
     check::<tasks::places::TaskPlace>(task::places::COLUMNS, &["task", "as"]);
-    check::<tasks::OfferView>(task::show::OFFERS, &["mark", "price"]);
+    check::<tasks::OfferView>(task::show::OFFERS, &["mark", "price", "cost_max"]);
     check::<tasks::RefusalView>(task::show::REFUSALS, &[]);
     check::<tasks::CandidateView>(task::show::CANDIDATES, &["price"]);
 }
