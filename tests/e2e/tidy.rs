@@ -23,6 +23,7 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("cpi", &["rocksdb", "openraft", "tokio"]),
     ("consensus-core", &["rocksdb", "openraft", "tokio"]),
     ("consensus-billing", &["rocksdb", "openraft", "tokio"]),
+    ("consensus-credit", &["rocksdb", "openraft", "tokio"]),
     ("netsim", &["rocksdb", "openraft", "tokio"]),
     ("node-import", &["rocksdb", "openraft", "tokio"]),
     ("node-cli", &["rocksdb", "openraft", "libp2p"]),
@@ -57,7 +58,7 @@ const CONFINED: &[(&str, &[&str])] = &[
 ];
 
 /// The folders of pure code.
-const PURE: &[&str] = &["cpi/src/", "consensus/core/src/", "consensus/billing/src/"];
+const PURE: &[&str] = &["cpi/src/", "consensus/core/src/", "consensus/billing/src/", "consensus/credit/src/"];
 /// Reads the clocks for the Raft driver. The simulator constructs its `Moment`s without doing so.
 const READS_CLOCKS: &str = "consensus/core/src/freshness/moment.rs";
 /// What pure code may not name, and why.
