@@ -122,7 +122,8 @@ impl Observer {
         let reason = run.reason.as_ref()?;
         let is_lost = run.logs.is_none();
         let is_silence = is_lost && (reason.code == ReasonCode::RunLost || reason.code.fault() == Fault::Network);
-        let kind = if is_silence { (!self.is_excused(run.at)).then_some(Kind::RunFailed) } else { failure_kind(reason) };
+        let kind =
+            if is_silence { (!self.is_excused(run.at)).then_some(Kind::RunFailed) } else { failure_kind(reason) };
         let citation = Citation::Run(RunId { task: run.task, fence: run.fence });
         Some(Evidence::new(Subject::Member(run.provider), kind?, run.at, citation, reason.to_string()))
     }
@@ -139,7 +140,12 @@ impl Observer {
         if reason.is_some() && custody.cancel.is_some() {
             return None;
         }
-        of_outcome(Subject::Member(binding.provider), end.at, RunId { task: custody.task, fence: binding.fence }, reason)
+        of_outcome(
+            Subject::Member(binding.provider),
+            end.at,
+            RunId { task: custody.task, fence: binding.fence },
+            reason,
+        )
     }
 }
 
