@@ -1,0 +1,25 @@
+import js from '@eslint/js';
+import hooks from 'eslint-plugin-react-hooks';
+import { defineConfig } from 'eslint/config';
+import typescript from 'typescript-eslint';
+
+export default defineConfig(
+  { ignores: ['build', 'test-results', '.cache', 'src/api/schema.d.ts'] },
+  js.configs.recommended,
+  typescript.configs.strict,
+  { files: ['**/*.js'], languageOptions: { globals: { URL: 'readonly', console: 'readonly', fetch: 'readonly' } } },
+  {
+    files: ['src/**'],
+    plugins: { 'react-hooks': hooks },
+    rules: {
+      'react-hooks/rules-of-hooks': 'error',
+      'react-hooks/exhaustive-deps': 'error',
+      '@typescript-eslint/explicit-module-boundary-types': 'error',
+      'no-restricted-syntax': [
+        'error',
+        { selector: 'JSXAttribute[name.name="dangerouslySetInnerHTML"]', message: "Users' text must stay text." },
+        { selector: 'MemberExpression[property.name="innerHTML"]', message: "Users' text must stay text." },
+      ],
+    },
+  },
+);

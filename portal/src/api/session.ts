@@ -1,0 +1,64 @@
+/** Signing in and out, and the permissions of the signed-in user. */
+
+import { body, http, identity, queries, send, type Schema } from './client';
+import { ApiError } from './error';
+
+export type Permission = Schema['Permission'];
+
+/** Reads who is signed in, and their current permissions. */
+export async function refreshIdentity(): Promise<void> {
+  try {
+    const next = await body(http.GET('/v1/whoami'));
+    if (next.principal !== identity.get()?.principal) queries.clear();
+    if (JSON.stringify(next) !== JSON.stringify(identity.get())) identity.set(next);
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 401)) throw error;
+    identity.set(null);
+  }
+}
+
+export async function signIn(user: string, password: string): Promise<void> {
+  await http.POST('/v1/sessions', { body: { user, password, cookie: true } });
+  await refreshIdentity();
+}
+
+/** Signs in with the code of a one-time login link. */
+export async function redeem(code: string): Promise<void> {
+  const headers = { 'Content-Type': 'application/json' };
+  await send('/v1/sessions:redeem', { method: 'POST', headers, body: JSON.stringify({ code }) });
+  await refreshIdentity();
+}
+
+export async function signOut(): Promise<void> {
+  await http.DELETE('/v1/sessions/current');
+  identity.set(null);
+}
+
+export interface Access {
+  /** The user's name in this region. */
+  user: string;
+  /** The region whose node serves this page. */
+  region: string;
+  /** Whether the permission is held for the whole region, or in `project`. Another region's is `project@region`. */
+  can: (permission: Permission, project?: string | null) => boolean;
+  /** Whether the permission is held for the region or in any project. */
+  canAnywhere: (permission: Permission) => boolean;
+}
+
+/** Decides which controls to show. The node checks every request itself. */
+export function useAccess(): Access {
+  const me = identity.use();
+  const region = me?.principal.split('@').at(-1) ?? '';
+  const regionWide = me?.rights.region ?? [];
+  const projects = new Map(Object.entries(me?.rights.projects ?? {}));
+  return {
+    user: me?.user ?? '',
+    region,
+    can: (permission, project) => {
+      const [name = '', home = region] = project?.split('@') ?? [];
+      if (home !== region) return regionWide.includes('guests') && regionWide.includes(permission);
+      return regionWide.includes(permission) || (projects.get(name)?.includes(permission) ?? false);
+    },
+    canAnywhere: (permission) => [regionWide, ...projects.values()].some((held) => held.includes(permission)),
+  };
+}

@@ -1,0 +1,55 @@
+/** Shows the login page until someone is signed in. The address stays, so a deep link survives signing in. */
+
+import { Spin } from 'antd';
+import { useEffect, useState, type ReactNode } from 'react';
+import { Navigate, useLocation } from 'react-router';
+import { identity } from '@/api/client';
+import { redeem, refreshIdentity } from '@/api/session';
+import { ErrorState } from '@/ui/states';
+import { Login } from './Login';
+import { Shell } from './Shell';
+
+const RETRY_MS = 3000;
+
+/** Removes the code of a one-time login link from the address and the history, and returns it. */
+function takeCode(): string | null {
+  const code = location.pathname === '/login' ? new URLSearchParams(location.hash.slice(1)).get('code') : null;
+  if (code) history.replaceState(null, '', '/login');
+  return code;
+}
+
+const code = takeCode();
+/** Resolves to whether a link was refused. */
+const link = code ? redeem(code).then(Boolean, () => true) : Promise.resolve(false);
+
+// Pasting a link into a tab that shows the login page changes only the fragment.
+addEventListener('hashchange', () => location.pathname === '/login' && location.reload());
+
+export function Gate(): ReactNode {
+  const me = identity.use();
+  const { pathname } = useLocation();
+  const [linkRefused, setLinkRefused] = useState(false);
+  const [error, setError] = useState<unknown>();
+
+  useEffect(() => {
+    let timer: number | undefined;
+    const refresh = (): void => {
+      clearTimeout(timer);
+      refreshIdentity().catch((cause: unknown) => {
+        setError(cause);
+        timer = window.setTimeout(refresh, RETRY_MS);
+      });
+    };
+    void link.then(setLinkRefused).then(refresh);
+    // Another tab may have signed in or out, and roles may have changed.
+    addEventListener('focus', refresh);
+    return () => {
+      clearTimeout(timer);
+      removeEventListener('focus', refresh);
+    };
+  }, []);
+
+  if (me === undefined) return <main className="centered">{error ? <ErrorState error={error} /> : <Spin />}</main>;
+  if (me === null) return <Login linkRefused={linkRefused} />;
+  return pathname === '/login' ? <Navigate to="/" replace /> : <Shell key={me.principal} />;
+}

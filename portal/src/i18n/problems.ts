@@ -1,0 +1,31 @@
+/** Titles of the API's error codes (docs/problems.md). */
+
+import { labels } from '.';
+
+export const problemTitle = labels({
+  offline: ['The node cannot be reached', '无法连接到节点'],
+  malformed_body: ['The request could not be read', '无法解析请求'],
+  invalid_parameter: ['A parameter is not valid', '参数无效'],
+  invalid_page_token: ['This page of the list no longer exists', '该分页已失效'],
+  unauthenticated: ['You are not signed in', '尚未登录'],
+  denied: ['You do not have permission', '没有权限'],
+  not_found: ['Not found', '未找到'],
+  no_route: ['This node does not have this feature', '此节点不支持该功能'],
+  method_not_allowed: ['This node does not support this action', '此节点不支持该操作'],
+  conflict: ['This conflicts with the current state', '与当前状态冲突'],
+  idempotency_mismatch: ['The request was already sent with other content', '该请求已以不同内容发送过'],
+  gone: ['This is no longer stored', '相关记录已不再保留'],
+  stale_revision: ['Someone else has changed this', '内容已被他人修改'],
+  too_large: ['This is too large', '内容过大'],
+  unsupported_media_type: ['This format is not supported', '不支持该格式'],
+  invalid: ['Some values are not valid', '部分内容无效'],
+  refused: ['The request was refused', '请求被拒绝'],
+  rate_limited: ['Too many requests', '请求过于频繁'],
+  busy: ['The node is busy', '节点繁忙'],
+  internal: ['Internal error', '内部错误'],
+  not_joined: ['This node has not joined a federation', '此节点尚未加入联邦'],
+  overloaded: ['The node is overloaded', '节点过载'],
+  timeout: ['The request took too long', '请求超时'],
+  unavailable: ['A component is unavailable', '所需组件不可用'],
+  disk_full: ["The node's disk is full", '节点磁盘已满'],
+});

@@ -1,0 +1,101 @@
+/** Confirmations and short forms. After an error the dialog stays open with what was typed. */
+
+import { useMutation } from '@tanstack/react-query';
+import { App, Button, Form, Modal, type ButtonProps } from 'antd';
+import { useId, useState, type ReactNode } from 'react';
+import { common } from '@/i18n/common';
+import { showFieldErrors } from './forms';
+import { ErrorAlert } from './states';
+
+interface DialogProps<Values, Result> {
+  title: string;
+  /** What will happen, and whether it can be undone. */
+  description?: ReactNode;
+  /** The verb on the confirming button. */
+  confirm: string;
+  danger?: boolean;
+  width?: number;
+  initialValues?: Partial<Values>;
+  onSubmit: (values: Values) => Promise<Result>;
+  /** The message after a success. */
+  done?: string;
+  /** Shown in the dialog after a success, for a secret that appears only once. */
+  result?: (result: Result) => ReactNode;
+  /** `Form.Item`s. Without any, the dialog is a confirmation. */
+  children?: ReactNode;
+}
+
+/** Open for as long as it is rendered. */
+export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { onClose: () => void }): ReactNode {
+  const { title, description, confirm, danger, width, initialValues, done, result, children, onClose } = props;
+  const [form] = Form.useForm<Values>();
+  const [error, setError] = useState<unknown>();
+  const { message } = App.useApp();
+  const id = useId();
+  const submit = useMutation({
+    mutationFn: (values: Values) => props.onSubmit(values),
+    gcTime: 0,
+    onMutate: () => setError(undefined),
+    onError: (cause) => setError(showFieldErrors(form, cause) ? undefined : cause),
+    onSuccess: () => {
+      if (result) return;
+      void message.success(done ?? common.done);
+      onClose();
+    },
+  });
+  const outcome = submit.isSuccess && result?.(submit.data);
+  const footer = (
+    <>
+      <Button onClick={onClose}>{outcome ? common.close : common.cancel}</Button>
+      {!outcome && (
+        <Button type="primary" danger={danger} htmlType="submit" form={id} loading={submit.isPending}>
+          {confirm}
+        </Button>
+      )}
+    </>
+  );
+  return (
+    <Modal open title={title} width={width} footer={footer} mask={{ closable: false }} onCancel={onClose}>
+      {outcome || (
+        <div className="stack dialog">
+          {description && <div className="muted">{description}</div>}
+          <ErrorAlert error={error} />
+          <Form
+            form={form}
+            id={id}
+            name={id}
+            layout="vertical"
+            initialValues={initialValues}
+            onFinish={(values) => submit.isPending || submit.mutate(values)}
+          >
+            {children}
+          </Form>
+        </div>
+      )}
+    </Modal>
+  );
+}
+
+interface DialogButtonProps<Values, Result> extends Omit<DialogProps<Values, Result>, 'confirm'> {
+  label: string;
+  /** Defaults to `label`. */
+  confirm?: string;
+  button?: ButtonProps;
+}
+
+/** A button that opens a `Dialog`. */
+export function DialogButton<Values, Result>({
+  label,
+  button,
+  ...dialog
+}: DialogButtonProps<Values, Result>): ReactNode {
+  const [open, setOpen] = useState(false);
+  return (
+    <>
+      <Button danger={dialog.danger} {...button} onClick={() => setOpen(true)}>
+        {label}
+      </Button>
+      {open && <Dialog {...dialog} confirm={dialog.confirm ?? label} onClose={() => setOpen(false)} />}
+    </>
+  );
+}
