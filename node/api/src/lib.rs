@@ -15,6 +15,7 @@ pub mod identifiers;
 pub mod members;
 pub mod node_file;
 pub mod operations;
+pub mod orders;
 pub mod page;
 pub mod partners;
 pub mod platforms;

@@ -81,11 +81,21 @@ tables! {
     /// The content of partners' qualification documents.
     PARTNER_DOCUMENTS = b'e';
 
+    // node-mail
+    /// Mail that the relay has not accepted yet.
+    MAIL_OUTBOX = b'y';
+
     // node-membership
     /// Signed votes on membership proposals.
     VOTES = b'v';
     /// Invitations that this member issued, until they expire.
     INVITATIONS = b'i';
+
+    // node-orders
+    /// Work orders, their templates and their unsent notifications.
+    ORDERS = b'w';
+    /// The content of orders' attachments.
+    ORDER_ATTACHMENTS = b'x';
 
     // node-registry
     /// Own registry commands that wait for a quorum.
