@@ -96,7 +96,8 @@ impl Orders {
 
     /// A pool's orders, oldest first.
     pub fn of_pool(&self, pool: &str) -> Vec<Arc<Order>> {
-        let mut orders: Vec<_> = self.state().orders.values().filter(|order| order.view.pool == pool).cloned().collect();
+        let mut orders: Vec<_> =
+            self.state().orders.values().filter(|order| order.view.pool == pool).cloned().collect();
         orders.sort_by_key(|order| order.view.times.opened_at);
         orders
     }
@@ -124,7 +125,8 @@ impl Orders {
         }
         let (command, principal) = (new.command.take(), self.principal(new.key)?);
         let mut order = self.fill_in(new);
-        order.secret = command.map(|command| secrets::encrypt(&self.parts.vault, &order.view.id, &command)).transpose()?;
+        order.secret =
+            command.map(|command| secrets::encrypt(&self.parts.vault, &order.view.id, &command)).transpose()?;
         if let Some(Owner { user, project }) = principal.as_deref().map(Owner::parse) {
             (order.view.requester, order.view.project) = (Some(user.to_owned()), Some(project.to_owned()));
         }

@@ -104,7 +104,9 @@ mod tests {
     fn each_field_comes_from_the_most_specific_template() {
         let mut templates = Templates::default();
         let mut set = |pool, kind, json: &str| {
-            templates.0.insert(name(pool, kind), Template { revision: 1, settings: serde_json::from_str(json).unwrap() });
+            templates
+                .0
+                .insert(name(pool, kind), Template { revision: 1, settings: serde_json::from_str(json).unwrap() });
         };
         set(ANY, None, r#"{"lead_time_s": 10, "needs_approval": true, "assignee": "ann"}"#);
         set(ANY, Some(OrderKind::Task), r#"{"lead_time_s": 20}"#);

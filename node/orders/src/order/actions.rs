@@ -121,7 +121,11 @@ impl Order {
         if !fits_state {
             let error = conflict(format!("order {id} is {}, so `{verb}` is not possible", state.words()));
             let is_unclaimed = is_for_assignee && matches!(state, Open | Assigned) && action != Action::Unassign;
-            return Err(if is_unclaimed { error.hint(format!("Run `causeway order claim {id}` first.")) } else { error });
+            return Err(if is_unclaimed {
+                error.hint(format!("Run `causeway order claim {id}` first."))
+            } else {
+                error
+            });
         }
         if view.assignee.is_none() && action == Action::ReadCommand {
             return Err(conflict(format!("order {id} has no assignee, and its task runs already")));

@@ -132,7 +132,12 @@ pub struct Order {
 impl Order {
     /// Opens an order without a secret, partner or requester. `after` returns the time that is so many working seconds
     /// after `now`.
-    pub(crate) fn open(new: NewOrder, template: OrderTemplate, now: Timestamp, after: impl Fn(u64) -> Timestamp) -> Self {
+    pub(crate) fn open(
+        new: NewOrder,
+        template: OrderTemplate,
+        now: Timestamp,
+        after: impl Fn(u64) -> Timestamp,
+    ) -> Self {
         let mut reminders: Vec<_> = template.reminders_s.iter().map(|seconds| after(*seconds)).collect();
         reminders.sort();
         let checklist = template.checklist.into_iter().map(|text| ChecklistItem { text, checked_by: None });
@@ -168,7 +173,8 @@ impl Order {
             actions: Vec::new(),
         };
         let escalation = after(template.escalation_s);
-        let mut order = Self { key: new.key, view, backend_data: new.backend_data, secret: None, reminders, escalation };
+        let mut order =
+            Self { key: new.key, view, backend_data: new.backend_data, secret: None, reminders, escalation };
         if !template.needs_approval {
             order.offer();
         }
@@ -242,7 +248,8 @@ impl Order {
     /// When [`Self::handle_timeout`] must be called next.
     pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
         let view = &self.view;
-        let (escalation, deadline) = ((!view.escalated).then_some(self.escalation), (!view.late).then_some(view.due_at));
+        let (escalation, deadline) =
+            ((!view.escalated).then_some(self.escalation), (!view.late).then_some(view.due_at));
         let timers = [self.reminders.first().copied(), escalation, deadline];
         timers.into_iter().flatten().min().filter(|_| view.state.is_waiting())
     }
