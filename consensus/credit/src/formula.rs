@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The best score. The worst is 0.
 pub const SCORE_MAX: u16 = 1000;
 /// The score of a subject about which nothing is known.
-pub const NEWCOMER: u16 = 500;
+pub const NEWCOMER: u16 = consensus_core::negotiation::CREDIT_NEWCOMER;
 /// The weight of the prior, and so of all other members' ratings together, in points.
 pub const PRIOR_POINTS: u64 = 20;
 /// The most good points that one day earns, so that many small tasks cannot buy a score.

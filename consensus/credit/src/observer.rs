@@ -86,7 +86,7 @@ impl Observer {
         match event.kind {
             // A custodian also stores the events of other origins.
             EventKind::Awarded | EventKind::Bound if event.actor == Actor::Origin(self.me) => {
-                let promised_ms = known.map_or(0, |award| award.promised_ms);
+                let promised_ms = known.map_or_else(|| event.promised_start_ms(), |award| award.promised_ms);
                 let ready = (event.kind == EventKind::Bound).then_some(event.at);
                 self.awards.insert(run.task, Award { run, provider, promised_ms, ready });
                 None

@@ -97,6 +97,9 @@ section! {
         /// 1000. Tied regions share work in proportion to their free capacity. 0 always picks the best: regions are
         /// packed full, and origins with the same capacity digests all choose the same one.
         pub tie_permille: u32 = 20,
+        /// Members and partners with a credit score below this get no new work from this region, 0 to 1000. A newcomer
+        /// has 500. 0 excludes nobody.
+        pub credit_min: u32 = 0,
         section weights: WeightsSection,
         section scorer: ScorerSection,
     }
@@ -142,6 +145,9 @@ section! {
         pub failure: u32 = 0,
         /// The score from `negotiation.scorer`, if one is configured.
         pub external: u32 = 200,
+        /// How far the region's credit score is behind the best. It is added to the weighted mean of the other terms. It
+        /// also steers work among the pools of this region's partners.
+        pub credit: u32 = 500,
     }
 }
 

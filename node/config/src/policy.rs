@@ -21,6 +21,7 @@ impl Check {
         self.range("negotiation.frozen_ms_max", negotiation.frozen_ms_max, 0..=86_400_000);
         self.range("negotiation.roster_age_ms_max", negotiation.roster_age_ms_max, 60_000..=31_536_000_000);
         self.range("negotiation.tie_permille", negotiation.tie_permille, 0..=1_000);
+        self.range("negotiation.credit_min", negotiation.credit_min, 0..=1_000);
         for country in negotiation.accept_countries.iter().filter(|country| !is_country(country)) {
             let message = format!("{country:?} is not a country code: expected two capital letters");
             self.refuse("negotiation.accept_countries", message, None);
@@ -72,6 +73,7 @@ impl Check {
             self.range(&format!("negotiation.weights.{key}"), weight, 0..=1_000);
         }
         self.range("negotiation.weights.external", weights.external, 0..=1_000);
+        self.range("negotiation.weights.credit", weights.credit, 0..=1_000);
         // The external weight does not count, because the scorer may be unreachable.
         if all.iter().all(|(_, weight)| *weight == 0) {
             self.refuse("negotiation.weights", "are all 0: expected at least one above 0 to rank regions", None);

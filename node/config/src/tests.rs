@@ -220,6 +220,7 @@ fn policy_and_weights_are_configurable_and_validated() {
         ("refuse_regions = [\"East\"]", "negotiation.refuse_regions.0", "lower-case letters"),
         ("accept_countries = [\"cn\"]", "negotiation.accept_countries", "two capital letters"),
         ("runtime_ms_max = 10", "negotiation.runtime_ms_max", "1000 to"),
+        ("credit_min = 1001", "negotiation.credit_min", "0 to 1000"),
         ("tie_permille = 1001", "negotiation.tie_permille", "0 to 1000"),
         ("scorer.url = \"http://example.org/\"", "negotiation.scorer.url", "expected https"),
         ("scorer.budget_ms = 0", "negotiation.scorer.budget_ms", "1 to 1000"),

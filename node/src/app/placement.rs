@@ -7,7 +7,7 @@
 use adapter_builtin::local::OpenLocalError;
 use consensus_core::custody::CustodyConfig;
 use consensus_core::envelope::Federation;
-use consensus_core::negotiation::{DigestPace, Input, NegotiationConfig, ProviderPolicy, Weights};
+use consensus_core::negotiation::{CreditPolicy, DigestPace, Input, NegotiationConfig, ProviderPolicy, Weights};
 use consensus_core::operation::OperationConfig;
 use consensus_core::registry::{MemberRecord, Standing};
 use consensus_raft::RegistryHandle;
@@ -202,6 +202,7 @@ impl Placement {
             stop: stop.clone(),
         };
         settings.push(Input::Restrict(restrictions));
+        settings.push(Input::CreditPolicy(CreditPolicy { weight: section.weights.credit, min: section.credit_min }));
         let (negotiation, own_digests, driver) = negotiation::start_with(negotiation_parts, settings)?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));
         let (operations, operations_driver) = operations::start(OperationParts {
@@ -376,6 +377,7 @@ fn weights(section: &WeightsSection) -> Weights {
         running,
         failure,
         external,
+        credit: _,
     } = *section;
     Weights { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external }
 }

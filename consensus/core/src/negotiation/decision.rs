@@ -1,6 +1,7 @@
 //! The stored record of a placement decision: the candidates, their scores, and why other regions were excluded.
 
 use super::counter::Line;
+use super::credit::CreditTerm;
 use super::external::External;
 use super::target::Target;
 use crate::time::Timestamp;
@@ -38,19 +39,24 @@ pub struct Terms {
     pub failure: u32,
     /// The external scorer's term for this task.
     pub external: External,
+    /// The region's credit score. `None` for the origin itself, and while the node has no scores.
+    pub credit: Option<CreditTerm>,
 }
 
 /// Bit offset of the second term in a word that packs two.
 const SECOND_AT: u32 = 16;
 
 /// Wire form. `running` and `external` occupy the high bits of the last two words, which older releases leave zero, so
-/// the encodings are compatible.
+/// the encodings are compatible. `credit` likewise occupies those of `carbon`, `keep` and `affinity`.
 impl From<Terms> for [u32; 10] {
     fn from(terms: Terms) -> Self {
         let Terms { price, start, data, latency, carbon, keep, fragmentation, affinity, .. } = terms;
         let first = |term: u32| term.min((1 << SECOND_AT) - 1);
         let waiting = first(terms.waiting) | (first(terms.running) << SECOND_AT);
         let last = first(terms.failure) | (terms.external.code() << SECOND_AT);
+        let credit = terms.credit.map_or([0; 3], |credit| [credit.score.saturating_add(1), credit.term, credit.weight]);
+        let [score, term, weight] = credit.map(|part| u32::from(part) << SECOND_AT);
+        let (carbon, keep, affinity) = (first(carbon) | score, first(keep) | term, first(affinity) | weight);
         [price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, last]
     }
 }
@@ -61,7 +67,9 @@ impl From<[u32; 10]> for Terms {
         let two = |number: u32| (number & ((1 << SECOND_AT) - 1), number >> SECOND_AT);
         let ((waiting, running), (failure, code)) = (two(waiting), two(last));
         let external = External::from_code(code);
-        Self { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external }
+        let ((carbon, score), (keep, term), (affinity, weight)) = (two(carbon), two(keep), two(affinity));
+        let credit = (score as u16).checked_sub(1).map(|score| CreditTerm { score, term: term as u16, weight: weight as u16 });
+        Self { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external, credit }
     }
 }
 
@@ -146,6 +154,8 @@ pub enum Clause {
     Volumes,
     /// `on_partition`.
     Partition,
+    /// The origin's minimum credit score.
+    Credit,
 }
 
 impl Clause {
@@ -165,6 +175,7 @@ impl Clause {
             Self::Capacity => "capacity",
             Self::Volumes => "volumes",
             Self::Partition => "on_partition",
+            Self::Credit => "credit_min",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! An origin's view of all regions: location and membership status from the registry, capacity digests, round-trip
 //! times and the capacity claimed by its own asks. Everything except membership status is a hint.
 
+use super::credit::Credit;
 use super::demand::Demand;
 use super::digest::Digest;
 use super::region::Region;
@@ -10,6 +11,7 @@ use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::RegionPlace;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 /// Maximum number of members tracked.
@@ -27,12 +29,13 @@ pub struct Directory {
     dictionary: Arc<Dictionary>,
     me: MemberId,
     demand: Demand,
+    credit: Credit,
 }
 
 impl Directory {
     /// An empty directory for `me`. Filters resolve codes in `dictionary`.
     pub fn new(me: MemberId, dictionary: Arc<Dictionary>) -> Self {
-        Self { regions: BTreeMap::new(), with_digest: BTreeSet::new(), dictionary, me, demand: Demand::default() }
+        Self { regions: BTreeMap::new(), with_digest: BTreeSet::new(), dictionary, me, demand: Demand::default(), credit: Credit::default() }
     }
 
     /// Recent demand in the federation.
@@ -92,6 +95,25 @@ impl Directory {
             region.active = active;
         } else if self.regions.len() < REGIONS_MAX {
             self.regions.insert(member, Region::new(place, active));
+            self.apply_credit(member..=member);
+        }
+    }
+
+    /// Replaces the credit scores and their policy.
+    pub(super) fn set_credit(&mut self, credit: Credit) {
+        self.credit = credit;
+        self.apply_credit(..);
+    }
+
+    fn apply_credit(&mut self, members: impl RangeBounds<MemberId>) {
+        let term_of = self.credit.terms();
+        for (member, region) in self.regions.range_mut(members) {
+            if *member == self.me {
+                region.excluded_pools = self.credit.excluded_pools();
+            } else {
+                region.credit = term_of(*member);
+                region.credit_shortfall = region.credit.and_then(|credit| self.credit.shortfall(credit.score));
+            }
         }
     }
 

@@ -143,7 +143,20 @@ pub struct TaskEvent {
     pub detail: String,
 }
 
+/// Precedes the number of ms in the detail of an `Awarded` event.
+const PROMISE_PREFIX: &str = "promised to start in ";
+
+/// The detail of an `Awarded` event. Stored events cannot gain a field, so the promise is kept here.
+pub(super) fn promise_detail(start_in_ms: u64) -> String {
+    if start_in_ms == 0 { String::new() } else { format!("{PROMISE_PREFIX}{start_in_ms} ms") }
+}
+
 impl TaskEvent {
+    /// For an `Awarded` event, the time until the start that the offer promised, in ms; 0 for an immediate start.
+    pub fn promised_start_ms(&self) -> u64 {
+        self.detail.strip_prefix(PROMISE_PREFIX).and_then(|rest| rest.strip_suffix(" ms")?.parse().ok()).unwrap_or(0)
+    }
+
     /// The reason to display for the task after this event, given the one `shown` before it.
     pub fn shows(&self, shown: Option<Reason>) -> Option<Reason> {
         match self.kind {

@@ -1,6 +1,7 @@
 //! Inputs of the negotiation state machine.
 
 use super::action::PersistId;
+use super::credit::{CreditPolicy, CreditScores};
 use super::digest::Digest;
 use super::external::Scores;
 use super::message::{Attempt, Message};
@@ -176,6 +177,10 @@ pub enum Input {
         /// Whether it refuses new work.
         cordoned: bool,
     },
+    /// Replaces all credit scores.
+    Credit(CreditScores),
+    /// Replaces the weight and the minimum of credit scores.
+    CreditPolicy(CreditPolicy),
     /// Replaces the restrictions on new work in local pools.
     Restrict(Restrictions),
     /// The price or carbon intensity of a local pool changed.

@@ -2,6 +2,7 @@
 
 use super::action::Action;
 use super::config::NegotiationConfig;
+use super::credit::Credit;
 use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, PoolDigest, disk_bit, with_abilities};
 use super::directory::Directory;
 use super::event::requester;
@@ -165,6 +166,14 @@ impl Negotiator {
             Input::Others { pool, class, taken } => provider.set_others(pool, class, taken),
             Input::Cordon { pool, cordoned } => provider.cordon(&pool, cordoned),
             Input::Signal { pool, signal } => provider.signal(&pool, signal),
+            Input::Credit(scores) => {
+                provider.set_credit(Credit { scores: Some(scores), policy: provider.credit().policy });
+                origin.directory_mut().set_credit(provider.credit().clone());
+            }
+            Input::CreditPolicy(policy) => {
+                provider.set_credit(Credit { policy, ..provider.credit().clone() });
+                origin.directory_mut().set_credit(provider.credit().clone());
+            }
             Input::Restrict(restrictions) => provider.restrict(restrictions),
             Input::PoolDown { pool, why } => provider.set_down(pool, why),
             Input::Draining(draining) => provider.set_draining(draining),
@@ -329,7 +338,7 @@ impl Negotiator {
                 images,
                 price: spec.price.clone(),
                 carbon_g_per_kwh: spec.carbon_g_per_kwh,
-                cordoned: spec.cordoned || restrictions.closed_pools.contains(&spec.name),
+                cordoned: spec.cordoned || restrictions.closed_pools.contains(&spec.name) || self.provider.is_excluded(&spec.name),
                 down: self.provider.is_down(&spec.name),
                 queue: self.provider.waiting_of(index as u16),
                 identifiers: identifiers.take(IDENTIFIERS_MAX).collect(),

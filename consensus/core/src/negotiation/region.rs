@@ -3,6 +3,7 @@
 
 use super::capacity::least;
 use super::contents::Contents;
+use super::credit::CreditTerm;
 use super::digest::{ClassDigest, Digest, PoolDigest};
 use super::message::ClassUpdate;
 use super::need::{Need, Preferences, VariantNeed};
@@ -51,6 +52,12 @@ pub struct Region {
     pub breaker: Breaker,
     /// Statistics about runs there.
     pub learned: Learned,
+    /// Its credit score. `None` for the local region.
+    pub(super) credit: Option<CreditTerm>,
+    /// If its score is below the minimum, the explanation.
+    pub(super) credit_shortfall: Option<String>,
+    /// Local pools whose partners are below the minimum, each with the explanation.
+    pub(super) excluded_pools: BTreeMap<String, String>,
     /// The artifacts last seen there.
     pub(super) contents: Contents,
     /// One ask whose round ended before the reply arrived, and when it was sent.
@@ -72,6 +79,9 @@ impl Region {
             answers: AnswerTimes::default(),
             breaker: Breaker::default(),
             learned: Learned::default(),
+            credit: None,
+            credit_shortfall: None,
+            excluded_pools: BTreeMap::new(),
             contents: Contents::default(),
             unanswered: None,
             kept: 0,

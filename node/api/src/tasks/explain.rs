@@ -109,6 +109,12 @@ pub struct TermsView {
     /// True if the external scorer gave no usable response, so the candidate was ranked without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub external_missing: bool,
+    /// How far the region's credit score is behind the best. Absent for this region itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credit: Option<u32>,
+    /// The region's credit score when it was ranked, 0 (worst) to 1,000 (best). Absent for this region itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credit_score: Option<u32>,
 }
 
 /// A region that could not take the task.

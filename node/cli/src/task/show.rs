@@ -21,6 +21,8 @@ pub(crate) const OFFERS: &[Column] = &[
     column("ANSWERED", "answered_ms", Kind::Millis),
     column("MOVES", "data_bytes", Kind::Bytes),
     wide("CO2 G/KWH", "carbon_g_per_kwh", Kind::Text),
+    column("CREDIT", "terms.credit_score", Kind::Text),
+    wide("CREDIT TERM", "terms.credit", Kind::Text),
     column("SCORE", "score", Kind::Text),
 ];
 
@@ -39,6 +41,8 @@ pub(crate) const CANDIDATES: &[Column] = &[
     column("REASON", "reason", Kind::Reason),
     column("PRICE/H", "price", Kind::Text),
     column("RTT", "rtt_ms", Kind::Millis),
+    column("CREDIT", "terms.credit_score", Kind::Text),
+    wide("CREDIT TERM", "terms.credit", Kind::Text),
     column("SCORE", "score", Kind::Text),
 ];
 

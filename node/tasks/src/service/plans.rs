@@ -28,6 +28,8 @@ pub fn terms_view(terms: &Terms) -> TermsView {
             External::NotAsked | External::Missing => None,
         },
         external_missing: terms.external == External::Missing,
+        credit: terms.credit.map(|credit| credit.term.into()),
+        credit_score: terms.credit.map(|credit| credit.score.into()),
     }
 }
 

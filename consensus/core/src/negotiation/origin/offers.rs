@@ -6,7 +6,7 @@ use super::round::Standing;
 use super::task::{Phase, Task};
 use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
 use crate::negotiation::decision::Answer;
-use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::event::{Actor, EventKind, TaskState, promise_detail};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
@@ -112,7 +112,7 @@ impl Origin {
             None,
             Some(member),
             Some(target),
-            String::new(),
+            promise_detail(offer.start_in_ms),
         );
         out.send(member, Message::Award(Box::new(award)));
         let timeout_ms = self.directory.get(member).map_or(0, |r| r.answers.timeout_ms(r.rtt_ms));

@@ -117,7 +117,7 @@ impl Provider {
     }
 
     /// Picks the first target that fits or, among those with the same variant, price and start time, the one that
-    /// fragments least. If none fits, returns the refusal that came closest.
+    /// fragments least. A partner's credit score can outweigh both. If none fits, returns the refusal that came closest.
     pub(super) fn pick(
         &self,
         wanted: FitRequest<'_>,
@@ -126,6 +126,7 @@ impl Provider {
     ) -> Result<Fit, Refusal> {
         let mut closest: Option<Refusal> = None;
         let mut best: Option<Fit> = None;
+        let mut too_expensive = Vec::new();
         for target in targets.iter().take(TARGETS_MAX) {
             if best.as_ref().is_some_and(|best| best.target.variant != target.variant) {
                 continue;
@@ -133,17 +134,26 @@ impl Provider {
             match self.fit(wanted, target, rng) {
                 Ok(fit) => {
                     let same = |best: &Fit| best.price == fit.price && best.start_in_ms == fit.start_in_ms;
-                    if best.as_ref().is_none_or(|best| same(best) && fit.chance.cost < best.chance.cost) {
+                    let packs_better =
+                        |best: &Fit| same(best) && fit.chance.cost < best.chance.cost && !self.wins_on_credit(best, &fit);
+                    if best.as_ref().is_none_or(|best| packs_better(best) || self.wins_on_credit(&fit, best)) {
                         best = Some(fit);
                     }
                 }
                 Err(refusal) => {
+                    if wanted.commit && refusal.0.code == ReasonCode::BudgetExceeded && self.credit.has_pools() {
+                        too_expensive.push(target);
+                    }
                     let further = |c: &Refusal| refusal.0.code.precedence() > c.0.code.precedence();
                     if closest.as_ref().is_none_or(further) {
                         closest = Some(refusal);
                     }
                 }
             }
+        }
+        // A direct commit is limited to the cheapest pool's price. `Contended` makes the origin request an offer.
+        if best.as_ref().is_some_and(|best| too_expensive.iter().any(|other| self.has_better_credit(other, &best.target))) {
+            return Err(refuse(ReasonCode::Contended, "a pool with a better credit score has another price"));
         }
         best.ok_or_else(|| closest.unwrap_or_else(|| refuse(ReasonCode::InvalidTask, "the ask names no target")))
     }
@@ -219,6 +229,9 @@ impl Provider {
             || self.restrictions.closes_class(&spec.name, &target.class);
         if spec.cordoned || is_closed {
             return Err((Reason::new(ReasonCode::PoolCordoned, spec.name.clone()), 60_000));
+        }
+        if let Some(why) = self.excluded_pools.get(&spec.name) {
+            return Err((Reason::new(ReasonCode::PoolCordoned, why.clone()), 60_000));
         }
         self.check_quota(from, &quantity, need.input_bytes)?;
         if limits.start_in_ms_max.is_some_and(|max| start_in_ms > max) {

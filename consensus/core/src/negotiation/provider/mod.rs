@@ -11,6 +11,7 @@ mod adopt;
 mod answers;
 mod asked;
 mod backlog;
+mod credit;
 mod eviction;
 mod fitting;
 mod flaw;
@@ -29,6 +30,7 @@ use super::action::RunOrder;
 use super::amount::total_of;
 use super::capacity::{CapacityTable, Seats, Slot};
 use super::config::NegotiationConfig;
+use super::credit::Credit;
 use super::message::{Ask, Attempt};
 use super::outbox::Outbox;
 use super::peer::{AnswerTimes, Estimate};
@@ -126,6 +128,9 @@ pub struct Provider {
     /// Pools whose backend is not responding, with the error.
     pub(super) down: BTreeMap<String, String>,
     restrictions: Restrictions,
+    credit: Credit,
+    /// Pools whose partners are below the minimum credit score, each with the explanation.
+    excluded_pools: BTreeMap<String, String>,
     pub(super) draining: bool,
     pub(super) own_only: bool,
     pub(super) disk_full: bool,
@@ -179,6 +184,8 @@ impl Provider {
             schedules: BTreeMap::new(),
             down: BTreeMap::new(),
             restrictions: Restrictions::default(),
+            credit: Credit::default(),
+            excluded_pools: BTreeMap::new(),
             draining: false,
             own_only: false,
             disk_full: false,

@@ -68,6 +68,11 @@ pub(crate) fn judge(
             format!("{} is in city {}, the task asks for {}", place.region, place.city, preferences.cities.join(", "))
         }));
     }
+    if let Some(shortfall) = &region.credit_shortfall {
+        return Err(refuse(request, Clause::Credit, ReasonCode::PolicyRefused, || {
+            format!("{} has {shortfall}", place.region)
+        }));
+    }
     let Some(digest) = &region.digest else {
         return Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
             format!("{} has not reported its capacity yet", place.region)
@@ -280,6 +285,9 @@ fn fit(
                 )
             }));
         }
+    }
+    if let Some(why) = region.excluded_pools.get(pool.name.as_str()) {
+        return Err(refuse(request, Clause::Credit, ReasonCode::PoolCordoned, || why.clone()));
     }
     if pool.cordoned {
         return Err(refuse(request, Clause::Capacity, ReasonCode::PoolCordoned, || {

@@ -143,6 +143,7 @@ pub(crate) fn raw_terms(
         running: region.learned.running_term(),
         failure: region.learned.failure_term(),
         external: request.scores.of(member),
+        credit: region.credit,
     }
 }
 
@@ -175,7 +176,8 @@ fn set_price_terms(candidates: &mut [Ranked]) {
     }
 }
 
-/// The weighted mean of the terms, in tenths of a permille so that close candidates differ.
+/// The weighted mean of the terms, in tenths of a permille so that close candidates differ. The credit term
+/// is added without its weight joining the divisor.
 pub(crate) fn weighted(weights: &Weights, terms: &Terms) -> u32 {
     let external = match terms.external {
         External::Term(term) => (weights.external, term),
@@ -197,7 +199,8 @@ pub(crate) fn weighted(weights: &Weights, terms: &Terms) -> u32 {
     ];
     let sum: u64 = pairs.iter().map(|(w, t)| u64::from(*w) * u64::from(*t)).sum();
     let whole: u64 = pairs.iter().map(|(w, _)| u64::from(*w)).sum();
-    (sum * 10 / whole.max(1)) as u32
+    let credit = terms.credit.map_or(0, |credit| u64::from(credit.weight) * u64::from(credit.term));
+    ((sum + credit) * 10 / whole.max(1)) as u32
 }
 
 /// The configured weights, adjusted for the task's objective.
