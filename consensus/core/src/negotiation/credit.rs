@@ -56,9 +56,8 @@ pub(super) struct Credit {
 
 /// The difference between two scores in a ranking; 0 unless `score` is lower.
 fn gap(better: u16, score: u16) -> u16 {
-    let value = |score: u16| {
-        score.min(CREDIT_NEWCOMER) + score.min(1000).saturating_sub(CREDIT_NEWCOMER) / SURPLUS_DIVISOR
-    };
+    let value =
+        |score: u16| score.min(CREDIT_NEWCOMER) + score.min(1000).saturating_sub(CREDIT_NEWCOMER) / SURPLUS_DIVISOR;
     value(better).saturating_sub(value(score))
 }
 

@@ -68,8 +68,23 @@ impl From<[u32; 10]> for Terms {
         let ((waiting, running), (failure, code)) = (two(waiting), two(last));
         let external = External::from_code(code);
         let ((carbon, score), (keep, term), (affinity, weight)) = (two(carbon), two(keep), two(affinity));
-        let credit = (score as u16).checked_sub(1).map(|score| CreditTerm { score, term: term as u16, weight: weight as u16 });
-        Self { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external, credit }
+        let credit =
+            (score as u16).checked_sub(1).map(|score| CreditTerm { score, term: term as u16, weight: weight as u16 });
+        Self {
+            price,
+            start,
+            data,
+            latency,
+            carbon,
+            keep,
+            fragmentation,
+            affinity,
+            waiting,
+            running,
+            failure,
+            external,
+            credit,
+        }
     }
 }
 

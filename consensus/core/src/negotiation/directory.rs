@@ -35,7 +35,14 @@ pub struct Directory {
 impl Directory {
     /// An empty directory for `me`. Filters resolve codes in `dictionary`.
     pub fn new(me: MemberId, dictionary: Arc<Dictionary>) -> Self {
-        Self { regions: BTreeMap::new(), with_digest: BTreeSet::new(), dictionary, me, demand: Demand::default(), credit: Credit::default() }
+        Self {
+            regions: BTreeMap::new(),
+            with_digest: BTreeSet::new(),
+            dictionary,
+            me,
+            demand: Demand::default(),
+            credit: Credit::default(),
+        }
     }
 
     /// Recent demand in the federation.

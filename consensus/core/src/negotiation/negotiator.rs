@@ -338,7 +338,9 @@ impl Negotiator {
                 images,
                 price: spec.price.clone(),
                 carbon_g_per_kwh: spec.carbon_g_per_kwh,
-                cordoned: spec.cordoned || restrictions.closed_pools.contains(&spec.name) || self.provider.is_excluded(&spec.name),
+                cordoned: spec.cordoned
+                    || restrictions.closed_pools.contains(&spec.name)
+                    || self.provider.is_excluded(&spec.name),
                 down: self.provider.is_down(&spec.name),
                 queue: self.provider.waiting_of(index as u16),
                 identifiers: identifiers.take(IDENTIFIERS_MAX).collect(),

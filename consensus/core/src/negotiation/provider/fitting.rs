@@ -134,8 +134,9 @@ impl Provider {
             match self.fit(wanted, target, rng) {
                 Ok(fit) => {
                     let same = |best: &Fit| best.price == fit.price && best.start_in_ms == fit.start_in_ms;
-                    let packs_better =
-                        |best: &Fit| same(best) && fit.chance.cost < best.chance.cost && !self.wins_on_credit(best, &fit);
+                    let packs_better = |best: &Fit| {
+                        same(best) && fit.chance.cost < best.chance.cost && !self.wins_on_credit(best, &fit)
+                    };
                     if best.as_ref().is_none_or(|best| packs_better(best) || self.wins_on_credit(&fit, best)) {
                         best = Some(fit);
                     }
@@ -152,7 +153,10 @@ impl Provider {
             }
         }
         // A direct commit is limited to the cheapest pool's price. `Contended` makes the origin request an offer.
-        if best.as_ref().is_some_and(|best| too_expensive.iter().any(|other| self.has_better_credit(other, &best.target))) {
+        if best
+            .as_ref()
+            .is_some_and(|best| too_expensive.iter().any(|other| self.has_better_credit(other, &best.target)))
+        {
             return Err(refuse(ReasonCode::Contended, "a pool with a better credit score has another price"));
         }
         best.ok_or_else(|| closest.unwrap_or_else(|| refuse(ReasonCode::InvalidTask, "the ask names no target")))
