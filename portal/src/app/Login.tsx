@@ -55,7 +55,7 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
         {linkRefused && !error && <Alert type="warning" showIcon title={t.linkRefused} />}
         {wrong ? <Alert type="error" showIcon title={t.wrong} /> : <ErrorAlert error={error} />}
         {methods?.sso_url && (
-          <Button block size="large" href={`${methods.sso_url}?next=${encodeURIComponent(pathname + search)}`}>
+          <Button block size="large" href={`${methods.sso_url}?return_to=${encodeURIComponent(pathname + search)}`}>
             {t.sso}
           </Button>
         )}

@@ -1,6 +1,6 @@
-/** Saves files that the page has built. */
+/** Saves data that the page has built as a file. */
 
-export function download(name: string, content: BlobPart, type: string): void {
+export function download(name: string, content: BlobPart, type = 'application/octet-stream'): void {
   const link = document.createElement('a');
   link.href = URL.createObjectURL(new Blob([content], { type }));
   link.download = name;
@@ -11,13 +11,13 @@ export function download(name: string, content: BlobPart, type: string): void {
 export type Cell = string | number | null | undefined;
 
 function csvCell(cell: Cell): string {
-  const text = `${cell ?? ''}`;
-  // A spreadsheet runs text that starts with a sign such as `=` or `@` as a formula.
-  const safe = /^([\p{L}\p{N}]|-\d+(\.\d+)?$|$)/u.test(text) ? text : `'${text}`;
-  return /[",;\t\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
+  if (typeof cell === 'number') return cell.toLocaleString('en', { useGrouping: false, maximumFractionDigits: 9 });
+  // A spreadsheet would take text that starts like this for a formula.
+  const text = (cell ?? '').replace(/^(?=\s*[=+\-@]|[\t\r])/, "'");
+  return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 /** The byte order mark makes Excel read the file as UTF-8. */
 export function downloadCsv(name: string, rows: Cell[][]): void {
-  download(name, `\uFEFF${rows.map((row) => `${row.map(csvCell).join(',')}\r\n`).join('')}`, 'text/csv');
+  download(name, `\ufeff${rows.map((row) => `${row.map(csvCell).join(',')}\r\n`).join('')}`, 'text/csv');
 }

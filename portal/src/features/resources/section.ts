@@ -1,8 +1,38 @@
 import { CloudServerOutlined } from '@ant-design/icons';
+import { lazy } from 'react';
+import type { Access } from '@/api/session';
 import type { Section } from '@/app/section';
+
+const reads = (access: Access): boolean => access.can('catalog');
+const writes = (access: Access): boolean => access.can('identifiers');
+const form = lazy(() => import('./identifiers/IdentifierForm'));
 
 export const resources: Section = {
   label: ['Resources', '资源'],
   icon: CloudServerOutlined,
-  pages: [],
+  pages: [
+    {
+      path: '/resources',
+      label: ['Capacity', '算力容量'],
+      allowed: reads,
+      component: lazy(() => import('./Capacity')),
+    },
+    { path: '/resources/pools/:region/:pool', allowed: reads, component: lazy(() => import('./Pool')) },
+    {
+      path: '/resources/identifiers',
+      label: ['Identifiers', '算力标识'],
+      allowed: reads,
+      component: lazy(() => import('./identifiers/Identifiers')),
+    },
+    { path: '/resources/identifiers/decode', allowed: reads, component: lazy(() => import('./identifiers/Decode')) },
+    { path: '/resources/identifiers/new', allowed: writes, component: form },
+    { path: '/resources/identifiers/:key', allowed: reads, component: lazy(() => import('./identifiers/Identifier')) },
+    { path: '/resources/identifiers/:key/revise', allowed: writes, component: form },
+    {
+      path: '/resources/dictionary',
+      label: ['Dictionary', '数据字典'],
+      allowed: reads,
+      component: lazy(() => import('./Dictionary')),
+    },
+  ],
 };

@@ -1,0 +1,162 @@
+/** All regions and their pools, with what is free. */
+
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { usePools } from '@/api/lists';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Rows } from '@/ui/DataTable';
+import { SearchFilter, SelectFilter } from '@/ui/filters';
+import { money, number, percent } from '@/ui/format';
+import { Page, Panel, Stat } from '@/ui/Page';
+import { Loaded, Notice } from '@/ui/states';
+import { Chip } from '@/ui/Status';
+import { useQueryParams } from '@/ui/url';
+import { className, classOptions, useNames } from './codes';
+import './resources.css';
+import { amount, fragmentation, poolPath, PoolState, sum, Usage, words, type Pool } from './usage';
+
+const t = texts({
+  title: ['Capacity', '算力容量'],
+  description: ['Every region and its pools, with what is free now.', '各区域的资源池及其当前空闲算力。'],
+  search: ['Pool or chip', '资源池或芯片'],
+  pools: ['Pools', '资源池'],
+  inRegions: [
+    (count: number) => `in ${count} ${count === 1 ? 'region' : 'regions'}`,
+    (count: number) => `分布于 ${count} 个区域`,
+  ],
+  free: [(free: string) => `${free} free`, (free: string) => `空闲 ${free}`],
+  here: ['this region', '本区域'],
+  price: ['Price per hour', '每小时价格'],
+  perChip: ['/ chip', '/ 卡'],
+  perCore: ['/ core', '/ 核'],
+  none: ['No pools', '没有资源池'],
+  noneHelp: ['No pool matches. Pools are added under Supply.', '没有符合条件的资源池。可在“供给”中添加资源池。'],
+});
+
+function chipModels(pool: Pool): string[] {
+  return [...new Set(pool.classes.flatMap((one) => one.chip_model ?? []))];
+}
+
+function Totals({ pools }: { pools: Pool[] }): ReactNode {
+  const classes = pools.flatMap((pool) => pool.classes);
+  return (
+    <div className="stats">
+      <Stat
+        label={t.pools}
+        value={number(pools.length)}
+        note={t.inRegions(new Set(pools.map((pool) => pool.region)).size)}
+      />
+      <Stat label={words.servers} value={number(classes.reduce((count, one) => count + one.servers, 0))} />
+      {(['chip_milli', 'cpu_milli', 'memory_bytes'] as const).map((resource) => (
+        <Stat
+          key={resource}
+          label={words[resource]}
+          value={amount(resource, sum(classes, 'total', resource))}
+          note={t.free(amount(resource, sum(classes, 'free', resource)))}
+        />
+      ))}
+    </div>
+  );
+}
+
+function Price({ pool }: { pool: Pool }): ReactNode {
+  const chips = chipModels(pool).length > 0;
+  return (
+    <>
+      {money(chips ? pool.chip_hour_micro : pool.cpu_core_hour_micro, pool.currency)}{' '}
+      <small className="muted">{chips ? t.perChip : t.perCore}</small>
+    </>
+  );
+}
+
+export default function Capacity(): ReactNode {
+  const query = usePools();
+  const chipName = useNames('chips');
+  const { region: home } = useAccess();
+  const [{ q = '', region, class: wanted }] = useQueryParams();
+  const regions = [...new Set(query.data?.map((pool) => pool.region))].sort();
+  const matches = (pool: Pool): boolean =>
+    (!region || pool.region === region) &&
+    (!wanted || pool.class === wanted) &&
+    [pool.name, ...chipModels(pool).flatMap((code) => [code, chipName(code)])].some((text) =>
+      text.toLowerCase().includes(q.trim().toLowerCase()),
+    );
+  const pools = (query.data ?? [])
+    .filter(matches)
+    .sort((a, b) => Number(b.region === home) - Number(a.region === home) || a.region.localeCompare(b.region));
+  const firsts = new Set(pools.filter((pool, index) => pools[index - 1]?.region !== pool.region));
+
+  return (
+    <Page title={t.title} description={t.description}>
+      {query.data && <Totals pools={pools} />}
+      <Panel flush>
+        <div className="toolbar">
+          <SearchFilter name="q" label={t.search} />
+          <SelectFilter
+            name="region"
+            label={common.region}
+            options={regions.map((value) => ({ value, label: value }))}
+          />
+          <SelectFilter name="class" label={words.class} options={classOptions()} />
+        </div>
+        <Loaded query={query}>
+          {() => (
+            <Rows
+              label={t.pools}
+              rows={pools}
+              rowKey={(pool) => `${pool.region}/${pool.name}`}
+              empty={<Notice title={t.none}>{t.noneHelp}</Notice>}
+              columns={[
+                {
+                  title: common.region,
+                  cell: (pool) =>
+                    firsts.has(pool) ? (
+                      <span className="two-lines">
+                        <strong>{pool.region}</strong>
+                        {pool.region === home && <small className="muted">{t.here}</small>}
+                      </span>
+                    ) : (
+                      <span className="muted">{pool.region}</span>
+                    ),
+                },
+                {
+                  title: common.pool,
+                  cell: (pool) => (
+                    <span className="two-lines">
+                      <Link to={poolPath(pool.region, pool.name)}>{pool.name}</Link>
+                      <small className="muted">{className(pool.class)}</small>
+                    </span>
+                  ),
+                },
+                { title: common.state, cell: (pool) => <PoolState pool={pool} /> },
+                {
+                  title: words.chip_milli,
+                  cell: (pool) => (
+                    <span className="row">
+                      <Usage classes={pool.classes} resource="chip_milli" />
+                      <span className="two-lines">
+                        {chipModels(pool).map((code) => (
+                          <Chip key={code}>{chipName(code)}</Chip>
+                        ))}
+                      </span>
+                    </span>
+                  ),
+                },
+                { title: words.cpu_milli, cell: (pool) => <Usage classes={pool.classes} resource="cpu_milli" /> },
+                {
+                  title: words.fragmentation,
+                  align: 'right',
+                  secondary: true,
+                  cell: (pool) => percent(fragmentation(pool.classes)),
+                },
+                { title: t.price, align: 'right', cell: (pool) => <Price pool={pool} /> },
+              ]}
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}

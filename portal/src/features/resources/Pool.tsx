@@ -1,0 +1,132 @@
+/** One pool: its terms, its server classes and, in this region, their servers. */
+
+import type { ReactNode } from 'react';
+import { Link, useParams } from 'react-router';
+import { usePools } from '@/api/lists';
+import { useAccess } from '@/api/session';
+import { labels, texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { bytes, duration, milli, money, number, percent } from '@/ui/format';
+import { Facts, Page, Panel } from '@/ui/Page';
+import { Loaded, NotFound } from '@/ui/states';
+import { className, useNames } from './codes';
+import './resources.css';
+import { Servers } from './Servers';
+import { amount, fragmentation, mainResource, PoolState, Usage, words, type Pool, type ServerClass } from './usage';
+
+const t = texts({
+  back: ['Capacity', '算力容量'],
+  backend: ['Adapter', '适配器'],
+  offers: ['Offers are', '报价方式'],
+  runs: ['Runs', '运行数'],
+  age: ['Reported', '上报时间'],
+  ago: [(time: string) => `${time} ago`, (time: string) => `${time}前`],
+  chipHour: ['Per chip-hour', '每卡时'],
+  coreHour: ['Per core-hour', '每核时'],
+  memoryHour: ['Per GiB-hour', '每 GiB 时'],
+  carbon: ['Carbon intensity', '碳排放强度'],
+  identifiers: ['Identifiers', '算力标识'],
+  largest: ['Largest task now', '当前最大可容纳'],
+  serverClass: [(name: string) => `Server class ${name}`, (name: string) => `服务器规格 ${name}`],
+  each: [(count: number) => `${count} × `, (count: number) => `${count} 台，每台 `],
+  cores: ['cores', '核'],
+  chips: ['chips', '卡'],
+  remote: ['Single servers are shown only by the region that owns them.', '单台服务器的情况仅在其所属区域可见。'],
+});
+
+const firmness = labels({
+  held: ['Held by the node', '节点预留'],
+  reserved: ['Reserved on the platform', '平台预留'],
+  estimate: ['Estimates', '估算'],
+});
+
+function ClassPanel({ pool, serverClass }: { pool: Pool; serverClass: ServerClass }): ReactNode {
+  const { region, can } = useAccess();
+  const chipName = useNames('chips');
+  const { per_server: each, chip_model: chip, largest_fit: largest } = serverClass;
+  const hardware = [
+    chip && `${milli(each.chip_milli)} × ${chipName(chip)}`,
+    `${milli(each.cpu_milli)} ${t.cores}`,
+    bytes(each.memory_bytes),
+  ];
+  const main = mainResource(each);
+  const resources = (['chip_milli', 'cpu_milli', 'memory_bytes', 'storage_bytes'] as const).filter(
+    (resource) => each[resource] > 0,
+  );
+  return (
+    <Panel
+      title={t.serverClass(serverClass.name)}
+      description={`${t.each(serverClass.servers)}(${hardware.filter(Boolean).join(', ')})`}
+    >
+      <div className="stack">
+        <Facts
+          items={[
+            ...resources.map(
+              (resource) => [words[resource], <Usage classes={[serverClass]} resource={resource} />] as const,
+            ),
+            [t.largest, `${amount(main, largest[main])} ${main === 'chip_milli' ? t.chips : t.cores}`],
+            [words.fragmentation, <span title={words.fragmentationHelp}>{percent(fragmentation([serverClass]))}</span>],
+          ]}
+        />
+        {pool.region === region && can('inspect') && <Servers pool={pool} serverClass={serverClass} />}
+      </div>
+    </Panel>
+  );
+}
+
+function PoolPage({ pool }: { pool: Pool }): ReactNode {
+  const { region, can } = useAccess();
+  const backend =
+    pool.backend && can('inspect') ? (
+      <Link to={`/admin/adapters/${encodeURIComponent(pool.backend)}`}>{pool.backend}</Link>
+    ) : (
+      pool.backend
+    );
+  return (
+    <Page title={pool.name} badge={<PoolState pool={pool} />} back={{ to: '/resources', label: t.back }}>
+      <Panel>
+        <Facts
+          items={[
+            [common.region, <Link to={`/resources?region=${encodeURIComponent(pool.region)}`}>{pool.region}</Link>],
+            [words.class, className(pool.class)],
+            [t.backend, backend],
+            [t.offers, firmness(pool.firmness)],
+            [t.runs, pool.runs != null && number(pool.runs)],
+            [t.age, pool.region !== region && t.ago(duration(pool.age_ms))],
+            [t.chipHour, pool.classes.some((one) => one.chip_model) && money(pool.chip_hour_micro, pool.currency)],
+            [t.coreHour, money(pool.cpu_core_hour_micro, pool.currency)],
+            [t.memoryHour, money(pool.memory_gib_hour_micro, pool.currency)],
+            [t.carbon, pool.carbon_g_per_kwh != null && `${pool.carbon_g_per_kwh} g/kWh`],
+            [
+              t.identifiers,
+              pool.identifiers.length > 0 &&
+                pool.identifiers.map((key) => (
+                  <Link key={key} className="truncate mono" to={`/resources/identifiers/${key}`}>
+                    {key}
+                  </Link>
+                )),
+            ],
+          ]}
+        />
+      </Panel>
+      {pool.classes.map((one) => (
+        <ClassPanel key={one.name} pool={pool} serverClass={one} />
+      ))}
+      <small className="muted">
+        {words.fragmentation}: {words.fragmentationHelp} {pool.region !== region && t.remote}
+      </small>
+    </Page>
+  );
+}
+
+export default function PoolRoute(): ReactNode {
+  const params = useParams();
+  return (
+    <Loaded query={usePools()}>
+      {(pools) => {
+        const pool = pools.find(({ region, name }) => region === params.region && name === params.pool);
+        return pool ? <PoolPage pool={pool} /> : <NotFound />;
+      }}
+    </Loaded>
+  );
+}
