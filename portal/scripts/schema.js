@@ -7,7 +7,9 @@ const FILE = 'src/api/schema.d.ts';
 
 const response = await fetch(new URL('/v1/openapi.json', process.env.CAUSEWAY_ADDR ?? 'http://127.0.0.1:7480'));
 if (!response.ok) throw new Error(`the node responded with ${response.status}`);
-const types = astToString(await openapi(await response.json(), { defaultNonNullable: false }), {
+// The generator would try to read an example's `externalValue` as a file.
+const document = JSON.parse(await response.text(), (key, value) => (key === 'externalValue' ? undefined : value));
+const types = astToString(await openapi(document, { defaultNonNullable: false }), {
   formatOptions: { removeComments: true },
 });
 // Without comments and absent methods, the file changes only if a type does.

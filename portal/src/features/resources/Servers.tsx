@@ -83,7 +83,7 @@ export function Servers({ pool, serverClass }: { pool: Pool; serverClass: Server
   const adapter = api
     .useQuery('get', '/v1/adapters', { params: { query: { limit: 1000 } } })
     .data?.items.find(({ name }) => name === path.adapter);
-  const enabled = adapter?.capabilities?.includes('servers') === true;
+  const enabled = adapter?.ready === true && adapter.lists_servers === true;
   const reported = api
     .useQuery(
       'get',

@@ -191,7 +191,7 @@ function Register(): ReactNode {
   const { region } = useAccess();
   return (
     <Loaded query={api.useQuery('get', '/v1/members/{member}', { params: { path: { member: region } } })}>
-      {({ enterprises, city }) => (
+      {({ enterprise_codes: enterprises, city }) => (
         <Editor
           enterprises={enterprises}
           initial={{ enterprise: enterprises[0], city, zone: 'A01', service_type: 'JB' }}
