@@ -12,6 +12,7 @@ BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20 --seconds 50
 LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh packaging/postinst packaging/prerm
+PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
 # make ring: DELAY=0 turns off the simulated latency; KEEP=0 stops after the job; DATA is the ring's data folder.
@@ -33,7 +34,7 @@ PYTHON ?= python3.12
 
 .DEFAULT_GOAL := help
 .PHONY: help setup build release runner package ring test unit check fix bench evaluate sim sim-long fuzz chaos sdk backends \
-	backends-down upgrade-test schemathesis focus clean
+	backends-down upgrade-test schemathesis focus portal test-portal clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -59,24 +60,39 @@ ring: setup ## five regions on this machine, and three tasks placed across them 
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 
-test: setup ## all tests, and the simulator's fault scenarios
+test: setup ## all tests, the simulator's fault scenarios and the portal's browser tests
 	@scripts/setup.sh test
 	@$(NPM) >/dev/null
 	$(CARGO) test --workspace --no-fail-fast
 	$(SWEEP)
+	@$(MAKE) --no-print-directory test-portal
+
+test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`
+	@scripts/setup.sh test
+	cd portal && npx vite build --logLevel warn && node scripts/pack.js --check
+	cd portal && CAUSEWAY_BIN=$(BIN) npm test
+
+portal: $(PORTAL) ## rebuild node/portal/dist after a change in portal/; commit both
+	cd portal && npm run build
+
+$(PORTAL): portal/package-lock.json
+	@scripts/setup.sh lint
+	cd portal && npm ci --include=dev --ignore-scripts --no-audit --no-fund --no-update-notifier
 
 unit: setup ## the unit tests of one crate: CRATE=node-cli, optionally TEST=part_of_a_name
 	$(CARGO) test --lib --package workspace-features --package $(or $(CRATE),$(error name a crate, as in CRATE=node-cli)) -- $(TEST)
 
-check: setup ## formatting, lints and documentation; changes nothing
+check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	@scripts/setup.sh lint
 	$(CARGO) fmt --all --check
 	shellcheck $(LINTED_SCRIPTS)
 	modules=$$($(NPM))/node_modules && cd tests/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
+	cd portal && npm run typecheck && npm run lint
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
-fix: setup ## apply the formatter's and clippy's corrections
+fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
+	cd portal && npm run format
 	$(CARGO) fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all

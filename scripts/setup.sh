@@ -47,13 +47,15 @@ case ${1:-} in
            want slirp4netns "the outbound network of runs"        command -v slirp4netns
            want nftables   "the firewall of that network"         test -x /usr/sbin/nft
            want hledger    "checks the exported ledger"           command -v hledger
+           want chromium   "the portal's browser tests"           command -v "${CHROMIUM:-chromium}"
+           want fonts-wqy-microhei "Chinese text in those tests"  sh -c 'fc-list :lang=zh | grep -q .'
            want iproute2   "builds the networks of tests"         command -v ip
            want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;
   package) want dpkg-dev   "builds the .deb"                      command -v dpkg-shlibdeps ;;
 esac
 case ${1:-} in
-  test | lint) want nodejs "the tests' identity provider, and ESLint" command -v node
+  test | lint) want nodejs "the portal, test fixtures and ESLint" command -v node
                want npm    "installs them"                            command -v npm ;;
 esac
 [ ${#missing[@]} -eq 0 ] && exit 0

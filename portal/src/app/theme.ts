@@ -124,6 +124,8 @@ export function antdTheme(colors: Palette, dark: boolean): ThemeConfig {
       Radio: { buttonSolidCheckedColor: onSolid },
       Segmented: { trackBg: colors['neutral-bg'] },
       Table: {
+        cellPaddingBlockMD: 10,
+        cellPaddingInlineMD: 12,
         headerBg: colors.subtle,
         headerColor: colors.muted,
         headerSplitColor: 'transparent',

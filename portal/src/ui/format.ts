@@ -44,6 +44,11 @@ export function bytes(value: Maybe<number>): string {
   return value == null ? MISSING : scaled(value, 1024, ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB']);
 }
 
+/** In powers of 1,000, as disks are sold. */
+export function decimalBytes(value: number): string {
+  return scaled(value, 1000, ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB']);
+}
+
 /** Operations per second. */
 export function flops(value: Maybe<number>): string {
   const units = ['', 'K', 'M', 'G', 'T', 'P', 'E'].map((prefix) => `${prefix}FLOPS`);

@@ -8,6 +8,7 @@ import { valueOf, type Figure, type Row } from './reports';
 export type Interval = 'hour' | 'day' | 'month';
 
 const SERIES_MAX = 8;
+const PERIODS_MIN = 12;
 const FORMATS = { hour: 'YYYY-MM-DD HH:mm', day: 'YYYY-MM-DD', month: 'YYYY-MM' };
 
 /** Names a period in the node's time zone, which is the one that its name is written in. */
@@ -15,12 +16,13 @@ export function periodName(name: string): string {
   return name.slice(0, 16).replace('T', ' ');
 }
 
-/** Every period from the first row's to the last's: one in which nothing happened has no row. */
+/** Every period up to the last row's, including those without a row because nothing happened in them. */
 function periods(rows: Row[], interval: Interval): string[] {
   const names = rows.map((row) => periodName(row.period.name));
   const all = new Set(names);
   const last = dayjs(names.at(-1));
-  for (let at = dayjs(names[0] ?? null); at.isBefore(last); at = at.add(1, interval))
+  const [first, early] = [dayjs(names[0] ?? null), last.subtract(PERIODS_MIN - 1, interval)];
+  for (let at = first.isBefore(early) ? first : early; at.isBefore(last); at = at.add(1, interval))
     all.add(at.format(FORMATS[interval]));
   return [...all].sort();
 }

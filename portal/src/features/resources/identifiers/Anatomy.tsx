@@ -5,7 +5,7 @@ import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { CopyButton } from '@/ui/Copy';
-import { bytes, flops, number } from '@/ui/format';
+import { bytes, decimalBytes, flops, number } from '@/ui/format';
 import { nameOf } from '../codes';
 import '../resources.css';
 import { fieldLabel, partLabel, PARTS, partsOf, segmentsOf, type Segments } from './segments';
@@ -46,7 +46,8 @@ export function CpiText({ cpi }: { cpi: string }): ReactNode {
 
 function meanings({ attributes, capabilities }: Schema['Description']): Segments {
   const { server, bandwidth_mbps: mbps } = attributes;
-  const size = (value: number | null | undefined): string => (value == null ? t.unstated : bytes(value));
+  const size = (value: number | null | undefined, format = decimalBytes): string =>
+    value == null ? t.unstated : format(value);
   const stated = capabilities.capacity;
   return {
     industry: nameOf(attributes.industry),
@@ -59,7 +60,7 @@ function meanings({ attributes, capabilities }: Schema['Description']): Segments
     chips: attributes.chips.map(({ model, count }) => `${number(count)} × ${nameOf(model)}`).join(', ') || t.none,
     server_type: nameOf(server.server_type),
     cpu_model: nameOf(server.cpu_model),
-    memory: size(server.memory_bytes),
+    memory: size(server.memory_bytes, bytes),
     server_storage: size(server.storage_bytes),
   };
 }
