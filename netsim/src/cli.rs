@@ -1,8 +1,9 @@
-//! The command line: run, sweep, replay, compare, report, scenarios, policy, convert, bench, evaluate.
+//! The command line: run, sweep, replay, compare, report, scenarios, credit, policy, convert, bench, evaluate.
 
 use crate::bench;
 use crate::catalogue;
 use crate::convert::Convert;
+use crate::credit;
 use crate::evaluate;
 use crate::experiment::{Experiment, FaultPlan};
 use crate::html;
@@ -67,6 +68,15 @@ enum Verb {
         /// Random seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
+    },
+    /// Runs the credit scenarios with and without their defences; exits with 1 if one fails or a control holds.
+    Credit {
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// Number of consecutive seeds to run.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+        count: u64,
     },
     /// Prints the default negotiation policy as TOML, in the format that `--policy` accepts.
     Policy,
@@ -229,12 +239,20 @@ pub fn run() -> anyhow::Result<bool> {
             for scenario in catalogue::all() {
                 println!("{:<34} {:<8} {}", scenario.name, scenario.story, scenario.about);
             }
+            for scenario in credit::ALL {
+                println!("{:<34} {:<8} {}", scenario.name, "credit", scenario.about);
+            }
             Ok(true)
         }
         Verb::Mishaps { seed } => {
             let (lines, right) = mishaps::report(seed);
             println!("{lines}{right} of {} causes reported correctly", mishaps::all().len());
             Ok(right >= mishaps::NAMED_MIN)
+        }
+        Verb::Credit { seed, count } => {
+            let (table, is_good) = credit::report(seed..seed.saturating_add(count));
+            print!("{table}");
+            Ok(is_good)
         }
         Verb::Policy => {
             print!("{}", input::default_policy());
@@ -287,7 +305,7 @@ fn failure(name: &str, seed: u64, violations: &[String]) -> anyhow::Result<Strin
 
 fn sweep(seed: u64, count: u64, scenario: &str, seconds: Option<u64>) -> anyhow::Result<bool> {
     let names: Vec<String> = if scenario == "all" {
-        catalogue::all().iter().map(|s| s.name.clone()).chain(["random".to_owned()]).collect()
+        story::names().into_iter().chain(["random".to_owned()]).collect()
     } else {
         vec![scenario.to_owned()]
     };

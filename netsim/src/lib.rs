@@ -15,6 +15,7 @@ pub mod catalogue;
 pub mod cli;
 pub mod convert;
 mod course;
+pub mod credit;
 pub mod disk;
 mod distribution;
 pub mod evaluate;

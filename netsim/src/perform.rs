@@ -201,6 +201,9 @@ impl World {
             }
         }
         self.bill_records(index, &safe);
+        if let Some(synced) = &mut self.synced_records {
+            synced.push((index, safe.clone()));
+        }
         self.nodes[index].disk.keep(safe);
         if self.nodes[index].disk.begin_sync().is_some() {
             self.sync_later(index);

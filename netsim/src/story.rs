@@ -3,6 +3,7 @@
 
 use crate::bug::Bug;
 use crate::catalogue::{self, Act, Scenario, What};
+use crate::credit;
 use crate::invariants::Fact;
 use crate::node::{Misbehaviour, Node};
 use crate::registry;
@@ -39,15 +40,23 @@ pub enum ScenarioError {
 #[deprecated(note = "renamed to `ScenarioError`")]
 pub type StoryError = ScenarioError;
 
-/// Runs the named catalogue scenario, or a random scenario if `name` is `random`.
+/// The names of the catalogue and credit scenarios.
+pub fn names() -> Vec<String> {
+    catalogue::all().into_iter().map(|s| s.name).chain(credit::ALL.map(|s| s.name.to_owned())).collect()
+}
+
+/// Runs the named scenario, or a random scenario if `name` is `random`.
 pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, ScenarioError> {
     if name == "random" {
         let (report, world) = scenario::live(&scenario::Scenario::of(seed), lines);
         let lines = world.lines().to_vec();
         return Ok(Lived { trace: report.trace, lines, violations: report.violations, ends: report.ends });
     }
+    if let Some(scenario) = credit::find(name) {
+        return Ok(scenario.live(seed, None, lines).0);
+    }
     let Some(found) = catalogue::find(name) else {
-        let nearest = catalogue::all().into_iter().map(|s| s.name).max_by_key(|s| common(s, name)).unwrap_or_default();
+        let nearest = names().into_iter().max_by_key(|s| common(s, name)).unwrap_or_default();
         return Err(ScenarioError::Unknown { name: name.to_owned(), nearest });
     };
     Ok(live(&found, seed, None, lines))

@@ -13,7 +13,7 @@ use crate::queue::{Event, Queue};
 use crate::trace::{Detail, Step, Trace, number};
 use crate::wan::Wan;
 use consensus_core::negotiation::{
-    Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult,
+    Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult, Record,
 };
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
@@ -115,6 +115,8 @@ pub struct World {
     pub(crate) queue: Queue,
     /// Set in fault scenarios.
     pub(crate) books: Option<crate::billing::Books>,
+    /// Set in credit scenarios: the records that became durable, by region, until the scenario takes them.
+    pub(crate) synced_records: Option<Vec<(usize, Vec<Record>)>>,
 }
 
 impl World {
@@ -166,6 +168,7 @@ impl World {
             abridged: None,
             queue: Queue::default(),
             books: None,
+            synced_records: None,
         }
     }
 

@@ -49,10 +49,10 @@ impl Kind {
     pub fn points(self) -> (Effect, u64) {
         match self {
             Self::AwardHonoured => (Effect::Good, 1),
-            Self::ProbePassed => (Effect::Good, 3),
+            Self::ProbePassed => (Effect::Good, 1),
             Self::LateStart => (Effect::Run, 1),
             Self::AwardDropped => (Effect::Run, 2),
-            Self::RunFailed => (Effect::Run, 5),
+            Self::RunFailed => (Effect::Run, 8),
             Self::ReceiptDisputed => (Effect::Penalty, 5),
             Self::PaymentOverdue => (Effect::Penalty, 20),
             Self::ProbeShortfall => (Effect::Penalty, 50),

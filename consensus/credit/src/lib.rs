@@ -15,6 +15,8 @@ mod ledger;
 mod observer;
 pub mod probe;
 pub mod rating;
+#[cfg(test)]
+mod tests;
 
 pub use evidence::{Citation, Evidence, EvidenceId, Kind, Subject};
 pub use formula::{Points, Tally};
