@@ -11,7 +11,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::run::RunId;
 use smol_str::SmolStr;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// For this long after an outage of this node, in ms, a provider's silence is not held against it.
 const OUTAGE_GRACE_MS: u64 = 300_000;
@@ -26,18 +26,20 @@ struct Award {
     ready: Option<Timestamp>,
 }
 
-/// Maps records to evidence. It remembers only the awards that wait for their start, and need not be stored.
+/// Maps records to evidence. It remembers only open tasks, and need not be stored.
 #[derive(Debug, Clone)]
 pub struct Observer {
     me: MemberId,
     awards: BTreeMap<TaskId, Award>,
+    /// Open tasks that can start as soon as they are bound.
+    without_inputs: BTreeSet<TaskId>,
     excused_until: Timestamp,
 }
 
 impl Observer {
     /// An observer for a node that starts at `now`, which counts as the end of an outage.
     pub fn new(me: MemberId, now: Timestamp) -> Self {
-        let mut observer = Self { me, awards: BTreeMap::new(), excused_until: now };
+        let mut observer = Self { me, awards: BTreeMap::new(), without_inputs: BTreeSet::new(), excused_until: now };
         observer.outage(now);
         observer
     }
@@ -65,6 +67,10 @@ impl Observer {
     ) -> Vec<Evidence> {
         let me = Subject::Member(self.me);
         let evidence = records.iter().filter_map(|record| match record {
+            Record::Task(task) if task.need.input_bytes == 0 => {
+                self.without_inputs.insert(task.task);
+                None
+            }
             Record::Event(event) => self.of_event(event),
             Record::EndedRun(run) => self.of_abandoned_run(run),
             Record::Custody(custody) => self.of_custody(custody),
@@ -83,11 +89,12 @@ impl Observer {
         let (run, provider) = (RunId { task: event.task, fence: event.fence? }, event.member?);
         let known = self.awards.get(&run.task).copied().filter(|award| (award.run, award.provider) == (run, provider));
         let (subject, citation) = (Subject::Member(provider), Citation::Run(run));
+        let is_cancelled = event.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::Cancelled);
         match event.kind {
             // A custodian also stores the events of other origins.
             EventKind::Awarded | EventKind::Bound if event.actor == Actor::Origin(self.me) => {
                 let promised_ms = known.map_or_else(|| event.promised_start_ms(), |award| award.promised_ms);
-                let ready = (event.kind == EventKind::Bound).then_some(event.at);
+                let ready = (event.kind == EventKind::Bound && self.without_inputs.contains(&run.task)).then_some(event.at);
                 self.awards.insert(run.task, Award { run, provider, promised_ms, ready });
                 None
             }
@@ -106,7 +113,8 @@ impl Observer {
                 };
                 is_at_fault.then(|| Evidence::new(subject, Kind::AwardDropped, event.at, citation, detail))
             }
-            EventKind::Started => {
+            // A run that is given up before it starts has waited at least that long.
+            EventKind::Started | EventKind::RunEnded if event.kind == EventKind::Started || is_cancelled => {
                 let award = known?;
                 self.awards.remove(&run.task);
                 let ready = award.ready.filter(|_| !self.is_excused(event.at))?;
@@ -133,6 +141,7 @@ impl Observer {
         let is_holder = custody.written.member == self.me;
         if custody.closed || !is_holder {
             self.awards.remove(&custody.task);
+            self.without_inputs.remove(&custody.task);
         }
         let end = custody.end.as_deref().filter(|_| custody.closed && is_holder)?;
         let binding = custody.binding.as_deref().filter(|binding| end.fence == Some(binding.fence))?;

@@ -4,7 +4,7 @@ use super::{PROVIDER, day};
 use crate::{Kind, Observer, Subject};
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::negotiation::{
-    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, RunOutcome, Seats, Target, TaskEvent, TaskState,
+    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, TaskRecord, Record, RunOutcome, Seats, Target, TaskEvent, TaskState,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
@@ -131,6 +131,22 @@ fn a_start_is_measured_against_the_promise_and_excludes_the_transfer() {
         ])
     };
     assert_eq!([started(0, 52), started(0, 53), started(10, 53)], [vec![], vec![Kind::LateStart], vec![]]);
+}
+
+#[test]
+fn a_run_that_never_starts_is_late_unless_its_inputs_never_arrived() {
+    let cancelled = |input_bytes, minute| {
+        let (variants, residency, on_partition) = (Vec::new(), Vec::new(), Default::default());
+        let need = Need { variants, max_runtime_ms: 1, input_bytes, residency, priority: 50, on_partition };
+        let (principal, document) = ("user".to_owned(), Default::default());
+        let task = TaskRecord { task: TASK, principal, idempotency_key: None, document, need, submitted: day(1) };
+        observed(&[
+            Record::Task(Arc::new(task)),
+            event(EventKind::Bound, 0, None, ""),
+            event(EventKind::RunEnded, minute, Some(ReasonCode::Cancelled), ""),
+        ])
+    };
+    assert_eq!([cancelled(0, 1), cancelled(0, 3), cancelled(1, 3)], [vec![], vec![Kind::LateStart], vec![]]);
 }
 
 #[test]
