@@ -94,7 +94,8 @@ impl Observer {
             // A custodian also stores the events of other origins.
             EventKind::Awarded | EventKind::Bound if event.actor == Actor::Origin(self.me) => {
                 let promised_ms = known.map_or_else(|| event.promised_start_ms(), |award| award.promised_ms);
-                let ready = (event.kind == EventKind::Bound && self.without_inputs.contains(&run.task)).then_some(event.at);
+                let ready =
+                    (event.kind == EventKind::Bound && self.without_inputs.contains(&run.task)).then_some(event.at);
                 self.awards.insert(run.task, Award { run, provider, promised_ms, ready });
                 None
             }

@@ -136,7 +136,9 @@ impl CreditScenario {
         for task in world.nodes.iter().flat_map(|node| node.disk.tasks()) {
             match &task.end {
                 Some(end) => {
-                    *ends.entry(end.reason.as_ref().map_or("succeeded", |why| why.code.code()).to_owned()).or_default() += 1;
+                    *ends
+                        .entry(end.reason.as_ref().map_or("succeeded", |why| why.code.code()).to_owned())
+                        .or_default() += 1;
                 }
                 None => violations.push(format!("all_end: {} never ended", task.task)),
             }

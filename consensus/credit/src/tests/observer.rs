@@ -4,7 +4,8 @@ use super::{PROVIDER, day};
 use crate::{Kind, Observer, Subject};
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
 use consensus_core::negotiation::{
-    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, TaskRecord, Record, RunOutcome, Seats, Target, TaskEvent, TaskState,
+    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, RunOutcome, Seats, Target, TaskEvent,
+    TaskRecord, TaskState,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
@@ -172,7 +173,8 @@ fn a_partner_is_judged_on_the_leases_of_its_pools() {
             outcome: Some(outcome(code)),
         };
         let partner_of = |pool: &str| (pool == "theirs").then(|| "acme".into());
-        let evidence = Observer::new(ME, day(0)).observe(day(1), &[Record::Lease(Arc::new(lease))], partner_of).pop()?;
+        let evidence =
+            Observer::new(ME, day(0)).observe(day(1), &[Record::Lease(Arc::new(lease))], partner_of).pop()?;
         assert_eq!(evidence.subject, Subject::Partner("acme".into()));
         Some(evidence.kind)
     };
