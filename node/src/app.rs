@@ -347,10 +347,12 @@ impl Node {
             audit: Some(audit.log()),
         };
         let key = ApiKey::open_or_create(&config.api_key_file())?;
+        access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;
         let region = config.region.name.clone();
         let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, services)
             .context("reading the stored responses for idempotency keys")?;
         extensions.insert(audit);
+        extensions.insert(config.portal.clone());
         extensions.insert(checkpoints);
         extensions.insert(alerts);
         extensions.insert(intake);

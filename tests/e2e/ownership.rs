@@ -199,7 +199,7 @@ async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
     assert_ne!(own, id);
     assert_eq!(submit(&ann, &document, "key").await.unwrap()["id"], id);
     let page = bob.get("/v1/tasks", query("limit", "1")).await.unwrap();
-    assert_eq!((ids(&page), &page["next_page_token"], &page["total"]), (vec![own.clone()], &json!(null), &json!(null)));
+    assert_eq!((ids(&page), &page["next_page_token"], &page["total"]), (vec![own.clone()], &json!(null), &json!(1)));
     let first = ann.get("/v1/tasks", query("limit", "2")).await.unwrap();
     let rest = ann.get("/v1/tasks", query("page_token", &text(&first["next_page_token"]))).await.unwrap();
     assert_eq!([ids(&first), ids(&rest)].concat(), [json!(plan), json!(second), json!(id)]);

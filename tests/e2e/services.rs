@@ -103,7 +103,7 @@ async fn pages_show_every_task_once_newest_first_and_survive_a_restart() {
         assert_eq!(seen, submitted, "restarted: {restarted}");
         let odd = list(&client, &[("name", "odd")]).await.expect("a page");
         assert_eq!(items(&odd).len(), 2);
-        assert!(odd["total"].is_null(), "not counted: {odd}");
+        assert_eq!(odd["total"], 2);
         assert_eq!(items(&list(&client, &[("state", "open")]).await.expect("a page")).len(), 0);
         assert_eq!(code_of(list(&client, &[("state", "sleeping")]).await).0, 400);
     }

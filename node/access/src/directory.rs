@@ -65,6 +65,9 @@ pub(crate) struct Token {
     pub created: Timestamp,
     pub expires: Timestamp,
     pub revoked: Option<Timestamp>,
+    /// Set for a session that a login link began.
+    #[serde(default)]
+    pub issuer: Option<crate::links::Issuer>,
     /// Unix time of the last use, or 0. It is updated under the read lock and stored periodically.
     pub last_used: Arc<AtomicI64>,
     /// The caller that it last authenticated, and the directory's `revision` at that time.

@@ -10,6 +10,7 @@
 mod directory;
 mod grants;
 mod groups;
+mod links;
 mod password;
 mod projects;
 mod roles;

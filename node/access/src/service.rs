@@ -1,6 +1,7 @@
 //! The service: loads the directory, applies changes to it atomically, and validates what requests have in common.
 
 use crate::directory::{Change, Directory, Project};
+use crate::links::Links;
 use crate::password::Hasher;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
@@ -41,6 +42,7 @@ struct Inner {
     records: Option<Records>,
     changed: watch::Sender<()>,
     hasher: Hasher,
+    links: Links,
 }
 
 impl Access {
@@ -56,7 +58,8 @@ impl Access {
             directory.apply(serde_json::from_slice(&row).map_err(damaged)?);
         }
         let (directory, changed) = (RwLock::new(directory), watch::Sender::new(()));
-        Ok(Self(Arc::new(Inner { region: region.to_owned(), directory, records, changed, hasher: Hasher::default() })))
+        let (hasher, links) = (Hasher::default(), Links::default());
+        Ok(Self(Arc::new(Inner { region: region.to_owned(), directory, records, changed, hasher, links })))
     }
 
     /// The interface that the HTTP middleware uses.
@@ -83,6 +86,10 @@ impl Access {
 
     pub(crate) fn hasher(&self) -> &Hasher {
         &self.0.hasher
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.0.links
     }
 
     /// A user's name across the federation.

@@ -1,6 +1,6 @@
 //! Sessions: short-lived tokens that a login issues.
 
-use crate::directory::{Directory, Token};
+use crate::directory::{Change, Directory, Token};
 use crate::service::{Access, now};
 use jiff::{SignedDuration, Timestamp};
 use node_api::access::Identity;
@@ -22,14 +22,28 @@ pub(crate) struct Started {
 
 impl Directory {
     /// The changes that begin a session for a user who has proved their identity.
-    pub fn begin_session(&self, user: &str, method: &str) -> (Vec<crate::directory::Change>, Started) {
-        let expires = now() + LIFETIME;
-        let (id, text, token) = Token::generate(user, method.to_owned(), true, expires);
+    pub fn begin_session(&self, user: &str, method: &str) -> (Vec<Change>, Started) {
+        self.begin_limited_session(user, method, |session| session)
+    }
+
+    /// Like [`Self::begin_session`]; `limit` narrows the session's scope and lifetime.
+    pub fn begin_limited_session(
+        &self,
+        user: &str,
+        method: &str,
+        limit: impl FnOnce(Token) -> Token,
+    ) -> (Vec<Change>, Started) {
+        let (id, text, token) = Token::generate(user, method.to_owned(), true, now() + LIFETIME);
+        let token = limit(token);
+        let expires = token.expires;
         audited::note_login(user, &id, method);
         let mut changes = self.add_token(&id, token);
         let active = || self.tokens_of(user).filter(|(_, token)| token.session && token.is_active(now()));
-        if active().count() >= ACTIVE_MAX {
-            changes.extend(active().min_by_key(|(_, token)| token.created).and_then(|(id, token)| token.revoke(id)));
+        // Sessions from links go first, so that an API token cannot end all of its user's logins.
+        if active().count() >= ACTIVE_MAX
+            && let Some((oldest, _)) = active().min_by_key(|(_, token)| (token.issuer.is_none(), token.created))
+        {
+            changes.extend(self.revoke_with_sessions(oldest));
         }
         (changes, Started { user: user.to_owned(), token: text, expires })
     }

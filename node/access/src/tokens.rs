@@ -4,6 +4,7 @@ use crate::directory::{Change, Directory, Token};
 use crate::service::{Access, check_holds, check_text, invalid, missing, now};
 use jiff::{SignedDuration, Timestamp};
 use node_api::access::{IssuedToken, NewToken, Permission, Rights, TOKEN_PREFIX, TokenView, token_id};
+use node_api::auth::OPERATOR;
 use node_api::problem::{ApiError, Code};
 use node_http::audited;
 use node_http::caller::{Caller, Credential};
@@ -42,6 +43,7 @@ impl Token {
             created: now(),
             expires,
             revoked: None,
+            issuer: None,
             last_used: Arc::default(),
             caller: Arc::default(),
         };
@@ -53,6 +55,11 @@ impl Token {
         self.revoked
             .is_none()
             .then(|| Change::Token(id.to_owned(), Some(Self { revoked: Some(now()), ..self.clone() })))
+    }
+
+    /// Whether its holder logged in as the user, rather than presenting an API token or key, or a link made with one.
+    pub fn is_login(&self) -> bool {
+        self.session && self.issuer.as_ref().is_none_or(|issuer| issuer.is_login)
     }
 
     pub fn is_active(&self, now: Timestamp) -> bool {
@@ -90,7 +97,18 @@ impl Directory {
 
     /// Whether the caller logged in, rather than presenting an API token.
     fn is_session(&self, caller: &Caller) -> bool {
-        caller.credential().and_then(|credential| self.tokens.get(&credential.id)).is_some_and(|token| token.session)
+        caller.credential().and_then(|credential| self.tokens.get(&credential.id)).is_some_and(Token::is_login)
+    }
+
+    /// The changes that revoke a token, and the sessions that its login links began.
+    pub fn revoke_with_sessions(&self, id: &str) -> Vec<Change> {
+        let (mut changes, mut pending) = (Vec::new(), Vec::from_iter(self.tokens.get_key_value(id)));
+        while let Some((id, token)) = pending.pop() {
+            changes.extend(token.revoke(id));
+            let is_issued = |other: &Token| other.issuer.as_ref().is_some_and(|issuer| issuer.id == *id);
+            pending.extend(self.tokens_of(&token.user).filter(|(_, other)| is_issued(other)));
+        }
+        changes
     }
 
     /// Verifies a token's text. Only its holder learns why a token no longer works.
@@ -125,6 +143,9 @@ impl Directory {
         }
         if now >= token.expires {
             return Err(refused(format!("the {kind} expired at {}", token.expires)));
+        }
+        if token.user == OPERATOR {
+            return Ok(Rights::all());
         }
         if self.users.get(&token.user).is_none_or(|user| user.disabled) {
             return Err(refused(format!("user {} is disabled", token.user)).hint("Ask an administrator of the region."));
@@ -190,7 +211,7 @@ impl Access {
         self.change(caller, |directory| {
             let presented = caller.credential().and_then(|credential| directory.tokens.get(&credential.id));
             match presented.filter(|token| token.user == user) {
-                Some(token) if token.session => {}
+                Some(token) if token.is_login() => {}
                 Some(_) if !caller.rights().region.has(Permission::Users) => {
                     let hint = "Log in with `causeway login` first, or ask an administrator.";
                     return Err(ApiError::new(Code::Denied, "a token cannot create another token").hint(hint));
@@ -228,7 +249,7 @@ impl Access {
             let (id, token) =
                 directory.find_token(text.as_bytes()).ok_or_else(|| ApiError::not_found("token with this text"))?;
             let revoked = TokenView { state: "revoked".to_owned(), ..token.view(id) };
-            Ok((token.revoke(id).into_iter().collect(), revoked))
+            Ok((directory.revoke_with_sessions(id), revoked))
         })
         .await
     }
@@ -239,14 +260,15 @@ impl Access {
             let token = directory.tokens.get(id).filter(|token| may_see(caller, token));
             let token = token.ok_or_else(|| directory.no_token(id))?;
             audited::note("user", &token.user);
+            let is_logout = token.session && caller.credential().is_some_and(|credential| credential.id == id);
             if token.user != caller.user() {
                 caller.require(Permission::Users, None)?;
-            } else if !directory.is_session(caller) && !caller.rights().region.has(Permission::Users) {
+            } else if !is_logout && !directory.is_session(caller) && !caller.rights().region.has(Permission::Users) {
                 let hint = "Give the whole token instead, log in with `causeway login`, or ask an administrator.";
                 return Err(ApiError::new(Code::Denied, "a token cannot revoke tokens by their id").hint(hint));
             }
             check_holds(caller, &directory.rights_through(token, now()).unwrap_or_default(), "revoke this token")?;
-            Ok((token.revoke(id).into_iter().collect(), ()))
+            Ok((directory.revoke_with_sessions(id), ()))
         })
         .await
     }

@@ -84,6 +84,11 @@ impl ApiKey {
         Self { hash: Sha256::digest(text.as_bytes()).into() }
     }
 
+    /// A value that tells this key from others, and does not reveal it.
+    pub fn fingerprint(&self) -> String {
+        data_encoding::HEXLOWER.encode(&Sha256::digest(self.hash)[..8])
+    }
+
     /// Generates a key of 256 random bits.
     fn generate() -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([0_u8; 32]);

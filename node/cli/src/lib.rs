@@ -26,6 +26,7 @@ mod own_certificate;
 pub mod partner;
 pub mod pool;
 pub mod pool_definition;
+pub mod portal;
 pub mod quota;
 mod rate_limit;
 pub mod region;

@@ -47,6 +47,7 @@ pub const SECTIONS: &[SectionDoc] = &[
     doc_of::<NodeSection>("node"),
     doc_of::<DataConfig>("data"),
     doc_of::<HttpConfig>("http"),
+    doc_of::<crate::PortalSection>("portal"),
     doc_of::<crate::OidcSection>("oidc"),
     doc_of::<crate::ProxySection>("proxy"),
     doc_of::<crate::RateLimitsSection>("rate_limits"),

@@ -17,6 +17,7 @@ mod negotiation;
 mod oidc;
 mod policy;
 mod pool_network;
+mod portal;
 mod print;
 mod section;
 mod sections;
@@ -40,6 +41,7 @@ pub use load::{ConfigInput, ConfigLoader, LoadedConfig};
 pub use negotiation::{AwardMode, NegotiationSection, ScorerSection, WeightsSection};
 pub use oidc::OidcSection;
 pub use policy::is_guarded;
+pub use portal::PortalSection;
 pub use print::{Detail, print};
 pub use section::{KeyDoc, Section};
 pub use sections::{
@@ -66,6 +68,8 @@ pub struct NodeConfig {
     pub data: DataConfig,
     /// The HTTP interface.
     pub http: HttpConfig,
+    /// The web portal.
+    pub portal: PortalSection,
     /// Single sign-on.
     pub oidc: OidcSection,
     /// Reverse proxies in front of the HTTP interface.

@@ -6,7 +6,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
-use node_api::access::{CSRF_HEADER, Rights, SESSION_COOKIE};
+use node_api::access::{CSRF_HEADER, Rights};
 use node_api::auth::bearer;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::ticket::TICKET_PREFIX;
@@ -28,8 +28,8 @@ pub trait Authority: Send + Sync {
 }
 
 /// The value of the session cookie, if the request has one.
-pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
-    cookie(headers, SESSION_COOKIE)
+pub fn session_cookie<'a>(state: &AppState, headers: &'a HeaderMap) -> Option<&'a str> {
+    cookie(headers, state.session_cookie_name())
 }
 
 /// The value of a request's cookie.
@@ -61,7 +61,7 @@ pub(crate) fn authenticate(state: &AppState, method: &Method, headers: &HeaderMa
         // An operator may have written a key of their own into the key file.
         return user.or_else(|error| state.key().accepts(Some(authorization)).then(Caller::operator).ok_or(error));
     }
-    let session = session_cookie(headers).ok_or_else(|| refused("no API key was sent"))?;
+    let session = session_cookie(state, headers).ok_or_else(|| refused("no API key was sent"))?;
     let caller = state.authority().ok_or_else(invalid)?.authenticate(session.as_bytes())?;
     // Comparing digests keeps the comparison's duration from revealing the token.
     let matches = |sent: &[u8]| Sha256::digest(sent) == Sha256::digest(csrf_token(session));

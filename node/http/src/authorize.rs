@@ -37,6 +37,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     // These handlers check credentials of their own.
     ("POST", "/v1/callbacks/{adapter}", Open),
     ("POST", "/v1/sessions", Open),
+    ("POST", "/v1/sessions:redeem", Open),
     ("GET", "/v1/login-methods", Open),
     ("GET", "/v1/sso/login", Open),
     ("GET", "/v1/sso/callback", Open),
@@ -44,6 +45,9 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("POST", "/v1/sso/device:poll", Open),
     // Tasks and their data.
     ("GET", "/v1/tasks", AnyProject(View)),
+    ("GET", "/v1/tasks:counts", AnyProject(View)),
+    ("GET", "/v1/tasks:schema", Region(Catalog)),
+    ("POST", "/v1/tasks:validate", Region(Catalog)),
     ("POST", "/v1/tasks", AnyProject(Submit)),
     ("POST", "/v1/plans", AnyProject(Submit)),
     ("POST", "/v1/artifacts", AnyProject(Submit)),
@@ -56,6 +60,8 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/tasks/{id}/places", Task(View)),
     ("GET", "/v1/tasks/{id}/artifacts", Task(View)),
     ("GET", "/v1/tasks/{id}/logs", Task(Logs)),
+    ("GET", "/v1/tasks/{id}/logs:size", Task(Logs)),
+    ("GET", "/v1/tasks/{id}/document", Task(View)),
     ("POST", "/v1/tasks/{id}/cancel", Task(Cancel)),
     ("POST", "/v1/tasks/{id}/ticket", Task(View)),
     ("GET", "/v1/artifacts/{digest}/places", AnyProject(View)),
@@ -201,6 +207,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     // Access control. With `SignedIn`, the handler limits the caller to its own account, projects and tokens.
     ("GET", "/v1/whoami", SignedIn),
     ("DELETE", "/v1/sessions/current", SignedIn),
+    ("POST", "/v1/login-links", SignedIn),
     ("GET", "/v1/projects", SignedIn),
     ("GET", "/v1/projects/{project}", SignedIn),
     ("GET", "/v1/users/{user}", SignedIn),

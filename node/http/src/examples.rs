@@ -131,6 +131,9 @@ pub fn request(operation: &str) -> Option<Value> {
             json!({ "payer": "beijing", "reference": "TX-1042" })
         }
         "tasks_submit" | "tasks_plan" => task,
+        "tasks_validate" => json!({ "text": "name: hello\ncommand: [echo, hello]\n" }),
+        "sessions_create_link" => json!({ "ttl_s": 300 }),
+        "sessions_redeem" => json!({ "code": "q1xT0c9kR2VhZ3M" }),
         "projects_create" => json!({ "name": "vision" }),
         "users_create" => json!({ "name": "trainer", "service": true }),
         "users_change" => json!({ "disabled": true }),

@@ -13,6 +13,7 @@ use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::ids::RegionName;
 use governor::{DefaultDirectRateLimiter, Quota};
+use node_api::access::SESSION_COOKIE;
 use node_api::auth::ApiKey;
 use node_api::problem::{ApiError, Code};
 use node_api::system::Check;
@@ -107,6 +108,7 @@ pub struct AppState(Arc<Inner>);
 struct Inner {
     region: RegionName,
     source_node: HeaderValue,
+    session_cookie: String,
     key: ApiKey,
     limits: HttpConfig,
     metrics: Arc<Metrics>,
@@ -152,7 +154,9 @@ impl AppState {
         let rate = NonZeroU32::new(limits.writes_per_second.max(1)).expect("at least one");
         let streams = limits.streams_max;
         let repeats = Repeats::open(Duration::from_secs(limits.idempotency_ttl_s), services.records.clone())?;
+        let port = limits.listen.rsplit(':').next().unwrap_or_default();
         Ok(Self(Arc::new(Inner {
+            session_cookie: format!("{SESSION_COOKIE}_{region}_{port}"),
             source_node: HeaderValue::from_str(node).unwrap_or_else(|_| HeaderValue::from_static("node")),
             region,
             key,
@@ -178,6 +182,12 @@ impl AppState {
     /// The value of `X-Source-Node`.
     pub fn source_node(&self) -> HeaderValue {
         self.0.source_node.clone()
+    }
+
+    /// The name of this node's session cookie. Browsers share cookies between the ports of a host, so it contains the
+    /// region and the configured port.
+    pub fn session_cookie_name(&self) -> &str {
+        &self.0.session_cookie
     }
 
     /// The node's API key.

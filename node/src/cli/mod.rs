@@ -61,6 +61,8 @@ enum Command {
     Logout,
     /// Shows who you are at the node, and your permissions.
     Whoami,
+    /// Prints a one-time login link to the web portal, and opens it in a browser.
+    Portal(node_cli::portal::PortalArgs),
     /// Checks your permissions.
     #[command(subcommand)]
     Auth(identity::AuthCommand),
@@ -233,6 +235,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Login(arguments) => block_on(login::login(arguments, context)),
         Command::Logout => block_on(login::logout(context)),
         Command::Whoami => block_on(identity::whoami(context)),
+        Command::Portal(arguments) => block_on(node_cli::portal::run(arguments, context)),
         Command::Auth(command) => block_on(identity::run(command, context)),
         Command::Context(command) => contexts::run(command, context),
         Command::Id(command) => block_on(id::run(command, context)),

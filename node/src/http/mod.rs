@@ -33,9 +33,9 @@ pub fn document() -> serde_json::Value {
     node_http::document::complete(api().into_openapi())
 }
 
-/// The whole API as a tower service.
+/// The whole API and the portal as a tower service.
 pub fn router(state: AppState) -> Router {
-    node_http::server::router(api(), state)
+    node_portal::routes::add_to(node_http::server::router(api(), state.clone()), state)
 }
 
 /// Serves the API on the configured address until [`HttpServer::stop`].

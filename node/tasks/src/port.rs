@@ -73,7 +73,7 @@ impl Tasks {
     /// Wraps `service` and spawns a task that renders events for subscribers until `stop` is cancelled.
     pub fn start(service: Arc<TaskService>, stop: CancellationToken) -> Self {
         let events = broadcast::channel(EVENTS_LAG_MAX).0;
-        let sender = events.clone();
+        let (sender, loading) = (events.clone(), stop.clone());
         let mut watch = service.watch();
         let shown = Arc::clone(&service);
         tokio::spawn(async move {
@@ -91,6 +91,13 @@ impl Tasks {
                     Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
                     Err(broadcast::error::RecvError::Closed) => return,
                 }
+            }
+        });
+        // Load the stored tasks' labels now, so that the first search is quick.
+        let stored = Arc::clone(&service);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = stored.board().search(|_| !loading.is_cancelled(), |_, _, _| ()) {
+                tracing::warn!(%error, "failed to index the stored tasks");
             }
         });
         Self { service, events }
@@ -127,7 +134,7 @@ impl TaskPort for Tasks {
     }
 
     async fn list(&self, query: TaskQuery) -> Result<TaskPage, ApiError> {
-        Ok(self.service.list(&query)?)
+        self.service.read_blocking(move |service| service.list(&query)).await
     }
 
     async fn events(&self, id: TaskId, after_seq: u32, limit: usize) -> Result<Vec<EventView>, ApiError> {

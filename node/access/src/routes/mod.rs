@@ -2,6 +2,7 @@
 
 mod grants;
 mod groups;
+mod links;
 mod projects;
 mod roles;
 mod sessions;
@@ -34,6 +35,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(sessions::create))
         .routes(routes!(sessions::end))
         .routes(routes!(sessions::whoami))
+        .routes(routes!(links::create_link))
+        .routes(routes!(links::redeem))
         .routes(routes!(sso::methods))
         .routes(routes!(sso::login))
         .routes(routes!(sso::callback))

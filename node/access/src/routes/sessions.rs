@@ -5,7 +5,7 @@ use crate::sessions::Started;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use node_api::access::{Identity, NewSession, SESSION_COOKIE, Session};
+use node_api::access::{Identity, NewSession, Session};
 use node_api::problem::ApiError;
 use node_http::authenticate::{csrf_token, session_cookie};
 use node_http::caller::Caller;
@@ -20,10 +20,10 @@ pub(super) fn secure_attribute(state: &AppState) -> &'static str {
 
 /// The header that sets the session cookie. `Lax` lets a link from another site open a page that is signed in.
 pub(super) fn set_cookie(state: &AppState, token: &str, lifetime_s: i64) -> [(HeaderName, String); 1] {
-    let secure = secure_attribute(state);
+    let (name, secure) = (state.session_cookie_name(), secure_attribute(state));
     [(
         header::SET_COOKIE,
-        format!("{SESSION_COOKIE}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}"),
+        format!("{name}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}"),
     )]
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn end(
 
 /// Returns the caller's name and permissions.
 #[utoipa::path(get, path = "/v1/whoami", tag = "sessions", responses((status = 200, description = "The caller", body = Identity)))]
-pub(super) async fn whoami(Service(access): Service<Access>, caller: Caller, headers: HeaderMap) -> Json<Identity> {
-    let cookie = session_cookie(&headers).filter(|_| !headers.contains_key(header::AUTHORIZATION));
+pub(super) async fn whoami(State(state): State<AppState>, Service(access): Service<Access>, caller: Caller, headers: HeaderMap) -> Json<Identity> {
+    let cookie = session_cookie(&state, &headers).filter(|_| !headers.contains_key(header::AUTHORIZATION));
     Json(access.identity(&caller, cookie.map(csrf_token)))
 }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use node_api::access::{DeviceLogin, DevicePending, DevicePoll, LoginMethods, Session};
 use node_api::problem::{ApiError, Code};
 use node_http::address::client_address;
-use node_http::authenticate::cookie;
+use node_http::authenticate::{cookie, session_cookie};
 use node_http::extract::{Json, Query, Service};
 use node_http::state::AppState;
 use serde::Deserialize;
@@ -39,7 +39,8 @@ impl FromRequestParts<AppState> for Address {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LoginQuery {
-    /// The path on this node to open after the login. Default: `/v1/whoami`.
+    /// The path on this node to open after the login. Default: `/v1/whoami`. Also accepted as `next`.
+    #[serde(alias = "next")]
     return_to: Option<String>,
 }
 
@@ -67,9 +68,15 @@ fn log_failure(error: &ApiError) {
 /// Lists the ways to log in at this node.
 #[utoipa::path(get, path = "/v1/login-methods", tag = "sessions", security(()),
     responses((status = 200, description = "The methods", body = LoginMethods)))]
-pub(super) async fn methods(State(state): State<AppState>) -> Json<LoginMethods> {
-    let sso = state.extension::<Sso>();
-    Json(LoginMethods { password: true, sso: sso.is_some(), sso_url: sso.and_then(|sso| sso.url_of(LOGIN_PATH).ok()) })
+pub(super) async fn methods(State(state): State<AppState>, headers: HeaderMap) -> Response {
+    let (sso, session) = (state.extension::<Sso>(), session_cookie(&state, &headers).zip(state.authority()));
+    let methods = LoginMethods {
+        password: true,
+        sso: sso.is_some(),
+        sso_url: sso.and_then(|sso| sso.url_of(LOGIN_PATH).ok()),
+        signed_in: session.is_some_and(|(token, authority)| authority.authenticate(token.as_bytes()).is_ok()),
+    };
+    (PRIVATE, Json(methods)).into_response()
 }
 
 /// Begins single sign-on in a browser.

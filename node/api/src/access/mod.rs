@@ -1,9 +1,11 @@
 //! Request and response types of access control: projects, users, groups, roles, grants, tokens and sessions.
 
+mod link;
 mod owner;
 mod permission;
 mod sso;
 
+pub use link::{LoginLink, NewLoginLink, RedeemLoginLink};
 pub use owner::Owner;
 pub(crate) use owner::default_project;
 pub use permission::{Permission, Permissions, Rights};
@@ -16,7 +18,7 @@ use utoipa::ToSchema;
 pub const DEFAULT_PROJECT: &str = "default";
 /// The request header that names the project in which to create a task, plan, artifact or operation.
 pub const PROJECT_HEADER: &str = "x-project";
-/// The cookie of a browser's session.
+/// What the name of a session cookie begins with.
 pub const SESSION_COOKIE: &str = "causeway_session";
 /// The request header that must accompany the cookie in requests that change something.
 pub const CSRF_HEADER: &str = "x-csrf-token";

@@ -12,6 +12,9 @@ pub struct LoginMethods {
     pub sso: bool,
     /// The URL at which a browser begins single sign-on, if that is configured.
     pub sso_url: Option<String>,
+    /// Whether the request had the cookie of a valid session. A page can ask this without causing a 401.
+    #[serde(default)]
+    pub signed_in: bool,
 }
 
 /// A device login that waits for the user's approval at the identity provider.

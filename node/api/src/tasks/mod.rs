@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/tasks`.
 
+mod document;
 mod explain;
 pub mod places;
 mod plan;
@@ -7,6 +8,7 @@ pub mod regions;
 pub mod ticket;
 
 use cpi::reason::{Fault, Reason};
+pub use document::{DocumentError, DocumentText, DocumentView, Validation};
 pub use explain::{
     AttemptView, CandidateView, ClauseCount, ExplainView, FilterClauseCount, LearnedView, ProposalView, QueueView,
     RefusalView, TermsView,
@@ -221,7 +223,7 @@ pub struct TaskPage {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TaskQuery {
-    /// Only tasks in this state; also `open` and `ended`.
+    /// Only tasks in one of these comma-separated states; also `open` and `ended`.
     pub state: Option<String>,
     /// Only tasks of this principal.
     pub principal: Option<String>,
@@ -238,6 +240,15 @@ pub struct TaskQuery {
     pub limit: Option<u32>,
     /// `next_page_token` of the previous page.
     pub page_token: Option<String>,
+}
+
+/// The number of tasks that match a filter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TaskCounts {
+    /// In all states.
+    pub total: u64,
+    /// By the name of the state. Every state is listed.
+    pub states: std::collections::BTreeMap<String, u64>,
 }
 
 /// One event in a task's history.
@@ -296,6 +307,19 @@ pub struct LogPiece {
     /// The region it was read from.
     pub region: String,
     /// Fence of the run, as `epoch.member.attempt`. Null if no run has started. Offsets are relative to one run.
+    pub fence: Option<String>,
+}
+
+/// The sizes of a run's logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogSizes {
+    /// Bytes of standard output.
+    pub stdout_bytes: u64,
+    /// Bytes of standard error.
+    pub stderr_bytes: u64,
+    /// Whether the run has ended, so that the logs no longer grow.
+    pub complete: bool,
+    /// Fence of the run, as `epoch.member.attempt`. Null if no run has started.
     pub fence: Option<String>,
 }
 

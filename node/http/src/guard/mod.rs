@@ -130,6 +130,7 @@ pub(crate) fn stream_permit(state: &AppState) -> Result<Option<OwnedSemaphorePer
 
 /// The guard's view of one request.
 pub(crate) struct Screening<'a> {
+    state: &'a AppState,
     /// `None` for a request that is neither limited nor watched.
     client: Option<(&'a Guard, IpAddr)>,
     route: &'a str,
@@ -143,7 +144,7 @@ impl<'a> Screening<'a> {
     pub fn new(state: &'a AppState, request: &Request, route: &'a str) -> Self {
         let guard = state.extension::<Guard>().filter(|_| !OPEN_PATHS.contains(&route));
         let client = guard.map(|guard| (guard, guard.address(request.extensions(), request.headers())));
-        Self { client, route, caller: None, callback_token: None, allowance: Allowance::default() }
+        Self { state, client, route, caller: None, callback_token: None, allowance: Allowance::default() }
     }
 
     /// Applies the rate limits to the result of authentication.
@@ -172,7 +173,7 @@ impl<'a> Screening<'a> {
             }
             Ok((_, None)) => limits.login(address, &mut self.allowance)?,
             Err(error) if matches!(error.code, Code::Unauthenticated | Code::Denied) => {
-                let token = authorization().or_else(|| session_cookie(headers).map(str::as_bytes));
+                let token = authorization().or_else(|| session_cookie(self.state, headers).map(str::as_bytes));
                 let invalid = token.filter(|_| error.code == Code::Unauthenticated);
                 guard.probe(|probes, now| probes.refused(address, invalid.map(|token| probes.digest(token)), now));
                 limits.refused(address, &mut self.allowance)?;

@@ -262,6 +262,8 @@ const REPEATABLE: &[&str] = &[
     // Replaying these responses would mean storing their secrets. A lost token is revoked or expires.
     "/v1/tokens",
     "/v1/sessions",
+    "/v1/sessions:redeem",
+    "/v1/login-links",
     "/v1/sso/device",
     "/v1/sso/device:poll",
     "/v1/members/{member}/approve",
@@ -308,6 +310,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/payments:confirm",
     "/v1/payments:reject",
     "/v1/plans",
+    "/v1/tasks:validate",
     "/v1/tasks/{id}/cancel",
     "/v1/tasks/{id}/ticket",
     "/v1/artifacts",

@@ -5,6 +5,7 @@
 use consensus_core::negotiation::TaskState;
 use cpi::ids::TaskId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// Task ids by state. Costs 16 bytes per task, plus B-tree overhead.
 #[derive(Debug, Default)]
@@ -35,14 +36,23 @@ impl TaskIndex {
 
     /// Returns up to `limit` tasks whose state matches `wanted`, newest first, starting after `before` if given.
     pub fn page(&self, wanted: impl Fn(TaskState) -> bool, before: Option<TaskId>, limit: usize) -> Vec<TaskId> {
-        let mut page: Vec<TaskId> = Vec::new();
-        for ids in self.of(wanted) {
-            match before {
-                None => page.extend(ids.iter().rev().take(limit)),
-                Some(before) => page.extend(ids.range(..before).rev().take(limit)),
-            }
+        self.page_with_states(wanted, before, limit).into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Like [`Self::page`], with each task's state.
+    pub fn page_with_states(
+        &self,
+        wanted: impl Fn(TaskState) -> bool,
+        before: Option<TaskId>,
+        limit: usize,
+    ) -> Vec<(TaskId, TaskState)> {
+        let end = before.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut page = Vec::new();
+        for (state, ids) in self.by_state.iter().filter(|(state, _)| wanted(**state)) {
+            page.extend(ids.range((Bound::Unbounded, end)).rev().take(limit).map(|id| (*id, *state)));
         }
-        page.sort_unstable_by(|a, b| b.cmp(a));
+        // A stable sort merges the sorted runs.
+        page.sort_by(|a, b| b.cmp(a));
         page.truncate(limit);
         page
     }
@@ -55,7 +65,7 @@ impl TaskIndex {
                 None => oldest.extend(ids.iter().take(limit)),
                 Some(after) => {
                     oldest
-                        .extend(ids.range((std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded)).take(limit));
+                        .extend(ids.range((Bound::Excluded(after), Bound::Unbounded)).take(limit));
                 }
             }
         }

@@ -20,6 +20,7 @@ mod flaw;
 mod handle;
 mod inbox;
 mod index;
+pub(crate) mod labels;
 mod orders;
 mod outgoing;
 mod parts;

@@ -4,6 +4,7 @@
 //! form one numbered stream. Numbering starts from the wall clock, so it keeps increasing across restarts.
 
 use super::index::TaskIndex;
+use super::labels::{Labels, provider_of};
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_core::custody::{CustodyRecord, Durability};
 use consensus_core::negotiation::{
@@ -23,6 +24,8 @@ const ENDED_KEPT: usize = 4_096;
 const EVENTS_KEPT: usize = 65_536;
 /// How many events a watcher may fall behind before it has to resume.
 const WATCHERS_LAG_MAX: usize = 8_192;
+/// Tasks that a search visits before it releases the lock, which the driver needs.
+const SEARCH_BATCH: usize = 1_024;
 
 /// The current state of one task.
 #[derive(Debug, Clone)]
@@ -76,6 +79,8 @@ impl TaskEntry {
 struct Inner {
     tasks: BTreeMap<TaskId, TaskEntry>,
     index: TaskIndex,
+    /// The labels of the tasks in `index`. Those of tasks from before a restart are loaded by the first search.
+    labels: BTreeMap<TaskId, Labels>,
     /// Tasks of other origins for which this node is a custodian. They can be read by id but are never listed.
     kept: BTreeSet<TaskId>,
     kept_index: TaskIndex,
@@ -99,6 +104,9 @@ impl Inner {
     fn begin(&mut self, record: TaskRecord) {
         let id = record.task;
         let custody = Arc::new(CustodyRecord::submitted(id, Vec::new(), MemberId(0)));
+        if !self.kept.contains(&id) {
+            self.labels.insert(id, Labels::of(&record, &custody));
+        }
         let summary = Summary { submitted: record.submitted, ..Summary::default() };
         let durability = Durability::Local;
         let task = TaskEntry {
@@ -236,6 +244,9 @@ impl TaskReadModel {
                 Record::Custody(custody) => {
                     let id = custody.task;
                     let ended = custody.closed;
+                    if let Some(labels) = inner.labels.get_mut(&id) {
+                        labels.provider = provider_of(&custody);
+                    }
                     let Inner { tasks, index, kept, kept_index, .. } = &mut *inner;
                     if let Some(task) = tasks.get_mut(&id) {
                         let before = task.summary.state;
@@ -270,6 +281,7 @@ impl TaskReadModel {
                         inner.kept_index.remove(id, task.summary.state);
                     }
                     inner.summaries.remove(&id);
+                    inner.labels.remove(&id);
                     inner.kept.remove(&id);
                     inner.asked.remove(&id);
                 }
@@ -395,7 +407,7 @@ impl TaskReadModel {
         before: Option<TaskId>,
         limit: usize,
     ) -> Result<Vec<TaskEntry>, TaskRecordsError> {
-        let ids = self.read().index.page(wanted, before, limit);
+        let ids = self.ids_before(wanted, before, limit);
         let mut tasks = Vec::with_capacity(ids.len());
         for id in ids {
             // The task may have been removed since the index was read.
@@ -404,6 +416,52 @@ impl TaskReadModel {
             }
         }
         Ok(tasks)
+    }
+
+    /// Like [`Self::tasks_before`], but returns only the ids.
+    pub fn ids_before(&self, wanted: impl Fn(TaskState) -> bool, before: Option<TaskId>, limit: usize) -> Vec<TaskId> {
+        self.read().index.page(wanted, before, limit)
+    }
+
+    /// Visits this origin's tasks whose state matches `wanted`, newest first. `visit` runs under the lock. Blocking.
+    pub(crate) fn search(
+        &self,
+        wanted: impl Fn(TaskState) -> bool,
+        mut visit: impl FnMut(TaskId, TaskState, &Labels),
+    ) -> Result<(), TaskRecordsError> {
+        let mut before = None;
+        loop {
+            let batch = self.read().index.page_with_states(&wanted, before, SEARCH_BATCH);
+            let Some((oldest, _)) = batch.last() else { return Ok(()) };
+            before = Some(*oldest);
+            self.load_labels(batch.iter().map(|(id, _)| *id))?;
+            let inner = self.read();
+            for (id, state) in batch {
+                // The task may have been removed since the index was read.
+                if let Some(labels) = inner.labels.get(&id) {
+                    visit(id, state, labels);
+                }
+            }
+        }
+    }
+
+    /// Reads from disk the labels that are not in memory yet.
+    fn load_labels(&self, ids: impl Iterator<Item = TaskId>) -> Result<(), TaskRecordsError> {
+        let missing: Vec<TaskId> = {
+            let inner = self.read();
+            ids.filter(|id| !inner.labels.contains_key(id)).collect()
+        };
+        for id in missing {
+            let (Some(record), Some(custody)) = (self.records.task(id)?, self.records.custody(id)?) else { continue };
+            let mut labels = Labels::of(&record, &custody);
+            let mut inner = self.write();
+            // An open task may have been placed since its rows were read.
+            if let Some(task) = inner.tasks.get(&id) {
+                labels.provider = provider_of(&task.custody);
+            }
+            inner.labels.insert(id, labels);
+        }
+        Ok(())
     }
 
     /// Returns ids older than `before`, newest first, including tasks stored for other origins.
@@ -451,6 +509,7 @@ impl TaskReadModel {
             let id = task.record.task;
             inner.tasks.remove(&id);
             inner.summaries.remove(&id);
+            inner.labels.remove(&id);
             inner.index.remove(id, task.summary.state);
             inner.kept_index.remove(id, task.summary.state);
             inner.kept.remove(&id);

@@ -5,6 +5,7 @@
 
 use super::events::is_ended;
 use super::tasks::task_id;
+use crate::service::TaskService;
 use adapter_contract::contract::LogStream;
 use axum::body::Body;
 use axum::extract::State;
@@ -12,9 +13,8 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use cpi::ids::TaskId;
 use node_api::problem::ApiError;
-use node_api::tasks::LogEvent;
-use node_api::tasks::LogPiece;
-use node_http::extract::{Path, Query};
+use node_api::tasks::{LogEvent, LogPiece, LogSizes};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::ports::TaskPort;
 use node_http::state::AppState;
 use node_http::stream::{EventSink, ReaderGone, stream, wants_stream};
@@ -41,6 +41,8 @@ pub struct LogQuery {
     /// Byte offset in that run's log. Default 0.
     #[serde(default)]
     pub offset: u64,
+    /// Return at most this many bytes. Default: all. Not with `follow`.
+    pub limit: Option<u64>,
     /// Stream server-sent events until the task (or `run`) ends: `log` for output, `run` when another run takes over,
     /// and a final `end`.
     #[serde(default)]
@@ -138,6 +140,9 @@ pub async fn logs(
     let tasks = state.services().tasks()?.clone();
     let is_over = is_ended(&tasks.get(task).await?.state);
     if query.follow || wants_stream(&headers) {
+        if query.limit.is_some() {
+            return Err(ApiError::parameter("limit", "a followed log has no limit: leave it out"));
+        }
         let place = Place::of(&headers, query.offset)?;
         // Reject a nonexistent or lost log before the stream starts.
         if (log.run.is_some() || is_over)
@@ -151,19 +156,44 @@ pub async fn logs(
         });
     }
     let first = log.read(&tasks, query.offset).await?;
-    let pieces = futures::stream::unfold(Some(Ok(first)), move |next: Option<io::Result<LogPiece>>| {
+    let limit = query.limit.unwrap_or(u64::MAX);
+    let pieces = futures::stream::unfold(Some((Ok(first), limit)), move |next: Option<(io::Result<LogPiece>, u64)>| {
         let tasks = Arc::clone(&tasks);
         async move {
-            let piece = match next? {
-                Ok(piece) if piece.bytes.is_empty() => return None,
-                Ok(piece) => piece,
-                Err(error) => return Some((Err(error), None)),
+            let (mut piece, left) = match next? {
+                (Ok(piece), _) if piece.bytes.is_empty() => return None,
+                (Ok(piece), left) => (piece, left),
+                (Err(error), _) => return Some((Err(error), None)),
             };
-            let following = if piece.end { None } else { Some(read_on(&tasks, log, &piece).await) };
+            piece.bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            let left = left - piece.bytes.len() as u64;
+            let following = if piece.end || left == 0 { None } else { Some((read_on(&tasks, log, &piece).await, left)) };
             Some((Ok(piece.bytes), following))
         }
     });
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
+/// Selects a run.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct RunQuery {
+    /// Run number, starting at 1 as in the task's `runs`. Default: the current run, or the one whose result counts.
+    pub run: Option<u32>,
+}
+
+/// Returns the sizes of a task's logs, from which a reader computes the offset of their last bytes.
+#[utoipa::path(get, path = "/v1/tasks/{id}/logs:size", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id"), RunQuery),
+    responses((status = 200, description = "The sizes", body = LogSizes)))]
+pub async fn log_sizes(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+    Query(query): Query<RunQuery>,
+) -> Result<Json<LogSizes>, ApiError> {
+    Ok(Json(service.log_sizes(task_id(&id)?, query.run).await?))
 }
 
 /// Reads the piece that follows `piece` in the same run.

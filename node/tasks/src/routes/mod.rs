@@ -1,6 +1,8 @@
 //! HTTP routes of tasks and plans, with their events and logs, and of quotas.
 
+mod documents;
 mod events;
+mod list;
 mod logs;
 mod quotas;
 mod tasks;
@@ -12,7 +14,11 @@ use utoipa_axum::routes;
 /// The routes of this feature.
 pub fn router() -> OpenApiRouter<AppState> {
     OpenApiRouter::new()
-        .routes(routes!(tasks::submit, tasks::list))
+        .routes(routes!(tasks::submit, list::list))
+        .routes(routes!(list::counts))
+        .routes(routes!(documents::validate))
+        .routes(routes!(documents::schema))
+        .routes(routes!(documents::document))
         .routes(routes!(tasks::plan))
         .routes(routes!(tasks::get))
         .routes(routes!(tasks::explain))
@@ -23,6 +29,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::artifacts))
         .routes(routes!(events::events))
         .routes(routes!(logs::logs))
+        .routes(routes!(logs::log_sizes))
         .routes(routes!(quotas::list))
         .routes(routes!(quotas::get_project, quotas::change_project, quotas::remove_project))
         .routes(routes!(quotas::get_partner, quotas::change_partner, quotas::remove_partner))

@@ -1,20 +1,18 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
+use super::documents::TaskDocument;
 use crate::service::{TaskError, TaskService};
 use crate::tickets::Tickets;
-use axum::body::Bytes;
-use axum::extract::{FromRequest, Request, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
-use cpi::task::{Format, TaskSpec, parse_document, validate};
 use node_api::access::Permission;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
-use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
-use node_api::tasks::{ArtifactView, ExplainView, PlanView, Submitted, TaskQuery, TaskView};
+use node_api::tasks::{ArtifactView, ExplainView, PlanView, Submitted, TaskView};
 use node_artifacts::projects::may_read;
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
@@ -24,49 +22,6 @@ use node_registry::routes::identifiers::Nothing;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;
-
-/// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
-pub struct TaskDocument(pub TaskSpec);
-
-impl FromRequest<AppState> for TaskDocument {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, state: &AppState) -> Result<Self, ApiError> {
-        let kind =
-            request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let format = match kind.split(';').next().unwrap_or_default().trim() {
-            "application/json" => Format::Json,
-            "application/yaml" | "application/x-yaml" | "text/yaml" => Format::Yaml,
-            _ => {
-                let detail = "expected `Content-Type: application/json` or `application/yaml`";
-                return Err(ApiError::new(Code::UnsupportedMediaType, detail));
-            }
-        };
-        let bytes =
-            Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status().as_u16() {
-                413 => ApiError::new(Code::TooLarge, "the body is longer than `http.body_bytes_max`"),
-                _ => ApiError::new(Code::MalformedBody, rejection.body_text()),
-            })?;
-        if format == Format::Json
-            && let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
-        {
-            return Err(ApiError::new(Code::MalformedBody, format!("not JSON: {error}")));
-        }
-        let spec = parse_document(&bytes, format)?;
-        validate(&spec, &state.services().current_dictionary())?;
-        if let Some(members) = &state.services().members
-            && !named_regions(&spec).all(|region| members.has_region(region))
-        {
-            check_regions(&spec, &known_regions(members.list()))?;
-        }
-        if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
-            let message =
-                "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
-            return Err(ApiError::field(node_api::problem::FieldError::new(format!("inputs.{}", input.path), message)));
-        }
-        Ok(Self(spec))
-    }
-}
 
 /// Parses the `id` path parameter.
 pub fn task_id(text: &str) -> Result<TaskId, ApiError> {
@@ -83,28 +38,6 @@ pub struct SubmitQuery {
     /// Validate only; nothing is submitted.
     #[serde(default)]
     pub dry_run: bool,
-}
-
-/// Filters and paging for the task list.
-#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-pub struct ListQuery {
-    /// Only tasks in this state; also `open` and `ended`. Other names are refused.
-    pub state: Option<String>,
-    /// Only tasks of this principal.
-    pub principal: Option<String>,
-    /// Only tasks of this project.
-    pub project: Option<String>,
-    /// Only tasks whose name starts with this prefix.
-    pub name: Option<String>,
-    /// Only tasks placed in this region.
-    pub region: Option<String>,
-    /// Items in the page, 1 to 1000. Default 50.
-    #[param(minimum = 1, maximum = 1000, default = 50)]
-    pub limit: Option<u32>,
-    /// `next_page_token` from the previous page.
-    pub page_token: Option<String>,
 }
 
 /// The response to a submission that creates no task.
@@ -189,31 +122,6 @@ pub async fn plan(
         return Ok(Json(state.services().tasks()?.plan(&owner.to_string(), spec).await?));
     }
     Ok(Json(service?.0.plan_in(owner.project, spec, &hidden).await?))
-}
-
-/// Lists the tasks at this node that the caller may view, newest first.
-#[utoipa::path(get, path = "/v1/tasks", tag = "tasks", params(ListQuery),
-    responses((status = 200, description = "A page", body = Page<TaskView>)))]
-pub async fn list(
-    State(state): State<AppState>,
-    caller: Caller,
-    Query(query): Query<ListQuery>,
-) -> Result<Json<Page<TaskView>>, ApiError> {
-    if query.limit.is_some_and(|limit| !(1..=1000).contains(&limit)) {
-        return Err(ApiError::parameter("limit", "expected 1 to 1000"));
-    }
-    let query = TaskQuery {
-        state: query.state,
-        principal: query.principal,
-        project: query.project,
-        viewer: (!caller.rights().everywhere(Permission::View)).then(|| caller.rights().clone()),
-        name: query.name,
-        region: query.region,
-        limit: query.limit,
-        page_token: query.page_token,
-    };
-    let page = state.services().tasks()?.list(query).await?;
-    Ok(Json(Page { items: page.tasks, next_page_token: page.next_page_token, total: page.total }))
 }
 
 /// Returns a task.

@@ -1,53 +1,124 @@
-//! Paged task lists, newest first.
+//! Paged task lists, newest first, and counts by state.
 
 use super::TaskService;
 use super::error::TaskError;
+use crate::negotiation::labels::Labels;
 use consensus_core::negotiation::TaskState;
-use cpi::ids::TaskId;
-use node_api::tasks::{TaskPage, TaskQuery, TaskView};
+use cpi::ids::{MemberId, TaskId};
+use node_api::access::{Owner, Permission};
+use node_api::problem::{ApiError, Code};
+use node_api::tasks::{TaskCounts, TaskPage, TaskQuery};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// Maximum tasks scanned per page when filtering by name, principal or region. Such a page may be short and still have
-/// a next page.
-const SCAN_MAX: usize = 5_000;
-/// Tasks read per batch during a filtered scan.
-const SCAN_BATCH: usize = 250;
+/// Shorter text is not looked for in ids, where it would match by chance.
+const ID_PART_CHARS_MIN: usize = 6;
+
+/// The filters that [`TaskQuery`] lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Search {
+    /// Part of the name or id, in any case.
+    pub text: Option<String>,
+    /// Earliest submission time, in Unix milliseconds.
+    pub from_ms: Option<i64>,
+    /// The submission time must be before this one.
+    pub until_ms: Option<i64>,
+}
 
 impl TaskService {
-    /// Returns a page of tasks, newest first. The total is included unless the query filters by more than state.
+    /// Returns a page of tasks, newest first, and the number of all that match. Blocking.
     ///
     /// # Errors
     /// [`TaskError::PageToken`], [`TaskError::State`].
     pub fn list(&self, query: &TaskQuery) -> Result<TaskPage, TaskError> {
+        self.search(query, &Search::default())
+    }
+
+    /// Like [`Self::list`], with more filters.
+    pub(crate) fn search(&self, query: &TaskQuery, search: &Search) -> Result<TaskPage, TaskError> {
         let limit = query.limit.unwrap_or(50).clamp(1, 1000) as usize;
         let token = query.page_token.as_deref().map(str::parse::<TaskId>).transpose();
-        let mut before = token.map_err(|_| TaskError::PageToken)?;
+        let before = token.map_err(|_| TaskError::PageToken)?;
         let wanted = states(query.state.as_deref())?;
         let wanted = |state: TaskState| wanted.contains(&state);
-        let filters = [&query.principal, &query.project, &query.name, &query.region];
-        let narrow = query.viewer.is_some() || filters.into_iter().any(Option::is_some);
-        let total = (!narrow).then(|| self.board().count(wanted) as u64);
-        let mut page = TaskPage { tasks: Vec::new(), total, next_page_token: None };
-        let mut looked_at = 0;
-        loop {
-            let chunk = if narrow { SCAN_BATCH } else { limit + 1 };
-            let tasks = self.board().tasks_before(wanted, before, chunk)?;
-            let last_chunk = tasks.len() < chunk;
-            for task in tasks {
-                let is_visible = query.viewer.as_ref().is_none_or(|rights| self.is_visible(&task, rights));
-                // A full page looks on for a visible task, so that other projects' tasks do not cause a next page.
-                if (page.tasks.len() == limit && is_visible) || looked_at >= SCAN_MAX {
-                    page.next_page_token = before.map(|last| boundary(last, task.record.task).to_string());
-                    return Ok(page);
+        let (mut ids, mut total) = (Vec::new(), 0);
+        if let Some(mut matches) = self.filter(query, search) {
+            self.board().search(wanted, |id, _, labels| {
+                if matches(id, labels) {
+                    total += 1;
+                    if ids.len() <= limit && before.is_none_or(|before| id < before) {
+                        ids.push(id);
+                    }
                 }
-                // The next page starts after the last task scanned.
-                before = Some(task.record.task);
-                looked_at += 1;
-                page.tasks.extend(is_visible.then(|| self.view(&task)).filter(|view| matches(query, view)));
-            }
-            if last_chunk {
-                return Ok(page);
-            }
+            })?;
+        } else {
+            (ids, total) = (self.board().ids_before(wanted, before, limit + 1), self.board().count(wanted));
         }
+        let next_page_token = (ids.len() > limit).then(|| ids[limit - 1].to_string());
+        let mut tasks = Vec::new();
+        for id in ids.into_iter().take(limit) {
+            tasks.extend(self.board().task(id)?.map(|task| self.view(&task)));
+        }
+        Ok(TaskPage { tasks, total: Some(total as u64), next_page_token })
+    }
+
+    /// Counts the matching tasks in each state. Blocking.
+    pub(crate) fn counts(&self, query: &TaskQuery, search: &Search) -> Result<TaskCounts, TaskError> {
+        let wanted = states(query.state.as_deref())?;
+        let mut counts: BTreeMap<TaskState, u64> = ALL.into_iter().map(|state| (state, 0)).collect();
+        if let Some(mut matches) = self.filter(query, search) {
+            let add = |id, state, labels: &Labels| *counts.entry(state).or_default() += u64::from(matches(id, labels));
+            self.board().search(|state| wanted.contains(&state), add)?;
+        } else {
+            counts.extend(wanted.iter().map(|one| (*one, self.board().count(|state| state == *one) as u64)));
+        }
+        let states = counts.iter().map(|(state, count)| (state.as_str().to_owned(), *count)).collect();
+        Ok(TaskCounts { total: counts.values().sum(), states })
+    }
+
+    /// Runs a blocking read off the async threads.
+    pub(crate) async fn read_blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> Result<T, TaskError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let service = Arc::clone(self);
+        let result = tokio::task::spawn_blocking(move || read(&service)).await;
+        Ok(result.map_err(|error| ApiError::new(Code::Internal, format!("failed to read the tasks: {error}")))??)
+    }
+
+    /// The test for everything but the state. `None` if every task passes it.
+    fn filter<'a>(
+        &'a self,
+        query: &'a TaskQuery,
+        search: &'a Search,
+    ) -> Option<impl FnMut(TaskId, &Labels) -> bool + 'a> {
+        let viewer = query.viewer.as_ref().filter(|rights| !rights.region.has(Permission::View));
+        let filters = [&query.principal, &query.project, &query.name, &query.region];
+        if viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default() {
+            return None;
+        }
+        let name_part = search.text.as_deref().map(str::to_lowercase);
+        let is_id_part = |text: &&str| text.len() >= ID_PART_CHARS_MIN && text.bytes().all(|b| b.is_ascii_alphanumeric());
+        let id_part = search.text.as_deref().filter(is_id_part).map(str::to_ascii_uppercase);
+        let mut in_region: BTreeMap<MemberId, bool> = BTreeMap::new();
+        Some(move |id: TaskId, labels: &Labels| {
+            let (owner, submitted) = (Owner::parse(&labels.principal), labels.submitted.0.cast_signed());
+            viewer.is_none_or(|rights| rights.in_project(owner.project).has(Permission::View))
+                && query.principal.as_ref().is_none_or(|user| user == owner.user)
+                && query.project.as_ref().is_none_or(|project| project == owner.project)
+                && query.name.as_ref().is_none_or(|prefix| labels.name.starts_with(prefix.as_str()))
+                && search.from_ms.is_none_or(|from| from <= submitted)
+                && search.until_ms.is_none_or(|until| submitted < until)
+                && query.region.as_ref().is_none_or(|region| {
+                    labels.provider.is_some_and(|member| {
+                        *in_region.entry(member).or_insert_with(|| self.parts.members.region(member) == *region)
+                    })
+                })
+                && name_part.as_ref().is_none_or(|part| {
+                    labels.name.to_lowercase().contains(part)
+                        || id_part.as_ref().is_some_and(|part| id.to_string().contains(part))
+                })
+        })
     }
 }
 
@@ -70,25 +141,15 @@ const ALL: [TaskState; 8] = [
     TaskState::Cancelled,
 ];
 
-/// Resolves a state filter: one state name, `open`, `ended`, or all states for `None`.
-fn states(name: Option<&str>) -> Result<Vec<TaskState>, TaskError> {
-    let chosen: Vec<TaskState> = match name {
-        None => ALL.to_vec(),
-        Some("open") => ALL.into_iter().filter(|state| !state.is_ended()).collect(),
-        Some("ended") => ALL.into_iter().filter(|state| state.is_ended()).collect(),
-        Some(name) => ALL.into_iter().filter(|state| state.as_str() == name).collect(),
-    };
-    match name {
-        Some(name) if chosen.is_empty() => Err(TaskError::State { state: name.to_owned() }),
-        _ => Ok(chosen),
+/// Resolves a state filter: comma-separated state names, `open` and `ended`, or all states for `None`.
+fn states(names: Option<&str>) -> Result<Vec<TaskState>, TaskError> {
+    let Some(names) = names else { return Ok(ALL.to_vec()) };
+    let covers = |name: &str, state: TaskState| name == state.as_str() || name == if state.is_ended() { "ended" } else { "open" };
+    let names = names.split(',').map(str::trim);
+    if let Some(unknown) = names.clone().find(|name| !ALL.into_iter().any(|state| covers(name, state))) {
+        return Err(TaskError::State { state: unknown.to_owned() });
     }
-}
-
-fn matches(query: &TaskQuery, task: &TaskView) -> bool {
-    query.principal.as_ref().is_none_or(|p| *p == task.principal)
-        && query.project.as_ref().is_none_or(|project| *project == task.project)
-        && query.name.as_ref().is_none_or(|n| task.name.starts_with(n.as_str()))
-        && query.region.as_ref().is_none_or(|r| task.place.as_ref().is_some_and(|p| p.region == *r))
+    Ok(ALL.into_iter().filter(|state| names.clone().any(|name| covers(name, *state))).collect())
 }
 
 #[cfg(test)]

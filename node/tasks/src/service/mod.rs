@@ -11,7 +11,8 @@ mod classification;
 pub mod data;
 mod error;
 pub(crate) mod explain;
-mod list;
+pub(crate) mod list;
+mod log_size;
 pub mod places;
 mod plan_owners;
 pub mod plans;
@@ -322,6 +323,12 @@ impl TaskService {
         let inputs = inputs.into_iter().filter(|(digest, _)| !hidden.contains(digest));
         let wishes = Preferences { inputs: long_contents(inputs), ..Preferences::of(spec)? };
         Ok((document_of(spec)?, need, wishes))
+    }
+
+    /// Makes the checks of a submission that depend neither on the project nor on the stored inputs.
+    pub(crate) fn check(&self, spec: &TaskSpec) -> Result<(), TaskError> {
+        let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
+        self.read(spec, false, &inputs).map(drop)
     }
 
     /// Checks that every input is in the store and has its declared size.

@@ -1,8 +1,8 @@
 //! Reads task logs, during and after a run, and fetches and pins outputs.
 
 use super::error::TaskError;
-use super::{TaskService, now_ms};
-use crate::negotiation::ResultFetcher;
+use super::{TaskService, log_size, now_ms};
+use crate::negotiation::{ResultFetcher, TaskEntry};
 use adapter_contract::contract::{LogStream, RunKey};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,9 +10,15 @@ use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use node_api::tasks::LogPiece;
+use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
 use node_runs::logs::ReadLogError;
+
+/// The logs of an ended run.
+struct StoredLogs {
+    files: Vec<FileRef>,
+    fence: Option<Fence>,
+}
 
 impl TaskService {
     /// Waits for the outputs of a task that another custodian closed. Such a task shows as ended before its outputs
@@ -49,28 +55,8 @@ impl TaskService {
         bytes_max: usize,
     ) -> Result<LogPiece, TaskError> {
         let task = self.find(id)?;
-        let is_ended = task.summary.state.is_ended();
-        if let Some(run) = run {
-            let runs = task.custody.runs;
-            if run == 0 || run > runs {
-                return Err(TaskError::Run { run, runs });
-            }
-            // Take the newest run with this number: a run given up during a partition may share it.
-            let ended = task.ended_runs().into_iter().rfind(|ended| ended.run == run);
-            if let Some(ended) = ended {
-                let Some(logs) = &ended.logs else {
-                    return Err(TaskError::NoLog { run, lost_in: Some(self.parts.members.region(ended.provider)) });
-                };
-                return self.kept_log(&task.custody, logs, Some(ended.fence), stream, offset, bytes_max).await;
-            }
-            if run < runs || is_ended || task.custody.binding.is_none() {
-                return Err(TaskError::NoLog { run, lost_in: None });
-            }
-        }
-        // A result can be read once enough custodians hold its digest.
-        if let Some(end) = task.custody.end.as_ref().filter(|_| is_ended) {
-            let logs = end.outcome.as_ref().map(|outcome| outcome.logs.as_slice()).unwrap_or_default();
-            return self.kept_log(&task.custody, logs, end.fence, stream, offset, bytes_max).await;
+        if let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? {
+            return self.kept_log(&task.custody, &files, fence, stream, offset, bytes_max).await;
         }
         let Some(binding) = &task.custody.binding else {
             let region = self.parts.members.region(self.parts.mesh.me());
@@ -88,6 +74,49 @@ impl TaskService {
             Err(ReadLogError::Refused(_)) => Ok(LogPiece { offset, bytes: Bytes::new(), end: false, region, fence }),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Returns the sizes of a run's logs. `run` is as in [`Self::logs`].
+    pub(crate) async fn log_sizes(&self, id: TaskId, run: Option<u32>) -> Result<LogSizes, TaskError> {
+        let task = self.find(id)?;
+        if let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? {
+            let size = |name| files.iter().find(|file| file.path == name).map_or(0, |file| file.size_bytes);
+            let fence = fence.map(|fence| fence.to_string());
+            return Ok(LogSizes { stdout_bytes: size("stdout"), stderr_bytes: size("stderr"), complete: true, fence });
+        }
+        let size = |stream| {
+            log_size::measure(move |offset| async move {
+                let piece = self.logs(id, run, stream, offset, log_size::PROBE_BYTES).await?;
+                Ok::<_, TaskError>((!piece.bytes.is_empty()).then(|| piece.offset.saturating_add(piece.bytes.len() as u64)))
+            })
+        };
+        let (stdout_bytes, stderr_bytes) = tokio::try_join!(size(LogStream::Stdout), size(LogStream::Stderr))?;
+        let fence = task.custody.binding.as_ref().map(|binding| binding.fence.to_string());
+        Ok(LogSizes { stdout_bytes, stderr_bytes, complete: false, fence })
+    }
+
+    /// Finds the logs of an ended run. Returns `None` if the run is active or has not begun.
+    fn stored_logs(&self, task: &TaskEntry, run: Option<u32>) -> Result<Option<StoredLogs>, TaskError> {
+        let is_ended = task.summary.state.is_ended();
+        if let Some(run) = run {
+            let runs = task.custody.runs;
+            if run == 0 || run > runs {
+                return Err(TaskError::Run { run, runs });
+            }
+            // Take the newest run with this number: a run given up during a partition may share it.
+            if let Some(ended) = task.ended_runs().into_iter().rfind(|ended| ended.run == run) {
+                let lost = || TaskError::NoLog { run, lost_in: Some(self.parts.members.region(ended.provider)) };
+                return Ok(Some(StoredLogs { files: ended.logs.clone().ok_or_else(lost)?, fence: Some(ended.fence) }));
+            }
+            if run < runs || is_ended || task.custody.binding.is_none() {
+                return Err(TaskError::NoLog { run, lost_in: None });
+            }
+        }
+        // A result can be read once enough custodians hold its digest.
+        Ok(task.custody.end.as_ref().filter(|_| is_ended).map(|end| StoredLogs {
+            files: end.outcome.as_ref().map(|outcome| outcome.logs.clone()).unwrap_or_default(),
+            fence: end.fence,
+        }))
     }
 
     /// Reads part of a log from the local store, fetching the log first if necessary.

@@ -1,0 +1,82 @@
+//! Request and response types for reading and validating task documents.
+
+use cpi::task::{FieldError, TaskDocumentError, TaskSpec};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
+use utoipa::openapi::{Ref, RefOr, Schema};
+
+fn task_spec() -> RefOr<Schema> {
+    Ref::from_schema_name("TaskSpec").into()
+}
+
+fn optional_task_spec() -> RefOr<Schema> {
+    Schema::from(OneOfBuilder::new().item(task_spec()).item(ObjectBuilder::new().schema_type(Type::Null)).build()).into()
+}
+
+/// The document of a submitted task. Defaults are filled in, and comments are not stored.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct DocumentView {
+    /// The document. Submit it to run the task again.
+    #[schema(schema_with = task_spec)]
+    pub document: TaskSpec,
+    /// The same as YAML.
+    pub yaml: String,
+}
+
+/// A task document to validate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DocumentText {
+    /// YAML or JSON.
+    pub text: String,
+}
+
+/// The result of validating a task document.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Validation {
+    /// Whether there are no errors.
+    pub valid: bool,
+    /// The first error if the text cannot be parsed, otherwise every invalid field.
+    pub errors: Vec<DocumentError>,
+    /// The document, if the text can be parsed.
+    #[schema(schema_with = optional_task_spec)]
+    pub document: Option<TaskSpec>,
+    /// The same as YAML.
+    pub yaml: Option<String>,
+}
+
+/// An error in a task document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DocumentError {
+    /// The field, as in `resources.chips.model`. Empty if the error is not about one field.
+    pub field: String,
+    /// What is wrong and what was expected.
+    pub message: String,
+    /// Line, from 1. Only for text that cannot be parsed.
+    pub line: Option<u64>,
+    /// Column, from 1.
+    pub column: Option<u64>,
+    /// The most similar valid name or value.
+    pub nearest: Option<String>,
+}
+
+impl From<FieldError> for DocumentError {
+    fn from(FieldError { field, message, nearest }: FieldError) -> Self {
+        Self { field, message, line: None, column: None, nearest }
+    }
+}
+
+impl From<TaskDocumentError> for DocumentError {
+    fn from(error: TaskDocumentError) -> Self {
+        let message = error.to_string();
+        let (field, nearest, line, column) = match error {
+            TaskDocumentError::UnknownField { field, nearest, line, column } => (field, nearest, line, column),
+            TaskDocumentError::WrongKind { field, line, column, .. } => (field, None, line, column),
+            TaskDocumentError::Malformed { line, column, .. } => (String::new(), None, line, column),
+            TaskDocumentError::TooLarge { .. } | TaskDocumentError::NotText { .. } => (String::new(), None, 0, 0),
+        };
+        let is_placed = line > 0;
+        Self { field, message, line: is_placed.then_some(line), column: is_placed.then_some(column), nearest }
+    }
+}

@@ -1,0 +1,33 @@
+//! The attributes by which task lists are filtered. They are kept in memory, so that a search reads no rows.
+
+use consensus_core::custody::CustodyRecord;
+use consensus_core::negotiation::TaskRecord;
+use consensus_core::time::Timestamp;
+use cpi::ids::MemberId;
+use serde::Deserialize;
+
+/// The searchable attributes of one of this origin's tasks.
+#[derive(Debug)]
+pub(crate) struct Labels {
+    pub name: Box<str>,
+    /// The stored form of its `Owner`.
+    pub principal: Box<str>,
+    pub submitted: Timestamp,
+    /// The member of its current or last placement.
+    pub provider: Option<MemberId>,
+}
+
+impl Labels {
+    pub(super) fn of(record: &TaskRecord, custody: &CustodyRecord) -> Self {
+        #[derive(Default, Deserialize)]
+        struct Named {
+            name: Box<str>,
+        }
+        let Named { name } = serde_json::from_slice(&record.document).unwrap_or_default();
+        Self { name, principal: record.principal.as_str().into(), submitted: record.submitted, provider: provider_of(custody) }
+    }
+}
+
+pub(super) fn provider_of(custody: &CustodyRecord) -> Option<MemberId> {
+    custody.binding.as_ref().map(|binding| binding.provider)
+}

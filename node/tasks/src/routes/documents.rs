@@ -1,0 +1,127 @@
+//! Task documents: reading one from a request, validating one, their schema, and the document of a stored task.
+
+use super::tasks::task_id;
+use crate::service::{TaskError, TaskService};
+use axum::body::Bytes;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::header;
+use cpi::task::{FieldError, Format, TaskSpec, parse_document};
+use node_api::problem::{ApiError, Code};
+use node_api::tasks::regions::{check_regions, known_regions, named_regions};
+use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
+use node_http::extract::{Json, Path, Service};
+use node_http::state::AppState;
+use std::sync::Arc;
+
+const NO_DIGEST: &str = "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
+
+/// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
+pub struct TaskDocument(pub TaskSpec);
+
+impl FromRequest<AppState> for TaskDocument {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &AppState) -> Result<Self, ApiError> {
+        let kind =
+            request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let format = match kind.split(';').next().unwrap_or_default().trim() {
+            "application/json" => Format::Json,
+            "application/yaml" | "application/x-yaml" | "text/yaml" => Format::Yaml,
+            _ => {
+                let detail = "expected `Content-Type: application/json` or `application/yaml`";
+                return Err(ApiError::new(Code::UnsupportedMediaType, detail));
+            }
+        };
+        let bytes =
+            Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status().as_u16() {
+                413 => ApiError::new(Code::TooLarge, "the body is longer than `http.body_bytes_max`"),
+                _ => ApiError::new(Code::MalformedBody, rejection.body_text()),
+            })?;
+        // Accept the encodings that the CLI does. The parser reports what is not text.
+        let bytes = node_config::decode_text(&bytes).map_or(bytes, Bytes::from);
+        if format == Format::Json
+            && let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
+        {
+            return Err(ApiError::new(Code::MalformedBody, format!("not JSON: {error}")));
+        }
+        let spec = parse_document(&bytes, format)?;
+        cpi::task::validate(&spec, &state.services().current_dictionary())?;
+        check_named_regions(state, &spec)?;
+        if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
+            return Err(ApiError::field(node_api::problem::FieldError::new(format!("inputs.{}", input.path), NO_DIGEST)));
+        }
+        Ok(Self(spec))
+    }
+}
+
+fn check_named_regions(state: &AppState, spec: &TaskSpec) -> Result<(), Vec<FieldError>> {
+    match &state.services().members {
+        Some(members) if !named_regions(spec).all(|region| members.has_region(region)) => {
+            check_regions(spec, &known_regions(members.list()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Everything in a parsed document that would keep it from being submitted.
+fn field_errors(state: &AppState, service: &TaskService, spec: &TaskSpec) -> Vec<FieldError> {
+    let error = |field, message| FieldError { field, message, nearest: None };
+    let mut errors = match service.check(spec) {
+        Ok(()) => Vec::new(),
+        Err(TaskError::Invalid(errors)) => errors,
+        Err(other) => vec![error(String::new(), other.to_string())],
+    };
+    errors.extend(check_named_regions(state, spec).err().unwrap_or_default());
+    let local = spec.inputs.iter().enumerate().filter(|(_, input)| input.digest.is_none());
+    errors.extend(local.map(|(at, _)| error(format!("inputs[{at}].digest"), NO_DIGEST.to_owned())));
+    errors
+}
+
+/// Writes a document as YAML, or as JSON, which is YAML too, if the YAML would not be read back unchanged.
+fn yaml_of(spec: &TaskSpec) -> String {
+    let is_faithful = |yaml: &String| parse_document(yaml.as_bytes(), Format::Yaml).is_ok_and(|read| read == *spec);
+    let yaml = serde_saphyr::to_string(spec).ok().filter(is_faithful);
+    yaml.unwrap_or_else(|| serde_json::to_string_pretty(spec).expect("a task document is plain data"))
+}
+
+/// Validates a task document without any effect. An invalid document is not an error of the request.
+#[utoipa::path(post, path = "/v1/tasks:validate", tag = "tasks", request_body = DocumentText,
+    responses((status = 200, description = "The errors, and the parsed document", body = Validation)))]
+pub async fn validate(
+    State(state): State<AppState>,
+    service: Result<Service<Arc<TaskService>>, ApiError>,
+    Json(DocumentText { text }): Json<DocumentText>,
+) -> Result<Json<Validation>, ApiError> {
+    let Service(service) = service?;
+    let validation = service.read_blocking(move |service| {
+        let (errors, document): (Vec<DocumentError>, _) =
+            match parse_document(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
+                Ok(spec) => (field_errors(&state, service, &spec).into_iter().map(Into::into).collect(), Some(spec)),
+                Err(error) => (vec![error.into()], None),
+            };
+        Ok(Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document })
+    }).await;
+    validation.map(Json)
+}
+
+/// Returns the JSON Schema of task documents.
+#[utoipa::path(get, path = "/v1/tasks:schema", tag = "tasks",
+    responses((status = 200, description = "The schema", body = Object)))]
+pub async fn schema() -> Json<serde_json::Value> {
+    Json(cpi::task::schema())
+}
+
+/// Returns the document with which a task was submitted.
+#[utoipa::path(get, path = "/v1/tasks/{id}/document", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id")),
+    responses((status = 200, description = "The document", body = DocumentView)))]
+pub async fn document(
+    Service(service): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<DocumentView>, ApiError> {
+    let task = service.find(task_id(&id)?)?;
+    let document = serde_json::from_slice(&task.record.document).map_err(|error| {
+        ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
+    })?;
+    Ok(Json(DocumentView { yaml: yaml_of(&document), document }))
+}
