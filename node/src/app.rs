@@ -241,8 +241,9 @@ impl Node {
             MemberService::new(membership.member, registry.clone(), mesh.clone(), proposals.clone(), approvals);
         let member_service = Arc::new(member_service.describing(parts::version(), config.region.place()));
         let active = dictionary.clone();
+        let policy = node_scheduling::StoredPolicy::load(&records, &config).context("reading the scheduling policy")?;
         let placement_parts = PlacementParts {
-            config: config.clone(),
+            config: policy.config(),
             me: membership.member,
             federation: membership.federation,
             signing_key: Arc::new(identity.signing_key().clone()),
@@ -365,6 +366,7 @@ impl Node {
         extensions.insert(placement.operations.clone());
         extensions.insert(tickets.clone());
         extensions.insert::<Arc<dyn TicketAuthority>>(tickets.clone());
+        extensions.insert(placement.scheduling(policy));
         extensions.insert(quotas);
         extensions.insert(placement.pools.clone());
         if let Some(sso) = node_access::Sso::new(&config.oidc, &access)? {

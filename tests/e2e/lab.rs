@@ -1,7 +1,7 @@
 //! Runs `causeway lab up` as a user does: the full job, a restart on the same data, and an interrupted run.
 
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, binary, kill_runs_below, processes_below, until};
+use e2e::ring::{PATIENCE, binary, causeway, kill_runs_below, processes_below, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::os::unix::fs::PermissionsExt as _;
@@ -137,7 +137,28 @@ async fn the_ring_runs_its_job_resumes_and_cleans_up_when_interrupted() {
     until(PATIENCE, nothing_left).await.expect("no process outlives the ring");
 
     let mut again = copy.start("short.toml", "1").expect("starts");
-    again.until_it_says("The ring stays up until Ctrl-C").await;
+    again.until_it_says("/login#code=").await;
+    assert!(again.said.contains("added sample projects"), "{}", again.said);
+    let origin = copy.data().join("beijing");
+    for list in [
+        "task list --state succeeded",
+        "task list --state failed",
+        "task list --state running",
+        "task list --state pending",
+        "task list --state cancelled",
+        "user list",
+        "token list",
+        "tariff list",
+        "budget list",
+        "receipt list",
+        "invoice list",
+        "payment list",
+        "alert list",
+    ] {
+        let arguments: Vec<&str> = list.split(' ').chain(["-o", "name"]).collect();
+        let is_filled = || async { !causeway(&origin, &arguments).expect("runs").stdout.is_empty() };
+        until(PATIENCE, is_filled).await.unwrap_or_else(|_| panic!("`{list}` shows nothing"));
+    }
     again.interrupt();
     let (code, said) = again.end().await;
     assert_eq!(code, Some(0), "all had held before it was interrupted:\n{said}");

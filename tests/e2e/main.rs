@@ -26,6 +26,7 @@ mod operations;
 mod ownership;
 mod pending;
 mod pool_identifiers;
+mod portal;
 mod quotas;
 mod recovery;
 mod registry;

@@ -102,8 +102,11 @@ impl Access {
     /// Uses a link up and begins its session.
     pub(crate) async fn redeem_link(&self, code: &str) -> Result<Started, ApiError> {
         let Link { user, issuer, .. } = self.links().take(code.trim()).ok_or_else(|| {
-            ApiError::new(Code::Unauthenticated, "this login link was already used, has expired or is not from this node")
-                .hint("Get a new one with `causeway portal`.")
+            ApiError::new(
+                Code::Unauthenticated,
+                "this login link was already used, has expired or is not from this node",
+            )
+            .hint("Get a new one with `causeway portal`.")
         })?;
         audited::note_principal(&user, None);
         self.change(&Caller::operator(), |directory| {
@@ -112,7 +115,10 @@ impl Access {
                 directory.rights_through(parent, Timestamp::now())?;
                 audited::note("issued_by", &issuer.id);
             } else if !issuer.id.starts_with(KEY_PREFIX) {
-                return Err(ApiError::new(Code::Unauthenticated, "the token that asked for this link no longer exists"));
+                return Err(ApiError::new(
+                    Code::Unauthenticated,
+                    "the token that asked for this link no longer exists",
+                ));
             }
             Ok(directory.begin_limited_session(&user, "link", |session| Token {
                 permissions: parent.and_then(|parent| parent.permissions),
@@ -133,7 +139,8 @@ impl Access {
         let current = key_id(key);
         let is_replaced = |issuer: &Issuer| issuer.id.starts_with(KEY_PREFIX) && issuer.id != current;
         self.change(&Caller::operator(), |directory| {
-            let stale = directory.tokens_of(OPERATOR).filter(|(_, token)| token.issuer.as_ref().is_some_and(is_replaced));
+            let stale =
+                directory.tokens_of(OPERATOR).filter(|(_, token)| token.issuer.as_ref().is_some_and(is_replaced));
             Ok((stale.flat_map(|(id, _)| directory.revoke_with_sessions(id)).collect(), ()))
         })
         .await

@@ -33,6 +33,9 @@ pub struct AdapterView {
     pub volumes: String,
     /// Whether it runs one task on several servers at once.
     pub gangs: bool,
+    /// Whether it lists its platform's servers.
+    #[serde(default)]
+    pub lists_servers: bool,
     /// How firm offers are: `held`, `reserved` or `estimate`.
     pub firmness: String,
     /// The pools it drives.
@@ -48,6 +51,9 @@ pub struct AdapterDetail {
     pub adapter: AdapterView,
     /// The plugin. Null for a built-in adapter.
     pub plugin: Option<PluginDetail>,
+    /// Whether the conformance suite has been run for it since the node started.
+    #[serde(default)]
+    pub tested: bool,
 }
 
 /// A plugin.

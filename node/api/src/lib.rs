@@ -24,6 +24,7 @@ pub mod pools;
 pub mod problem;
 pub mod quotas;
 pub mod reports;
+pub mod scheduling;
 pub mod system;
 pub mod tasks;
 pub mod time;

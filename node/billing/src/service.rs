@@ -91,6 +91,20 @@ impl Accounts {
         Some(ReceiptView { state, ..ReceiptView::of_record(run, parties, members, terms, &usage) })
     }
 
+    /// Lists up to `limit` of the latest runs that this region provided to others, as task, buyer and the time in ms
+    /// for which the program ran.
+    ///
+    /// # Errors
+    /// The records cannot be read.
+    pub fn recent_sales(&self, limit: usize) -> Result<Vec<(TaskId, MemberId, u64)>, ApiError> {
+        let rows = store::runs(&self.store, store::keys_of(TaskId([u8::MAX; 16])).1, SCAN_ROWS.1).map_err(internal)?;
+        let sales = rows.into_iter().filter_map(|(key, row)| match row {
+            Run::Sale(sale) if sale.buyer != self.me => Some((key.0.task, sale.buyer, sale.usage(now()).running_ms)),
+            _ => None,
+        });
+        Ok(sales.take(limit).collect())
+    }
+
     /// Lists receipts, the newest task first.
     pub(crate) fn receipts(
         &self,

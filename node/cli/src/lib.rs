@@ -34,6 +34,7 @@ pub mod registry;
 mod reply;
 pub mod report;
 pub mod resource;
+pub mod scheduling;
 mod secret;
 pub mod signin;
 mod spreadsheet;

@@ -74,6 +74,11 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/quotas/partners/{member}", Region(Inspect)),
     ("PATCH", "/v1/quotas/partners/{member}", Region(Quotas)),
     ("DELETE", "/v1/quotas/partners/{member}", Region(Quotas)),
+    // The scheduling policy.
+    ("GET", "/v1/scheduling-policy", Region(Inspect)),
+    ("POST", "/v1/scheduling-policy:preview", Region(Inspect)),
+    ("PUT", "/v1/scheduling-policy", Region(Pools)),
+    ("POST", "/v1/scheduling-policy:reset", Region(Pools)),
     // Tariffs and budgets.
     ("GET", "/v1/tariffs", Region(Cost)),
     ("GET", "/v1/tariffs/{tariff}", Region(Cost)),

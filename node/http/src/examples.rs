@@ -75,6 +75,16 @@ pub fn request(operation: &str) -> Option<Value> {
         "outputs": [{ "path": "greeting.txt" }],
         "max_runtime": "5m",
     });
+    let policy = json!({
+        "weights": {
+            "price": 300, "start": 250, "data": 100, "latency": 100, "carbon": 300, "keep": 150, "fragmentation": 100,
+            "affinity": 200, "waiting": 0, "running": 0, "failure": 0, "external": 200, "credit": 500,
+        },
+        "credit_min": 0, "tie_permille": 20, "own_share_permille": 400,
+        "serve_regions": [], "refuse_regions": ["harbin"], "accept_countries": [],
+        "runtime_ms_max": 604_800_000, "input_bytes_max": 68_719_476_736_u64,
+        "leases_max": 100_000, "leases_per_origin_max": 10_000, "holds_per_origin_max": 1_024,
+    });
     Some(match operation {
         "identifiers_register" | "identifiers_revise" | "identifiers_resolve" | "identifiers_decode" => {
             json!({ "cpi": CPI })
@@ -131,6 +141,9 @@ pub fn request(operation: &str) -> Option<Value> {
             json!({ "payer": "beijing", "reference": "TX-1042" })
         }
         "tasks_submit" | "tasks_plan" => task,
+        "scheduling_set" => json!({ "revision": 0, "policy": policy }),
+        "scheduling_preview" => json!({ "policy": policy }),
+        "scheduling_reset" => json!({ "revision": 1 }),
         "tasks_validate" => json!({ "text": "name: hello\ncommand: [echo, hello]\n" }),
         "sessions_create_link" => json!({ "ttl_s": 300 }),
         "sessions_redeem" => json!({ "code": "q1xT0c9kR2VhZ3M" }),

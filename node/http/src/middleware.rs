@@ -27,7 +27,13 @@ use std::time::{Duration, Instant};
 pub const OPEN_PATHS: &[&str] = &["/livez", "/readyz", "/metrics", "/version", "/v1/openapi.json"];
 
 /// Reads that use POST because their input does not fit in a query string. They are exempt from the write rate limit.
-const POSTED_READS: &[&str] = &["/v1/identifiers:resolve", "/v1/identifiers:decode", "/v1/identifiers:encode", "/v1/tasks:validate"];
+const POSTED_READS: &[&str] = &[
+    "/v1/identifiers:resolve",
+    "/v1/identifiers:decode",
+    "/v1/identifiers:encode",
+    "/v1/tasks:validate",
+    "/v1/scheduling-policy:preview",
+];
 
 // Static header names avoid validating and copying a string for every response.
 static X_SOURCE_NODE: HeaderName = HeaderName::from_static("x-source-node");

@@ -9,9 +9,11 @@
 //! process   node processes and CLI invocations
 //! founding  init, invite, join, approve
 //! job       plan, run, logs, artifacts, check
+//! activity  sample accounts, tasks and invoices for the portal
 //! up        the whole sequence, and shutdown
 //! ```
 
+mod activity;
 pub mod check;
 mod costs;
 mod founding;

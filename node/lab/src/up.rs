@@ -4,7 +4,7 @@ use crate::job::{JobFolder, TaskOutcome};
 use crate::leftovers::{is_node_of, processes_of};
 use crate::process::{NodeProcess, RingLock, Shell};
 use crate::ring::RingSpec;
-use crate::{founding, job, relays, report, shipped};
+use crate::{activity, founding, job, relays, report, shipped};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use nix::sys::signal::{Signal, kill};
@@ -171,6 +171,9 @@ impl Lab {
         self.register().await?;
         self.held = !job || self.run_job().await?;
         if keep {
+            if job {
+                self.add_activity().await;
+            }
             self.print_next_steps().await;
             std::future::pending::<()>().await;
         }
@@ -380,6 +383,16 @@ impl Lab {
         Ok(held)
     }
 
+    /// Gives the portal something to show. A failure is reported, and leaves the ring usable.
+    async fn add_activity(&self) {
+        println!();
+        match activity::add(&self.ring, &self.nodes).await {
+            Ok(true) => self.print("added sample projects, users, tasks, budgets and invoices for the portal"),
+            Ok(false) => {}
+            Err(error) => self.print(&format!("failed to add the portal's sample activity: {error:#}")),
+        }
+    }
+
     async fn print_next_steps(&self) {
         println!("\nThe ring stays up until Ctrl-C.");
         for (region, node) in self.ring.regions.iter().zip(&self.nodes) {
@@ -399,6 +412,15 @@ impl Lab {
             None => println!("  {program} --region {far} pool list"),
         }
         println!("  {program} --region {origin} id search --filter 'class = \"IC\"'");
+        match self.origin().json(&["portal", "--ttl", "12h"]).await {
+            Ok(link) => {
+                println!(
+                    "\nThe portal; this link logs you in once, and `causeway --region {origin} portal` makes another:"
+                );
+                println!("  {}", link["url"].as_str().unwrap_or_default());
+            }
+            Err(error) => println!("\nThere is no link to the portal: {error:#}"),
+        }
         let _ = std::io::stdout().flush();
     }
 

@@ -28,7 +28,8 @@ impl File {
         let inflate = || {
             let mut plain = Vec::new();
             let read = flate2::read::GzDecoder::new(self.compressed).read_to_end(&mut plain);
-            read.inspect_err(|error| tracing::error!(%error, path = self.path, "a file of the portal is damaged")).ok()?;
+            read.inspect_err(|error| tracing::error!(%error, path = self.path, "a file of the portal is damaged"))
+                .ok()?;
             Some(plain)
         };
         self.plain.get_or_init(inflate).as_deref()

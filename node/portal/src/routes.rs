@@ -88,8 +88,11 @@ fn asset(file: &'static File, as_gzip: bool) -> Response {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let caching = if file.path.starts_with(ASSETS) { "public, max-age=31536000, immutable" } else { "no-cache" };
-    let headers =
-        [(header::CONTENT_TYPE, file.media_type()), (header::CACHE_CONTROL, caching), (header::VARY, "accept-encoding")];
+    let headers = [
+        (header::CONTENT_TYPE, file.media_type()),
+        (header::CACHE_CONTROL, caching),
+        (header::VARY, "accept-encoding"),
+    ];
     (headers, as_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]), content).into_response()
 }
 

@@ -12,6 +12,7 @@ use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::ArtifactFetcher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ pub struct RunExecutor {
     /// Reports waiting for space in the driver's queue, in order.
     pub(super) waiting: std::collections::VecDeque<RunReport>,
     pub(super) cancel_grace_ms: u64,
-    input_bytes_max: u64,
+    input_bytes_max: Arc<AtomicU64>,
     log_bytes_max: u64,
     pub(super) begun: Instant,
     pub(super) swept: bool,
@@ -71,10 +72,16 @@ pub struct RunExecutor {
 impl RunExecutor {
     /// Starts the executor as a task.
     pub fn spawn(parts: ExecutorParts) -> tokio::task::JoinHandle<()> {
-        tokio::spawn(Self::run(parts))
+        Self::spawn_adjustable(parts).0
     }
 
-    async fn run(parts: ExecutorParts) {
+    /// Like [`Self::spawn`], and returns the value of `input_bytes_max`, which applies to each run as it is staged.
+    pub fn spawn_adjustable(parts: ExecutorParts) -> (tokio::task::JoinHandle<()>, Arc<AtomicU64>) {
+        let input_bytes_max = Arc::new(AtomicU64::new(parts.input_bytes_max));
+        (tokio::spawn(Self::run(parts, Arc::clone(&input_bytes_max))), input_bytes_max)
+    }
+
+    async fn run(parts: ExecutorParts, input_bytes_max: Arc<AtomicU64>) {
         let ExecutorParts { backends, fetcher, table, mut commands, reports, stop, .. } = parts;
         let (done, mut done_in) = mpsc::unbounded_channel();
         let (event_tx, mut event_rx) = mpsc::channel(1024);
@@ -87,7 +94,7 @@ impl RunExecutor {
             done,
             waiting: std::collections::VecDeque::new(),
             cancel_grace_ms: parts.cancel_grace_ms,
-            input_bytes_max: parts.input_bytes_max,
+            input_bytes_max,
             log_bytes_max: parts.log_bytes_max,
             begun: Instant::now(),
             swept: false,
@@ -179,7 +186,8 @@ impl RunExecutor {
             return;
         }
         let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
-        let (fetcher, done, bytes_max) = (self.fetcher.clone(), self.done.clone(), self.input_bytes_max);
+        let (fetcher, done, bytes_max) =
+            (self.fetcher.clone(), self.done.clone(), self.input_bytes_max.load(Ordering::Relaxed));
         tokio::spawn(async move {
             let staging = trace.scope(stage::stage(&lease, &spec, &fetcher, bytes_max));
             let staged = stop.run_until_cancelled(staging).await;

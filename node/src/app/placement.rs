@@ -25,6 +25,7 @@ use node_mesh::MeshHandle;
 use node_runs::backends::Backends;
 use node_runs::logs::LogService;
 use node_runs::{ExecutorParts, RunExecutor, RunTable};
+use node_scheduling::{Scheduling, SchedulingParts, StoredPolicy};
 use node_storage::encrypted::keys::OpenStoreError;
 use node_supply::adapters::Adapters;
 use node_supply::digests::{DigestGate, DigestParts, IdentifierLookup};
@@ -133,6 +134,8 @@ pub struct Placement {
     pub negotiation: NegotiationHandle,
     /// The current members.
     pub members: KnownMembers,
+    /// The executor's limit on a run's inputs.
+    input_bytes_max: Arc<std::sync::atomic::AtomicU64>,
 }
 
 /// The owner label for this node's work on platforms shared by several nodes. It is stable across key rotation,
@@ -147,6 +150,12 @@ impl Placement {
     /// Starts all parts and spawns their background tasks.
     pub async fn start(parts: PlacementParts) -> Result<Self, StartPlacementError> {
         Self::start_observed(parts, None, Vec::new()).await
+    }
+
+    /// The service that changes `policy`, with which the parts were started.
+    pub(super) fn scheduling(&self, policy: StoredPolicy) -> Scheduling {
+        let (negotiation, members) = (self.negotiation.clone(), self.members.clone());
+        Scheduling::new(policy, SchedulingParts { negotiation, input_bytes_max: self.input_bytes_max.clone(), members })
     }
 
     /// Like [`Self::start`], and reports leases and tasks to `observer`. The negotiator starts with `settings`.
@@ -212,7 +221,7 @@ impl Placement {
             config: OperationConfig::default(),
             stop: stop.clone(),
         })?;
-        let executor = RunExecutor::spawn(ExecutorParts {
+        let (executor, input_bytes_max) = RunExecutor::spawn_adjustable(ExecutorParts {
             backends,
             fetcher: fetcher.clone(),
             table,
@@ -308,6 +317,7 @@ impl Placement {
             plugins,
             negotiation,
             members,
+            input_bytes_max,
         })
     }
 }

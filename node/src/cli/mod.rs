@@ -87,6 +87,9 @@ enum Command {
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
+    /// How this region ranks providers and whose tasks it accepts: show, set, preview, reset.
+    #[command(subcommand)]
+    Scheduling(node_cli::scheduling::SchedulingCommand),
     /// This region as a whole: cordon, uncordon, drain.
     #[command(subcommand)]
     Region(region::RegionCommand),
@@ -244,6 +247,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Pool(command) => block_on(pool::run(command, context)),
         Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
+        Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
         Command::Region(command) => block_on(region::run(command, context)),
         Command::Adapter(command) => block_on(adapter::run(command, context)),
         Command::Resource(command) => block_on(resource::run(command, context)),

@@ -18,6 +18,7 @@ fn api() -> OpenApiRouter<AppState> {
         .merge(node_supply::routes::router())
         .merge(node_intake::routes::router())
         .merge(node_tasks::routes::router())
+        .merge(node_scheduling::routes::router())
         .merge(node_artifacts::routes::router())
         .merge(node_alerts::routes::router())
         .merge(node_access::routes::router())

@@ -111,6 +111,10 @@ tables! {
     /// What the statistics have yet to count. Keys begin with [`QUEUED_TASK`] or [`QUEUED_RECEIPTS`].
     REPORT_QUEUE = b'h';
 
+    // node-scheduling
+    /// The scheduling settings that were changed at run time.
+    SCHEDULING_POLICY = b'Z';
+
     // node-supply
     /// Operations on machines.
     OPERATIONS = b'M';

@@ -14,6 +14,7 @@ pub mod h2;
 pub mod http;
 pub mod idle;
 pub mod inventory;
+pub mod lists;
 pub mod place;
 pub mod plugins;
 pub mod predict;

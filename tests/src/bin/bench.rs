@@ -3,8 +3,8 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, available, billing, etcd, fifty, flood, gossip, idle, inventory, place, plugins, predict, resolve, thirty,
-    writes,
+    access, available, billing, etcd, fifty, flood, gossip, idle, inventory, lists, place, plugins, predict, resolve,
+    thirty, writes,
 };
 use std::process::ExitCode;
 
@@ -16,6 +16,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench flood [TASKS]
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
        bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
+       bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -84,6 +85,7 @@ fn main() -> ExitCode {
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
+            Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),

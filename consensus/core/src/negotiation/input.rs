@@ -181,6 +181,8 @@ pub enum Input {
     Credit(CreditScores),
     /// Replaces the weight and the minimum of credit scores.
     CreditPolicy(CreditPolicy),
+    /// Replaces the weights, the served regions and the limits.
+    Policy(Box<super::Policy>),
     /// Replaces the restrictions on new work in local pools.
     Restrict(Restrictions),
     /// The price or carbon intensity of a local pool changed.

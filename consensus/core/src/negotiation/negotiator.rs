@@ -170,6 +170,12 @@ impl Negotiator {
                 provider.set_credit(Credit { scores: Some(scores), policy: provider.credit().policy });
                 origin.directory_mut().set_credit(provider.credit().clone());
             }
+            Input::Policy(policy) => {
+                policy.apply_to(&mut origin.config);
+                policy.apply_to(&mut provider.config);
+                provider.set_credit(Credit { policy: policy.credit, ..provider.credit().clone() });
+                origin.directory_mut().set_credit(provider.credit().clone());
+            }
             Input::CreditPolicy(policy) => {
                 provider.set_credit(Credit { policy, ..provider.credit().clone() });
                 origin.directory_mut().set_credit(provider.credit().clone());
@@ -265,6 +271,12 @@ impl Negotiator {
     /// The origin's view of the regions.
     pub fn directory(&self) -> &Directory {
         self.origin.directory()
+    }
+
+    /// The current weights for a task with this objective, and the weight of credit scores.
+    pub fn weights(&self, objective: cpi::task::Objective) -> (super::Weights, u32) {
+        let weights = super::ranking::score::weights_for(&self.origin.config.weights, objective);
+        (weights, self.provider.credit().policy.weight)
     }
 
     /// The origin's counters.

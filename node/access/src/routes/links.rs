@@ -38,7 +38,9 @@ pub(super) async fn create_link(
     Json(request): Json<NewLoginLink>,
 ) -> Result<Response, ApiError> {
     if state.extension::<PortalSection>().is_some_and(|portal| !portal.enabled) {
-        return Err(ApiError::not_found("portal at this node").hint("Set `portal.enabled = true` and restart the node."));
+        return Err(
+            ApiError::not_found("portal at this node").hint("Set `portal.enabled = true` and restart the node.")
+        );
     }
     let (code, expires) = access.create_link(&caller, state.key(), request.ttl_s)?;
     // Browsers send the fragment to no server, so the code stays out of proxies' logs.

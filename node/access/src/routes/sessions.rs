@@ -21,10 +21,7 @@ pub(super) fn secure_attribute(state: &AppState) -> &'static str {
 /// The header that sets the session cookie. `Lax` lets a link from another site open a page that is signed in.
 pub(super) fn set_cookie(state: &AppState, token: &str, lifetime_s: i64) -> [(HeaderName, String); 1] {
     let (name, secure) = (state.session_cookie_name(), secure_attribute(state));
-    [(
-        header::SET_COOKIE,
-        format!("{name}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}"),
-    )]
+    [(header::SET_COOKIE, format!("{name}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}"))]
 }
 
 /// The response to a login.
@@ -66,7 +63,12 @@ pub(super) async fn end(
 
 /// Returns the caller's name and permissions.
 #[utoipa::path(get, path = "/v1/whoami", tag = "sessions", responses((status = 200, description = "The caller", body = Identity)))]
-pub(super) async fn whoami(State(state): State<AppState>, Service(access): Service<Access>, caller: Caller, headers: HeaderMap) -> Json<Identity> {
+pub(super) async fn whoami(
+    State(state): State<AppState>,
+    Service(access): Service<Access>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Json<Identity> {
     let cookie = session_cookie(&state, &headers).filter(|_| !headers.contains_key(header::AUTHORIZATION));
     Json(access.identity(&caller, cookie.map(csrf_token)))
 }

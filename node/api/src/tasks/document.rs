@@ -11,7 +11,8 @@ fn task_spec() -> RefOr<Schema> {
 }
 
 fn optional_task_spec() -> RefOr<Schema> {
-    Schema::from(OneOfBuilder::new().item(task_spec()).item(ObjectBuilder::new().schema_type(Type::Null)).build()).into()
+    Schema::from(OneOfBuilder::new().item(task_spec()).item(ObjectBuilder::new().schema_type(Type::Null)).build())
+        .into()
 }
 
 /// The document of a submitted task. Defaults are filled in, and comments are not stored.

@@ -26,6 +26,10 @@ pub struct ExplainView {
     /// Statistics on the candidates of the newest attempt, if there are any.
     #[serde(default)]
     pub learned: Vec<LearnedView>,
+    /// The current weight of each term for this task's objective. A score is ten times the weighted mean of its terms;
+    /// `credit` counts in the sum but not in the divisor, and `external` only if the term is present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights: Option<std::collections::BTreeMap<String, u32>>,
 }
 
 /// One placement attempt.

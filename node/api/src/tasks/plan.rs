@@ -22,6 +22,10 @@ pub struct PlanView {
     pub refusals: Vec<RefusalView>,
     /// Number of regions that each clause excluded.
     pub clauses: Vec<ClauseCount>,
+    /// The current weight of each term for this task's objective. A score is ten times the weighted mean of its terms;
+    /// `credit` counts in the sum but not in the divisor, and `external` only if the term is present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights: Option<std::collections::BTreeMap<String, u32>>,
     /// Number of regions that appeared to fit but were not asked, because enough better ones were.
     #[serde(default)]
     pub unasked: u32,

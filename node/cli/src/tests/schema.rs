@@ -92,6 +92,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<adapters::PluginProcess>(adapter::PROCESSES, &[]);
     check::<adapters::CaseView>(adapter::CASES, &[]);
     check::<node_api::alerts::AlertView>(crate::alert::COLUMNS, &[]);
+    check::<node_api::scheduling::ChangedDecision>(crate::scheduling::CHANGED, &[]);
+    check::<node_api::scheduling::RefusedGuest>(crate::scheduling::REFUSED, &[]);
     check::<platforms::ServerView>(adapter::SERVERS, &[]);
     check::<platforms::VolumeView>(adapter::VOLUMES, &[]);
     check::<identifiers::ReleaseView>(dict::RELEASES, &[]);

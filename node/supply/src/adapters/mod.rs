@@ -83,6 +83,7 @@ impl Adapters {
             PluginState::Quarantined => "quarantined",
         });
         AdapterView {
+            lists_servers: can.streams_inventory,
             backend: kind(&name, plugin),
             pools: self.plugins.backends().pools_of(&name),
             name,
@@ -177,7 +178,7 @@ impl AdapterPort for Adapters {
         let adapter = self.adapter(name)?;
         let plugin = self.plugins.host().show(name).ok();
         let view = self.view(name.to_owned(), &adapter, plugin.as_ref()).await;
-        Ok(AdapterDetail { adapter: view, plugin: plugin.map(detail) })
+        Ok(AdapterDetail { adapter: view, plugin: plugin.map(detail), tested: self.tests.get(name).is_some() })
     }
 
     async fn register(&self, request: RegisterPlugin) -> Result<AdapterDetail, ApiError> {

@@ -64,8 +64,7 @@ impl TaskIndex {
             match after {
                 None => oldest.extend(ids.iter().take(limit)),
                 Some(after) => {
-                    oldest
-                        .extend(ids.range((Bound::Excluded(after), Bound::Unbounded)).take(limit));
+                    oldest.extend(ids.range((Bound::Excluded(after), Bound::Unbounded)).take(limit));
                 }
             }
         }

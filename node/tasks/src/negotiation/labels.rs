@@ -24,7 +24,12 @@ impl Labels {
             name: Box<str>,
         }
         let Named { name } = serde_json::from_slice(&record.document).unwrap_or_default();
-        Self { name, principal: record.principal.as_str().into(), submitted: record.submitted, provider: provider_of(custody) }
+        Self {
+            name,
+            principal: record.principal.as_str().into(),
+            submitted: record.submitted,
+            provider: provider_of(custody),
+        }
     }
 }
 

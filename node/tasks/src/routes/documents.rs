@@ -13,7 +13,8 @@ use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
 use std::sync::Arc;
 
-const NO_DIGEST: &str = "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
+const NO_DIGEST: &str =
+    "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
 
 /// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
 pub struct TaskDocument(pub TaskSpec);
@@ -48,7 +49,10 @@ impl FromRequest<AppState> for TaskDocument {
         cpi::task::validate(&spec, &state.services().current_dictionary())?;
         check_named_regions(state, &spec)?;
         if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
-            return Err(ApiError::field(node_api::problem::FieldError::new(format!("inputs.{}", input.path), NO_DIGEST)));
+            return Err(ApiError::field(node_api::problem::FieldError::new(
+                format!("inputs.{}", input.path),
+                NO_DIGEST,
+            )));
         }
         Ok(Self(spec))
     }
@@ -93,14 +97,18 @@ pub async fn validate(
     Json(DocumentText { text }): Json<DocumentText>,
 ) -> Result<Json<Validation>, ApiError> {
     let Service(service) = service?;
-    let validation = service.read_blocking(move |service| {
-        let (errors, document): (Vec<DocumentError>, _) =
-            match parse_document(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
-                Ok(spec) => (field_errors(&state, service, &spec).into_iter().map(Into::into).collect(), Some(spec)),
-                Err(error) => (vec![error.into()], None),
-            };
-        Ok(Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document })
-    }).await;
+    let validation = service
+        .read_blocking(move |service| {
+            let (errors, document): (Vec<DocumentError>, _) =
+                match parse_document(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
+                    Ok(spec) => {
+                        (field_errors(&state, service, &spec).into_iter().map(Into::into).collect(), Some(spec))
+                    }
+                    Err(error) => (vec![error.into()], None),
+                };
+            Ok(Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document })
+        })
+        .await;
     validation.map(Json)
 }
 

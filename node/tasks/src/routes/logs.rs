@@ -167,7 +167,8 @@ pub async fn logs(
             };
             piece.bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             let left = left - piece.bytes.len() as u64;
-            let following = if piece.end || left == 0 { None } else { Some((read_on(&tasks, log, &piece).await, left)) };
+            let following =
+                if piece.end || left == 0 { None } else { Some((read_on(&tasks, log, &piece).await, left)) };
             Some((Ok(piece.bytes), following))
         }
     });

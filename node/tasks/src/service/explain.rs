@@ -48,6 +48,7 @@ pub fn explain_view(
         attempts,
         clauses: decisions.first().map(|d| clause_counts(&d.refusals, filter)).unwrap_or_default(),
         learned: learned.iter().map(|(member, known)| learned_view(members.region(*member), known)).collect(),
+        weights: None,
     }
 }
 

@@ -98,7 +98,8 @@ impl TaskService {
             return None;
         }
         let name_part = search.text.as_deref().map(str::to_lowercase);
-        let is_id_part = |text: &&str| text.len() >= ID_PART_CHARS_MIN && text.bytes().all(|b| b.is_ascii_alphanumeric());
+        let is_id_part =
+            |text: &&str| text.len() >= ID_PART_CHARS_MIN && text.bytes().all(|b| b.is_ascii_alphanumeric());
         let id_part = search.text.as_deref().filter(is_id_part).map(str::to_ascii_uppercase);
         let mut in_region: BTreeMap<MemberId, bool> = BTreeMap::new();
         Some(move |id: TaskId, labels: &Labels| {
@@ -144,7 +145,9 @@ const ALL: [TaskState; 8] = [
 /// Resolves a state filter: comma-separated state names, `open` and `ended`, or all states for `None`.
 fn states(names: Option<&str>) -> Result<Vec<TaskState>, TaskError> {
     let Some(names) = names else { return Ok(ALL.to_vec()) };
-    let covers = |name: &str, state: TaskState| name == state.as_str() || name == if state.is_ended() { "ended" } else { "open" };
+    let covers = |name: &str, state: TaskState| {
+        name == state.as_str() || name == if state.is_ended() { "ended" } else { "open" }
+    };
     let names = names.split(',').map(str::trim);
     if let Some(unknown) = names.clone().find(|name| !ALL.into_iter().any(|state| covers(name, state))) {
         return Err(TaskError::State { state: unknown.to_owned() });

@@ -45,9 +45,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_is_exact() {
-        let near_powers = (0..36).flat_map(|power| [(1_u64 << power) - 1, 1 << power, (1 << power) + 1, 3 << power >> 1]);
+        let near_powers =
+            (0..36).flat_map(|power| [(1_u64 << power) - 1, 1 << power, (1 << power) + 1, 3 << power >> 1]);
         for size in near_powers {
-            let read = |offset| async move { Ok::<_, ()>((offset < size).then(|| size.min(offset + PROBE_BYTES as u64))) };
+            let read =
+                |offset| async move { Ok::<_, ()>((offset < size).then(|| size.min(offset + PROBE_BYTES as u64))) };
             assert_eq!(measure(read).await, Ok(size));
         }
     }

@@ -33,7 +33,7 @@ use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::{TaskSpec, validate};
+use cpi::task::{Objective, TaskSpec, validate};
 use ed25519_dalek::SigningKey;
 use error::KEY_BYTES_MAX;
 pub use error::TaskError;
@@ -46,7 +46,7 @@ use node_mesh::MeshHandle;
 use node_runs::logs::LogService;
 use node_telemetry::trace::TraceId;
 use plan_owners::PlanOwners;
-use plans::plan_view;
+use plans::{plan_view, weights_view};
 use render::{event_view, history, task_view};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -396,10 +396,16 @@ impl TaskService {
         let result = self.parts.negotiation.plan_in(project, request).await?;
         self.plan_owners.insert(result.plan, project);
         let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), max_runtime_ms);
+        plan.weights = Some(self.weights(spec.objective).await?);
         if let Some(quota) = quota {
             (plan.feasible, plan.reason) = (false, Some((&quota).into()));
         }
         Ok(plan)
+    }
+
+    async fn weights(&self, objective: Objective) -> Result<BTreeMap<String, u32>, TaskError> {
+        let (weights, credit) = self.parts.negotiation.inspect(move |machine| machine.weights(objective)).await?;
+        Ok(weights_view(weights, credit))
     }
 
     /// Replaces the stored reason of a task that a quota or a reservation holds back with one that has current figures.
@@ -488,11 +494,15 @@ impl TaskService {
         let decisions = self.board().decisions(id, ATTEMPTS_SHOWN)?;
         let queue = if task.summary.state.is_ended() { None } else { self.parts.negotiation.queue(id).await? };
         let spec = serde_json::from_slice::<TaskSpec>(&task.record.document).ok();
+        let weights = Some(self.weights(spec.as_ref().map(|spec| spec.objective).unwrap_or_default()).await?);
         let filter = spec.and_then(|spec| Filter::parse(spec.placement.filter.as_deref()?).ok());
         let candidates = decisions.first().into_iter().flat_map(|newest| &newest.candidates);
         let learned = self.parts.negotiation.learned(candidates.map(|one| one.member).collect()).await?;
         let view = self.with_current_reason(id, self.view(&task)).await;
-        Ok(explain_view(&view, &decisions, queue, filter.as_ref(), &learned, &self.parts.members))
+        Ok(ExplainView {
+            weights,
+            ..explain_view(&view, &decisions, queue, filter.as_ref(), &learned, &self.parts.members)
+        })
     }
 
     /// Cancels a task and stops its run, if any. Cancelling an ended task changes nothing.

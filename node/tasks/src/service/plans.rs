@@ -1,7 +1,7 @@
 //! Renders plans for the API: every offer, every refusal, and how many regions each clause of the task excluded.
 
 use consensus_core::negotiation::verdict;
-use consensus_core::negotiation::{Clause, External, PlanResult, Refused, Terms};
+use consensus_core::negotiation::{Clause, External, PlanResult, Refused, Terms, Weights};
 use cpi::filter::Filter;
 use cpi::resource::Firmness;
 use node_api::tasks::{ClauseCount, FilterClauseCount, OfferView, PlanView, RefusalView, TermsView};
@@ -31,6 +31,14 @@ pub fn terms_view(terms: &Terms) -> TermsView {
         credit: terms.credit.map(|credit| credit.term.into()),
         credit_score: terms.credit.map(|credit| credit.score.into()),
     }
+}
+
+/// Names the weights like the terms.
+pub(super) fn weights_view(weights: Weights, credit: u32) -> BTreeMap<String, u32> {
+    let named = serde_json::to_value(weights).and_then(serde_json::from_value);
+    let mut named: BTreeMap<String, u32> = named.expect("weights are numbers");
+    named.insert("credit".to_owned(), credit);
+    named
 }
 
 /// Renders a region's refusal.
@@ -111,6 +119,7 @@ pub fn plan_view(plan: &PlanResult, members: &KnownMembers, filter: Option<&Filt
         unasked: plan.unasked,
         held_for_s: plan.choice.as_ref().map_or(0, |c| c.hold_ms / 1000),
         took_ms: plan.took_ms,
+        weights: None,
     }
 }
 

@@ -87,7 +87,9 @@ impl TaskService {
         let size = |stream| {
             log_size::measure(move |offset| async move {
                 let piece = self.logs(id, run, stream, offset, log_size::PROBE_BYTES).await?;
-                Ok::<_, TaskError>((!piece.bytes.is_empty()).then(|| piece.offset.saturating_add(piece.bytes.len() as u64)))
+                Ok::<_, TaskError>(
+                    (!piece.bytes.is_empty()).then(|| piece.offset.saturating_add(piece.bytes.len() as u64)),
+                )
             })
         };
         let (stdout_bytes, stderr_bytes) = tokio::try_join!(size(LogStream::Stdout), size(LogStream::Stderr))?;
