@@ -10,6 +10,6 @@ export default defineConfig({
   plugins: [react()],
   cacheDir: '.cache/vite',
   resolve: { alias: { '@': fileURLToPath(new URL('src', import.meta.url)) } },
-  server: { host: '127.0.0.1', proxy: { '/v1': node, '/version': node } },
+  server: { host: '127.0.0.1', fs: { allow: ['..'] }, proxy: { '/v1': node, '/version': node } },
   build: { outDir: 'build', assetsInlineLimit: 0, chunkSizeWarningLimit: 800, reportCompressedSize: false },
 });

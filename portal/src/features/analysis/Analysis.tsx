@@ -5,7 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import { Button, Input } from 'antd';
 import type { ReactNode } from 'react';
 import { useAccess } from '@/api/session';
-import { className, useNames } from '@/features/resources/codes';
+import { accessModeName, className, useNames } from '@/features/resources/codes';
 import { labels, pick, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Chart } from '@/ui/Chart';
@@ -120,6 +120,7 @@ function ReportView({ report }: { report: Report }): ReactNode {
     ['chip', chipName],
     ['city', cityName],
     ['class', className],
+    ['access_mode', accessModeName],
   ]);
   const nameIn = (dimension: string, value?: string): string =>
     value ? (names.get(dimension)?.(value) ?? value) : common.none;

@@ -42,6 +42,8 @@ export const dimensionLabel = labels({
   class: ['Class', '算力类型'],
   chip: ['Chip', '芯片'],
   project: ['Project', '项目'],
+  access_mode: ['Access mode', '接入方式'],
+  partner: ['Partner', '合作伙伴'],
   buyer: ['Buyer', '购买方'],
 });
 
@@ -62,7 +64,7 @@ const micro = (field: string, label: Pair, column = field.replace('_micro', ''))
   column,
 });
 
-const PLACE = ['region', 'city', 'enterprise', 'pool', 'class', 'chip'];
+const PLACE = ['region', 'city', 'enterprise', 'pool', 'class', 'chip', 'access_mode'];
 
 const USAGE: Report['figures'] = [
   micro('core_hours_micro', ['Core-hours', '核时']),
@@ -78,7 +80,7 @@ const USAGE: Report['figures'] = [
 const bought = { allowed: (access: Access) => access.canAnywhere('cost'), dimensions: [...PLACE, 'project'] };
 const provided = {
   allowed: (access: Access) => access.can('cost'),
-  dimensions: [...PLACE, 'buyer'],
+  dimensions: [...PLACE, 'buyer', 'partner'],
   side: 'provider' as const,
 };
 

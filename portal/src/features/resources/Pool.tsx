@@ -9,7 +9,7 @@ import { common } from '@/i18n/common';
 import { bytes, duration, milli, money, number, percent } from '@/ui/format';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
-import { className, useNames } from './codes';
+import { accessModeName, className, useNames } from './codes';
 import './resources.css';
 import { Servers } from './Servers';
 import { amount, fragmentation, mainResource, PoolState, Usage, words, type Pool, type ServerClass } from './usage';
@@ -17,6 +17,7 @@ import { amount, fragmentation, mainResource, PoolState, Usage, words, type Pool
 const t = texts({
   back: ['Capacity', '算力容量'],
   backend: ['Adapter', '适配器'],
+  mode: ['Access mode', '接入方式'],
   offers: ['Offers are', '报价方式'],
   runs: ['Runs', '运行数'],
   age: ['Reported', '上报时间'],
@@ -89,6 +90,7 @@ function PoolPage({ pool }: { pool: Pool }): ReactNode {
           items={[
             [common.region, <Link to={`/resources?region=${encodeURIComponent(pool.region)}`}>{pool.region}</Link>],
             [words.class, className(pool.class)],
+            [t.mode, pool.access_mode && accessModeName(pool.access_mode)],
             [t.backend, backend],
             [t.offers, firmness(pool.firmness)],
             [t.runs, pool.runs != null && number(pool.runs)],

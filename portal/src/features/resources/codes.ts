@@ -35,6 +35,12 @@ export const className = labels({
   HC: ['Hybrid', '混合算力'],
 });
 
+export const accessModeName = labels({
+  deep_integration: ['Deep integration', '深度对接'],
+  cloud_native: ['Cloud-native', '云原生接入'],
+  static_flow: ['Work orders', '静态流转'],
+});
+
 export function classOptions(): { value: string; label: string }[] {
   return ['GC', 'IC', 'SC', 'EC', 'HC'].map((value) => ({ value, label: className(value) }));
 }

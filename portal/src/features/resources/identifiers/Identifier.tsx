@@ -31,6 +31,10 @@ const t = texts({
     '注销后仍可解析，但会标记为已注销。此操作无法撤销。',
   ],
   pending: ['A change is stored and waits for a quorum of the registry.', '变更已保存，正在等待注册表达到法定多数。'],
+  disputed: [
+    (region: string) => `${region} disputes this identifier.`,
+    (region: string) => `${region} 对该标识提出争议。`,
+  ],
   refused: ['The registry refused a change.', '注册表拒绝了一项变更。'],
 });
 
@@ -74,6 +78,15 @@ function IdentifierPage({ identifier }: { identifier: View }): ReactNode {
       }
     >
       {identifier.pending && <Alert type="info" showIcon title={t.pending} />}
+      {identifier.disputes?.map(({ raised_by: by, kind, reason, upheld }) => (
+        <Alert
+          key={by + kind}
+          type={upheld ? 'error' : 'warning'}
+          showIcon
+          title={t.disputed(by)}
+          description={reason}
+        />
+      ))}
       {refused && <Alert type="error" showIcon title={t.refused} description={refused.detail} />}
       <Panel>
         <Facts

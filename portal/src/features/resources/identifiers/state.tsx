@@ -15,5 +15,6 @@ export const stateLabel = labels({
 const TONES: Partial<Record<string, Tone>> = { active: 'success', pending: 'accent', refused: 'danger' };
 
 export function IdentifierState({ identifier }: { identifier: Schema['IdentifierView'] }): ReactNode {
+  if (identifier.disputed) return <Status tone="danger">{stateLabel('disputed')}</Status>;
   return <Status tone={TONES[identifier.state] ?? 'neutral'}>{stateLabel(identifier.state)}</Status>;
 }

@@ -1,0 +1,59 @@
+// Every test fails on a console error that it did not announce, and can check a page with axe.
+import { expect, test as base } from '@playwright/test';
+import axe from 'axe-core';
+import { call, node, PASSWORD } from './ring';
+
+export { expect };
+
+/** Markup that throws, and so fails the test, if a page ever treats it as HTML. */
+export const MARKUP = '<img src=x onerror="throw 1"><b>bold</b>';
+
+export const test = base.extend({
+  // eslint-disable-next-line no-empty-pattern -- Playwright reads a fixture's dependencies from this pattern.
+  baseURL: ({}, use) => use(node().url),
+  /** Push a pattern here for each kind of console error that the test provokes. */
+  expectedErrors: [
+    async ({ context }, use) => {
+      const [expected, errors] = [[], []];
+      context.on(
+        'console',
+        (message) => message.type() === 'error' && errors.push(`${message.text()} ${message.location().url}`),
+      );
+      context.on('weberror', (error) => errors.push(String(error.error().stack)));
+      await use(expected);
+      expect(errors.filter((error) => !expected.some((pattern) => pattern.test(error)))).toEqual([]);
+    },
+    { auto: true },
+  ],
+});
+
+/** Opens `path` as the user who has this role. */
+export async function openAs(page, role, path) {
+  const response = await page.request.post('/v1/sessions', {
+    data: { user: `test-${role}`, password: PASSWORD, cookie: true },
+  });
+  expect(response.ok()).toBe(true);
+  await page.goto(path);
+}
+
+export async function loaded(page) {
+  await expect(page.locator('h1, .notice').first()).toBeVisible();
+  await expect(page.locator('.loading')).toHaveCount(0);
+}
+
+export async function expectAccessible(page) {
+  await loaded(page);
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
+  const serious = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical');
+  const found = serious.flatMap(({ id, nodes }) =>
+    nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`),
+  );
+  expect.soft(found, page.url()).toEqual([]);
+}
+
+/** Submits a shell script and returns the task's id. */
+export async function submit(name, script, more = {}) {
+  const task = { name, command: ['sh', '-c', script], resources: { cpu: 1, memory: '256Mi' }, ...more };
+  return (await call('POST', '/v1/tasks', task)).id;
+}

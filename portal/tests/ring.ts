@@ -1,0 +1,102 @@
+// Starts the demo ring on free ports for all tests, and gives them its command line.
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+
+export const PASSWORD = 'portal-test-1';
+export const HOME = 'beijing';
+
+function program() {
+  if (!process.env.CAUSEWAY_BIN)
+    throw new Error('set CAUSEWAY_BIN to the folder of the programs, or run `make test-portal`');
+  return join(process.env.CAUSEWAY_BIN, 'causeway');
+}
+
+/** A region's address and key file. */
+export function node(region = HOME) {
+  return JSON.parse(readFileSync(join(process.env.CAUSEWAY_RING, region, 'node.json'), 'utf8'));
+}
+
+/** Runs the CLI as the region's administrator, and returns its output. */
+export function cli(args, { region = HOME, input = '' } = {}) {
+  const all = ['--data-dir', join(process.env.CAUSEWAY_RING, region), ...args];
+  return execFileSync(program(), all, { input, encoding: 'utf8', stdio: 'pipe' });
+}
+
+/** Calls the API as the region's administrator. */
+export async function call(method, path, body?, region = HOME) {
+  const { url, api_key_file } = node(region);
+  const headers = {
+    Authorization: `Bearer ${readFileSync(api_key_file, 'utf8').trim()}`,
+    'Content-Type': 'application/json',
+  };
+  const response = await fetch(url + path, { method, headers, body: body && JSON.stringify(body) });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${method} ${path}: ${text}`);
+  return text && JSON.parse(text);
+}
+
+async function freePorts(count) {
+  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'));
+  await Promise.all(servers.map((server) => once(server, 'listening')));
+  const ports = servers.map((server) => server.address().port);
+  await Promise.all(servers.map((server) => once(server.close(), 'close')));
+  return ports;
+}
+
+async function start() {
+  const folder = mkdtempSync(join(tmpdir(), 'causeway-portal-'));
+  // Runs have their own user ids, and must be able to pass through.
+  chmodSync(folder, 0o711);
+  cpSync('../configs/lab', folder, { recursive: true });
+  const ports = await freePorts(20);
+  for (const name of readdirSync(folder).filter((file) => file.endsWith('.toml'))) {
+    const text = readFileSync(join(folder, name), 'utf8');
+    writeFileSync(
+      join(folder, name),
+      text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]),
+    );
+  }
+  process.env.CAUSEWAY_RING = join(folder, 'data');
+  const args = [
+    '--config',
+    join(folder, 'ring.toml'),
+    '--data',
+    process.env.CAUSEWAY_RING,
+    '--delay',
+    '0',
+    '--keep',
+    '1',
+  ];
+  const lab = spawn(program(), ['lab', 'up', ...args], { stdio: ['ignore', 'pipe', 'inherit'] });
+  process.on('exit', () => lab.kill('SIGINT'));
+  const exited = once(lab, 'exit');
+  const printed = [];
+  await new Promise((resolve, reject) => {
+    createInterface(lab.stdout).on('line', (line) => {
+      printed.push(line);
+      const link = /http\S+\/login#code=\S+/.exec(line)?.[0];
+      if (link) resolve((process.env.CAUSEWAY_LINK = link));
+    });
+    exited.then(() => reject(new Error(`the ring did not start:\n${printed.join('\n')}`)));
+  });
+  return async () => {
+    lab.kill('SIGINT');
+    await exited;
+    rmSync(folder, { recursive: true, force: true });
+  };
+}
+
+export default async function setup() {
+  const stop = await start();
+  await call('POST', '/v1/projects', { name: 'browser' });
+  for (const role of ['admin', 'operator', 'finance', 'viewer', 'submitter', 'supplier']) {
+    cli(['user', 'create', `test-${role}`, '--password'], { input: `${PASSWORD}\n` });
+    cli(['role', 'grant', role, '--user', `test-${role}`, ...(role === 'submitter' ? ['--project', 'browser'] : [])]);
+  }
+  return stop;
+}
