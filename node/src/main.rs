@@ -9,9 +9,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
+    let program = arguments.next().unwrap_or_default();
     // `lab up` sends a copy of this program as the job's program if `causeway-demo` is not installed.
-    if arguments.next().is_some_and(|program| Path::new(&program).ends_with("causeway-demo")) {
+    if Path::new(&program).ends_with("causeway-demo") {
         return node_demo::main();
+    }
+    // Likewise, the runner gateway serves a copy if `causeway-runner` is not installed.
+    if Path::new(&program).ends_with("causeway-runner") {
+        return adapter_runner::program::main();
     }
     // The run supervisor forks, so it must start before any thread does.
     if arguments.next().is_some_and(|verb| verb == "run-supervisor") {

@@ -101,7 +101,7 @@ impl Certificate {
             .map_err(|error| GatewayError::Tls { why: error.to_string() })?
             .with_no_client_auth()
             .with_cert_resolver(self);
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let (sender, receiver) = mpsc::channel(HANDSHAKES_MAX);
         tokio::spawn(accept(listener, TlsAcceptor::from(Arc::new(config)), sender));
         Ok(futures::stream::unfold(receiver, |mut receiver| async move {

@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 /// Number of events that a slow subscriber may lag behind.
 const EVENTS_KEPT: usize = 16_384;
@@ -69,6 +70,11 @@ impl Drop for RunnerGateway {
 impl RunnerGateway {
     /// Loads the folder and starts listening. Requires a tokio runtime.
     pub fn open(config: GatewayConfig) -> BoxFuture<'static, Result<Self, GatewayError>> {
+        Self::open_with(config, Routes::default())
+    }
+
+    /// Like [`Self::open`], and serves `routes` at the same address, also over HTTP/1.1.
+    pub fn open_with(config: GatewayConfig, routes: Routes) -> BoxFuture<'static, Result<Self, GatewayError>> {
         Box::pin(async move {
             let listen = config.listen;
             if config.tls.is_none() && !listen.ip().is_loopback() {
@@ -90,6 +96,7 @@ impl RunnerGateway {
             let scheme = if config.tls.is_some() { "https" } else { "http" };
             let url = config.advertise.clone().unwrap_or_else(|| format!("{scheme}://{address}"));
             let mut server = tonic::transport::Server::builder()
+                .accept_http1(true)
                 .http2_keepalive_interval(Some(KEEPALIVE))
                 .http2_keepalive_timeout(Some(KEEPALIVE));
             let inner = Arc::new(Inner {
@@ -106,7 +113,7 @@ impl RunnerGateway {
             let service = proto::run_desk_server::RunDeskServer::new(GatewayService(Arc::clone(&inner)))
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
-            let router = server.add_service(service);
+            let router = server.add_routes(routes.add_service(service));
             let stop = inner.stop.clone();
             if let Some(certificate) = certificate {
                 let incoming = Arc::clone(&certificate).secure(listener)?;
@@ -219,6 +226,11 @@ impl RunnerGateway {
             // The run and its folder were removed meanwhile.
             _ => Ok(()),
         }
+    }
+
+    /// Reads the request with which a run was accepted. Blocks on the disk.
+    pub fn request(&self, key: &RunKey) -> Result<RunRequest, AdapterError> {
+        self.folder(key).record().map(|record| record.request).map_err(|error| disk(&error))
     }
 
     /// A run of this adapter.

@@ -106,7 +106,7 @@ pub struct PoolDefinitionView {
     pub defined_at: Option<String>,
     /// Why the pool gets no new work although it is active.
     pub blocked: Option<String>,
-    /// In the response to a change: what limits its effect.
+    /// In the response to a change: what limits its effect. For one manual pool: its lead time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

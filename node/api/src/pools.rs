@@ -99,6 +99,9 @@ pub struct PoolView {
     pub chip_hour_micro: u64,
     /// Grams of CO2 per kWh.
     pub carbon_g_per_kwh: Option<u32>,
+    /// For a manual pool, the expected seconds from an award until a work order has started the run.
+    #[serde(default)]
+    pub ready_in_s: Option<u64>,
     /// Number of runs in the pool. Known only for this region's pools.
     pub runs: Option<u32>,
     /// Stable keys of its identifiers.

@@ -274,7 +274,10 @@ fn cell(item: &Value, column: &Column, format: Format, now: jiff::Timestamp) -> 
         },
         Kind::Bytes => value.as_u64().map_or(text, bytes),
         Kind::Milli => value.as_u64().map_or(text, thousandths),
-        Kind::Millis => value.as_f64().map_or(text, |ms| format!("{ms:.1} ms")),
+        Kind::Millis => match value.as_f64() {
+            Some(ms) if ms >= 120_000.0 => age((ms / 1000.0) as i64),
+            ms => ms.map_or(text, |ms| format!("{ms:.1} ms")),
+        },
         Kind::Reason => match value {
             Value::Object(reason) => {
                 let code = reason.get("code").map(plain).unwrap_or_default();

@@ -277,6 +277,10 @@ pub(super) fn by_class(pools: &[PoolView], next_page_token: Option<&str>) -> Val
             (.., true) => "stale",
             _ => "open",
         };
+        let condition = match pool.ready_in_s.filter(|_| condition == "open") {
+            Some(seconds) => format!("ready in {}", crate::output::age(seconds as i64)),
+            None => condition.to_owned(),
+        };
         for class in &pool.classes {
             // Show the first resource that is charged for. Chips come first, because they dominate a task's price.
             let chip = if class.total.chip_milli > 0 { pool.chip_hour_micro } else { 0 };

@@ -17,7 +17,8 @@ use smol_str::SmolStr;
 pub struct Terms {
     /// Price relative to the cheapest candidate in the same currency; 500 if no other uses that currency.
     pub price: u32,
-    /// The region's utilisation and queue length.
+    /// The region's utilisation and queue length, or a manual pool's lead time. Above 1,000 if the task does not prefer
+    /// that pool, which then ranks after all that can start now.
     pub start: u32,
     /// Time to transfer the inputs.
     pub data: u32,

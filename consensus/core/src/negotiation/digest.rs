@@ -29,6 +29,10 @@ const OUTLIVES_LEASE_AT: u32 = 12;
 /// Bit of [`ClassDigest::chip_parts`] that is set while the region's disk is full. Older releases ignore it, and see
 /// only that the region is draining.
 const DISK_FULL_AT: u32 = 11;
+/// Bit of [`PoolDigest::queue`] that marks a manual pool. Its lead time in seconds then begins at [`LEAD_TIME_AT`].
+/// Older releases see a very long queue, and give the pool the worst start term.
+const MANUAL: u32 = 1 << 31;
+const LEAD_TIME_AT: u32 = 9;
 /// Approximate encoded size of the largest shape.
 const SHAPE_BYTES_MAX: usize = 32;
 
@@ -74,7 +78,8 @@ pub struct PoolDigest {
     pub cordoned: bool,
     /// Its backend is not responding, so its placements rank last within the region.
     pub down: bool,
-    /// Number of tasks committed to it that are not running yet.
+    /// Number of tasks committed to it that are not running yet. A manual pool packs its lead time in too, so read
+    /// it with [`Self::waiting`] and [`Self::ready_in_ms`].
     pub queue: u32,
     /// Stable keys of the identifiers that describe it.
     pub identifiers: Vec<StableKey>,
@@ -120,7 +125,24 @@ pub(super) fn disk_bit(is_full: bool) -> u16 {
     u16::from(is_full) << DISK_FULL_AT
 }
 
+/// Forms [`PoolDigest::queue`]. A lead time is cut to 48 days.
+pub(super) fn with_lead_time(waiting: u32, ready_in_ms: Option<u64>) -> u32 {
+    let Some(ms) = ready_in_ms else { return waiting };
+    let seconds = ms.div_ceil(1000).min(u64::from(!MANUAL >> LEAD_TIME_AT)) as u32;
+    MANUAL | (seconds << LEAD_TIME_AT) | waiting.min((1 << LEAD_TIME_AT) - 1)
+}
+
 impl PoolDigest {
+    /// Number of tasks committed to the pool that are not running yet.
+    pub fn waiting(&self) -> u32 {
+        if self.queue & MANUAL == 0 { self.queue } else { self.queue & ((1 << LEAD_TIME_AT) - 1) }
+    }
+
+    /// For a manual pool, the expected time from an award until a work order has started the run.
+    pub fn ready_in_ms(&self) -> Option<u64> {
+        (self.queue & MANUAL != 0).then(|| u64::from((self.queue & !MANUAL) >> LEAD_TIME_AT) * 1000)
+    }
+
     /// Whether the pool's region takes no new work because its disk is full. [`Digest::draining`] is then set too.
     pub fn is_disk_full(&self) -> bool {
         self.classes.iter().any(|class| class.chip_parts & disk_bit(true) != 0)

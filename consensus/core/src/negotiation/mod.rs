@@ -57,6 +57,7 @@ mod share;
 mod stay;
 mod target;
 pub(crate) mod timers;
+mod work_order;
 
 pub use action::{Action, PersistId, RunOrder};
 pub use amount::in_words;
@@ -97,6 +98,7 @@ pub use region::Region;
 pub use shape::{BestPlace, SHAPES_MAX, Shape, ShapeDigest};
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;
+pub use work_order::{ORDER_BARRED_MS, duration_in_words, is_order_failure, is_order_wait, order_failure};
 
 /// The name of [`RankingRequest`] in release 0.1.0.
 #[deprecated(note = "renamed to `RankingRequest`")]

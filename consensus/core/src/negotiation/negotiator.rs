@@ -3,7 +3,7 @@
 use super::action::Action;
 use super::config::NegotiationConfig;
 use super::credit::Credit;
-use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, PoolDigest, disk_bit, with_abilities};
+use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, PoolDigest, disk_bit, with_abilities, with_lead_time};
 use super::directory::Directory;
 use super::event::requester;
 use super::input::Input;
@@ -354,7 +354,7 @@ impl Negotiator {
                     || restrictions.closed_pools.contains(&spec.name)
                     || self.provider.is_excluded(&spec.name),
                 down: self.provider.is_down(&spec.name),
-                queue: self.provider.waiting_of(index as u16),
+                queue: with_lead_time(self.provider.waiting_of(index as u16), self.provider.ready_in_ms(&spec.name)),
                 identifiers: identifiers.take(IDENTIFIERS_MAX).collect(),
                 classes: classes.collect(),
             }

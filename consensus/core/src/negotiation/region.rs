@@ -91,6 +91,11 @@ impl Region {
         }
     }
 
+    /// The lead time of the target's pool, if it is a manual one.
+    pub fn ready_in_ms(&self, target: &Target) -> Option<u64> {
+        self.digest.as_ref()?.pools.iter().find(|pool| pool.name == target.pool)?.ready_in_ms()
+    }
+
     /// Whether an identifier of the pool begins with `prefix`.
     pub fn has_prefix(&self, pool: &PoolDigest, prefix: &str) -> bool {
         self.described(pool).any(|cpi| cpi.as_str().starts_with(prefix))
@@ -138,7 +143,7 @@ impl Region {
             fit_chip_milli: most(|c| c.largest_fit.chip_milli),
             fit_cpu_milli: most(|c| c.largest_fit.cpu_milli),
             fit_memory_bytes: most(|c| c.largest_fit.memory_bytes),
-            queue: Some(u64::from(pool.queue)),
+            queue: Some(u64::from(pool.waiting())),
             chip_hour_micro: Some(pool.price.chip_hour_micro),
             core_hour_micro: Some(pool.price.cpu_core_hour_micro),
             currency: Some(&pool.price.currency),

@@ -104,6 +104,8 @@ pub struct Operations {
     due: BTreeSet<(Monotonic, TaskId)>,
     out: VecDeque<Action>,
     last_request_id: u64,
+    /// The adapter whose machines are prepared by people.
+    manual: Option<String>,
 }
 
 impl Operations {
@@ -118,7 +120,14 @@ impl Operations {
             due: BTreeSet::new(),
             out: VecDeque::new(),
             last_request_id: seed,
+            manual: None,
         }
+    }
+
+    /// Names the adapter whose machines are prepared on work orders. Those have their own deadlines, so its operations
+    /// never time out, and a release cancels a pending provisioning instead of waiting for it.
+    pub fn set_manual(&mut self, adapter: &str) {
+        self.manual = Some(adapter.to_owned());
     }
 
     /// Resumes the operations that an earlier process left on disk. `records` must be sorted by id.
@@ -251,6 +260,9 @@ impl Operations {
                 op.on_disk = true;
                 if self.queues.get(&op.record.resource).and_then(VecDeque::front) == Some(&id) {
                     self.advance(now, id);
+                } else if self.manual.as_ref() == Some(&op.record.adapter) {
+                    let resource = op.record.resource;
+                    self.hint(now, resource);
                 }
             }
             Step::Ending => self.over(id),
@@ -317,7 +329,7 @@ impl Operations {
     /// Fails the operation if its time limit has passed. Releases never time out.
     fn is_too_late(&mut self, now: Now, id: TaskId) -> bool {
         let Some(op) = self.ops.get(&id) else { return true };
-        if op.record.verb == Verb::Release || now.mono < op.until {
+        if op.record.verb == Verb::Release || now.mono < op.until || self.manual.as_ref() == Some(&op.record.adapter) {
             return false;
         }
         let silent = || Reason::new(ReasonCode::AdapterDown, "the platform did not confirm the operation in time");
@@ -358,8 +370,14 @@ impl Operations {
             return self.end(now, id, OperationPhase::Done);
         }
         op.polls += 1;
+        let (resource, is_manual) = (op.record.resource, self.manual.as_ref() == Some(&op.record.adapter));
         // A call without effect was lost or undone.
         let call = op.polls >= POLLS_BEFORE_RETRY && observation.state != ObservedState::Pending;
+        let mut queued = self.queues.get(&resource).into_iter().flatten().filter_map(|id| self.ops.get(id));
+        if is_manual && verb == Verb::Provision && queued.any(|op| op.on_disk && op.record.verb == Verb::Release) {
+            let reason = Reason::new(ReasonCode::Cancelled, "the machine was released before it was ready");
+            return self.end(now, id, OperationPhase::Failed(reason));
+        }
         self.rest(now, id, call);
     }
 

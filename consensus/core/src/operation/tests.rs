@@ -452,3 +452,35 @@ fn operations_time_out_except_releases() {
         assert_eq!(world.disk[&id(1)].phase.is_over(), over, "{verb:?}");
     }
 }
+
+#[test]
+fn a_manual_provisioning_waits_for_days_until_a_release_cancels_it() {
+    let mut world = World::new(false);
+    world.machine.set_manual("p");
+    let answer = |world: &mut World| {
+        for InFlightCall { record, request_id, is_poll, .. } in std::mem::take(&mut world.calls) {
+            let state = if record.verb == Verb::Release { ObservedState::Released } else { ObservedState::Pending };
+            let seen = Observation { state, has: need(1), handle: String::new(), addresses: Vec::new() };
+            world.feed(match is_poll {
+                true => Input::Looked(record.id, request_id, Ok(Some(seen))),
+                false => Input::Called(record.id, request_id, Ok(seen)),
+            });
+        }
+        world.sync();
+        world.sync();
+    };
+    world.begin(1, 9, Verb::Provision);
+    for _ in 0..7 * 24 {
+        world.now_ms += 3_600_000;
+        world.machine.handle_timeout(world.now());
+        world.perform();
+        answer(&mut world);
+    }
+    assert_eq!(world.disk[&id(1)].phase, OperationPhase::Working);
+    world.begin(2, 9, Verb::Release);
+    answer(&mut world);
+    answer(&mut world);
+    let phase = &world.disk[&id(1)].phase;
+    assert!(matches!(phase, OperationPhase::Failed(reason) if reason.code == ReasonCode::Cancelled), "{phase:?}");
+    assert_eq!(world.disk[&id(2)].phase, OperationPhase::Done);
+}

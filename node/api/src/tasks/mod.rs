@@ -7,6 +7,7 @@ mod plan;
 pub mod regions;
 pub mod ticket;
 
+use consensus_core::negotiation::{is_order_failure, is_order_wait};
 use cpi::reason::{Fault, Reason};
 pub use document::{DocumentError, DocumentText, DocumentView, Validation};
 pub use explain::{
@@ -43,11 +44,19 @@ impl From<&Reason> for ReasonView {
             Fault::Network => "network",
             Fault::None => "none",
         };
+        // These have no codes of their own, because older releases could not read them.
+        let (sentence, next_step) = if is_order_wait(reason) {
+            ("The pool's staff are preparing a machine.", "No action needed: this wait is free of charge.")
+        } else if is_order_failure(reason) {
+            ("The task's work order was not fulfilled.", "The task goes to another pool as soon as one can take it.")
+        } else {
+            (reason.code.sentence(), reason.code.next_step())
+        };
         Self {
             code: reason.code.code().to_owned(),
             detail: reason.detail.clone(),
-            sentence: reason.code.sentence().to_owned(),
-            next_step: reason.code.next_step().to_owned(),
+            sentence: sentence.to_owned(),
+            next_step: next_step.to_owned(),
             fault: fault.to_owned(),
             retryable: reason.code.is_retryable(),
         }

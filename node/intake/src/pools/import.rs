@@ -87,6 +87,7 @@ impl Intake {
             (free > 0).then(|| format!("new pools without a price, which every region may use for free: {free}")),
         );
         notes.extend(self.dictionary_note(&specs));
+        notes.extend(self.parts.plugins.gateway_note(&specs));
         if !query.dry_run {
             self.commit(draft).await?;
             notes.extend(self.digest_note().await);

@@ -87,7 +87,8 @@ impl Intake {
             .or_else(|| self.configured_pools().into_iter().find(|pool| pool.name == name))
             .or_else(|| state.pools.get(name).map(|pool| view(&state, pool)));
         let pool = pool.filter(|pool| visibility(&state, caller)(&pool.definition));
-        pool.ok_or_else(|| ApiError::not_found(format!("pool {name:?} in this region")))
+        let pool = pool.ok_or_else(|| ApiError::not_found(format!("pool {name:?} in this region")))?;
+        Ok(PoolDefinitionView { notes: self.parts.plugins.lead_time_note(name).into_iter().collect(), ..pool })
     }
 
     pub(crate) async fn define(
@@ -117,7 +118,8 @@ impl Intake {
         check::totals(&draft.state)?;
         self.check_runs(&draft.state).await?;
         let state = self.commit(draft).await?;
-        let notes = self.dictionary_note(&specs).into_iter().chain(self.digest_note().await).collect();
+        let notes = [self.dictionary_note(&specs), self.parts.plugins.gateway_note(&specs), self.digest_note().await];
+        let notes = notes.into_iter().flatten().collect();
         Ok(PoolDefinitionView { notes, ..view(&state, &state.pools[name]) })
     }
 

@@ -201,6 +201,7 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         asked: BTreeMap::new(),
     };
     let now = driver.now();
+    driver.machine.set_manual(crate::plugins::MANUAL);
     driver.machine.restore(now, all);
     driver.perform();
     let task = tokio::spawn(driver.run(wishes_in, stop));

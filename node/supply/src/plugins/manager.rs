@@ -3,8 +3,10 @@
 
 use super::builtin::Builtin;
 use super::inventory_state::{InventorySource, InventoryState, own_pools};
+use super::manual::{MANUAL, ManualBackend, is_manual};
 use super::others::Others;
 use super::rows::{PluginRows, PluginRowsError};
+use super::runner_program::RunnerProgram;
 use super::settings::{desk_config, plugins_dir, spec_of, timing};
 use super::stored::StoredPools;
 use adapter_contract::vault::{OpenVaultError, Vault};
@@ -21,7 +23,7 @@ use node_config::{NodeConfig, validate};
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
 /// Why the plugins could not be set up. A plugin being down is not an error.
@@ -63,6 +65,8 @@ pub struct Plugins {
     /// The pools defined at run time. `config` includes them.
     pub(super) stored: Mutex<Arc<StoredPools>>,
     pub(super) builtin: tokio::sync::Mutex<Builtin>,
+    pub(super) manual: OnceLock<Arc<dyn ManualBackend>>,
+    pub(super) gateway: Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)>,
     pub(super) seen: Mutex<InventoryState>,
     pub(super) others: Mutex<Others>,
     /// In-memory copy of the persisted swap records.
@@ -96,15 +100,19 @@ impl Plugins {
             knows_chip: Arc::new(move |chip| dictionary().chips.get(&chip.model).is_some()),
         })?;
         let host = host.owned_by(owner);
+        let mut gateway = None;
         let host = match desk_config(config) {
             Some(desk) => {
                 let insecure = desk.insecure;
-                let desk = RunnerGateway::open(desk).await?;
+                let program = Arc::new(RunnerProgram::open());
+                let download = crate::routes::runner::router(Arc::clone(&program));
+                let desk = Arc::new(RunnerGateway::open_with(desk, download.into()).await?);
                 tracing::info!(address = %desk.address(), "runner gateway listening");
                 if insecure {
                     tracing::warn!("the runner gateway uses plain HTTP: traffic to and from runners is not encrypted");
                 }
-                host.with_desk(Arc::new(desk))
+                gateway = Some((Arc::clone(&desk), program));
+                host.with_desk(desk)
             }
             None => host,
         };
@@ -171,6 +179,8 @@ impl Plugins {
             configured,
             stored: Mutex::default(),
             builtin: tokio::sync::Mutex::default(),
+            manual: OnceLock::new(),
+            gateway,
             seen: Mutex::new(seen),
             others: Mutex::default(),
             swapped: tokio::sync::Mutex::new(swapped),
@@ -214,14 +224,15 @@ impl Plugins {
 
     /// The declared pools with their current server classes, and the run-time definitions of the same moment.
     pub(crate) fn inventory(&self) -> (Vec<(PoolSpec, InventorySource)>, Arc<StoredPools>) {
-        let (declared, stored) = {
+        let (declared, stored, has_manual) = {
             let config = lock(&self.config);
-            (config.pools.clone(), self.stored())
+            (config.pools.clone(), self.stored(), is_manual(&config, MANUAL))
         };
         let seen = lock(&self.seen);
         let current = |pool: PoolSpec| match seen.told.get(&pool.name) {
             Some(reported) => (PoolSpec { classes: reported.classes.clone(), ..pool }, InventorySource::Reported),
             None if matches!(pool.backend.as_str(), "local" | "fake") => (pool, InventorySource::Declared),
+            None if has_manual && pool.backend == MANUAL => (pool, InventorySource::Declared),
             None => (pool, InventorySource::Awaited),
         };
         (declared.into_iter().map(current).collect(), stored)

@@ -5,24 +5,29 @@
 //!   `inventories` schedules the polls.
 //! - `registering` adds and removes plugins, and `rows` persists them.
 //! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
+//! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
 mod builtin;
 mod inventories;
 mod inventory_state;
 mod manager;
+mod manual;
 mod others;
 mod platform;
 mod registering;
 mod rows;
+mod runner_program;
 mod settings;
 mod stored;
 mod watching;
 
 pub(crate) use inventory_state::InventorySource;
 pub use manager::{Plugins, PluginsError};
+pub use manual::{MANUAL, ManualBackend, NO_GATEWAY};
 pub use node_runs::backends::Backends;
 pub use platform::Platform;
 pub use registering::RegisterError;
 pub use rows::{PluginRows, PluginRowsError, Registration, Swapped};
+pub use runner_program::RunnerProgram;
 pub use stored::{PoolProblem, StoredPools, StoredPoolsError};

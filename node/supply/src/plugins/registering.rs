@@ -81,6 +81,10 @@ impl Plugins {
                 });
             }
         }
+        if name == super::MANUAL && problems.is_empty() && self.backends.get(&name).is_some() {
+            let message = "the built-in backend of this name is in use: choose another name".to_owned();
+            problems.push(ConfigProblem { place: String::new(), key: "name".to_owned(), message, hint: None });
+        }
         if !problems.is_empty() {
             return Err(RegisterError::Invalid(problems));
         }

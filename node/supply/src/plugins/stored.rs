@@ -123,6 +123,7 @@ impl Plugins {
             }
             return Err(error);
         }
+        self.list_manual(&after);
         self.backends.set_pools(after.pools.clone());
         {
             let backends: BTreeSet<_> = after.pools.iter().map(|pool| (&pool.name, &pool.backend)).collect();
@@ -181,7 +182,8 @@ impl Plugins {
     pub(super) async fn pools_and_restrictions(&self) -> (Vec<PoolSpec>, Restrictions) {
         let builtin = self.builtin.lock().await;
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
-        (config.pools.clone(), Restrictions { own_only_pools, ..self.stored().restrictions.clone() })
+        let ready_in_ms = self.lead_times(&config);
+        (config.pools.clone(), Restrictions { own_only_pools, ready_in_ms, ..self.stored().restrictions.clone() })
     }
 
     /// Sends the current pools and restrictions to the negotiator. After an error, the monitoring loop retries.

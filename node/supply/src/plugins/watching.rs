@@ -2,6 +2,7 @@
 
 use super::inventory_state::{own_pools, shared_pools};
 use super::manager::{Plugins, lock};
+use super::manual::{NO_GATEWAY, is_manual};
 use super::platform::Platform;
 use super::registering::RegisterError;
 use adapter_contract::contract::{Adapter as _, AdapterError};
@@ -41,6 +42,7 @@ impl Plugins {
         for pool in &config.pools {
             let why = match pool.backend.as_str() {
                 "local" | "fake" => None,
+                name if is_manual(&config, name) => self.gateway.is_none().then(|| NO_GATEWAY.to_owned()),
                 name => match standing.get(name) {
                     None => Some(format!(
                         "plugin {name} has no [[adapters.plugin]] with its sha256 (or remote = true) in the configuration"

@@ -165,6 +165,7 @@ impl PoolService {
             memory_gib_hour_micro: digest.price.memory_gib_hour_micro,
             chip_hour_micro: digest.price.chip_hour_micro,
             carbon_g_per_kwh: digest.carbon_g_per_kwh,
+            ready_in_s: digest.ready_in_ms().map(|ms| ms / 1000),
             runs: pool.runs,
             identifiers: digest.identifiers.iter().map(ToString::to_string).collect(),
             classes: digest

@@ -82,7 +82,7 @@ impl PoolWatch {
                 pool: digest.name.to_string(),
                 age_ms: pool.age_ms,
                 cordoned: digest.cordoned || pool.draining,
-                queue: u64::from(digest.queue),
+                queue: u64::from(digest.waiting()),
                 classes: digest
                     .classes
                     .iter()

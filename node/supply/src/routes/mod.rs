@@ -4,6 +4,7 @@ mod adapters;
 mod guests;
 mod operations;
 mod pools;
+pub(crate) mod runner;
 
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;

@@ -185,7 +185,7 @@ fn region(name: &str, pools: &[&PoolState]) -> Value {
             "firmness": digest.firmness,
             "price": digest.price,
             "carbon_g_per_kwh": digest.carbon_g_per_kwh,
-            "queue": digest.queue,
+            "queue": digest.waiting(),
             "open": !(digest.cordoned || digest.down || state.draining),
             "age_ms": state.age_ms,
             "classes": digest.classes.iter().map(class).collect::<Vec<_>>(),

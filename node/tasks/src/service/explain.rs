@@ -99,7 +99,10 @@ fn summary(task: &TaskView, decisions: &[Decision], members: &KnownMembers) -> S
             }
         }
         "placing" => "Regions are being asked at this moment.".to_owned(),
-        "staging" => format!("{place} has it{chosen}; its inputs are on their way there."),
+        "staging" => match task.reason.as_ref().filter(|reason| reason.code == ReasonCode::Queued.code()) {
+            Some(order) => format!("{place} has it{chosen}; it is {}.", order.detail),
+            None => format!("{place} has it{chosen}; its inputs are on their way there."),
+        },
         "running" => format!("It runs in {place}{chosen}."),
         "finishing" => format!("It ended in {place}; its results are on their way here."),
         "succeeded" => format!("It ran in {place}{chosen}, and its results are here."),

@@ -52,7 +52,11 @@ impl Origin {
             return;
         }
         round.note(from, Answer::Chosen);
+        let mut start_in_ms = None;
         let taken = round.asked.get_mut(&from).and_then(|a| {
+            if let Standing::Awarded(offer) = &a.standing {
+                start_in_ms = Some(offer.start_in_ms);
+            }
             a.standing = Standing::Declined;
             let asked_at = a.at;
             if let Some(region) = self.directory.get_mut(from) {
@@ -109,10 +113,13 @@ impl Origin {
             acknowledged: false,
             lease_until: now.mono.plus_ms(self.config.lease_ttl_ms),
             started: false,
+            silent_since: None,
             fetches_failed: 0,
             repeat_at: now.mono.plus_ms(self.config.resend_every_ms),
         };
         task.counts_at(Some(from), &mut self.directory);
+        self.show_order(now, id, from, start_in_ms);
+        let Some(task) = self.tasks.get_mut(&id) else { return };
         out.persist(task.take_records());
         task.phase = Phase::Binding(Box::new(bound), task.custody.revision);
         let rank = task.rank();

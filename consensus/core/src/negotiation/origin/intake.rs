@@ -190,6 +190,7 @@ impl Origin {
                 acknowledged: false,
                 lease_until: now.mono.plus_ms(self.config.lease_ttl_ms),
                 started: state == TaskState::Running,
+                silent_since: None,
                 fetches_failed: 0,
                 repeat_at: now.mono.plus_ms(self.config.resend_every_ms),
             };

@@ -14,6 +14,7 @@ mod hindsight;
 mod intake;
 mod limiting;
 mod offers;
+mod ordering;
 mod placing;
 mod plan;
 mod planning;

@@ -10,6 +10,7 @@ use crate::negotiation::event::{Actor, EventKind, TaskState, promise_detail};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
+use crate::negotiation::ranking::lead_time::with_lead_time;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
@@ -51,7 +52,9 @@ impl Origin {
                 }
                 if let Some(candidate) = round.candidates.iter_mut().find(|c| c.member == from) {
                     let weights = weights_for(&self.config.weights, task.wishes.objective);
-                    candidate.terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
+                    let terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
+                    let (region, dictionary) = (self.directory.get(from), self.directory.dictionary());
+                    candidate.terms = with_lead_time(terms, region, &offer.target, &task.wishes, dictionary);
                     candidate.score = weighted(&weights, &candidate.terms);
                 }
                 let target = offer.target.clone();

@@ -10,6 +10,7 @@ use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Ask, AskMode, Limits, Message};
 use crate::negotiation::outbox::Outbox;
+use crate::negotiation::ranking::lead_time::keep_in_time;
 use crate::negotiation::ranking::rank::{Ranking, rank};
 use crate::negotiation::ranking::verdict::{counted, permanent_reason};
 use crate::negotiation::record::Record;
@@ -49,6 +50,10 @@ impl Origin {
             return;
         }
         self.unreserve(unreserved);
+        if let Some(reason) = self.queues_first(now, id, &ranking) {
+            self.wait(now, id, reason, None, out);
+            return;
+        }
         if !self.charge_round(now, id, &mut ranking.candidates, out) {
             return;
         }
@@ -112,7 +117,8 @@ impl Origin {
         if round.is_awarding() {
             return;
         }
-        if let Some((member, certain)) = round.best_offer(self.config.tie_permille * 10) {
+        let best = round.best_offer(self.config.tie_permille * 10);
+        if let Some((member, certain)) = best.filter(|(member, _)| !round.is_premature(*member, failed_at)) {
             if certain || !round.is_waiting() {
                 self.award(now, id, member, out);
             } else {
@@ -170,8 +176,10 @@ impl Origin {
     /// fits more than one such task or is the only candidate.
     fn is_clear(&self, round: &Round, favourite: MemberId) -> bool {
         let Some(candidate) = round.candidates.iter().find(|c| c.member == favourite) else { return false };
-        let broken = self.directory.get(favourite).map_or(0, |region| region.broken_permille());
+        let region = self.directory.get(favourite);
+        let broken = region.map_or(0, |region| region.broken_permille());
         candidate.firmness != Firmness::Estimate
+            && region.zip(candidate.targets.first()).is_none_or(|(region, target)| region.ready_in_ms(target).is_none())
             && broken <= BROKEN_PERMILLE_CLEAR
             && (candidate.slots > 1 || round.candidates.len() == 1)
     }
@@ -240,8 +248,12 @@ impl Origin {
 
     /// Handles the timeout of a wave or an award.
     pub(crate) fn round_due(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), .. }) = self.tasks.get_mut(&id).map(Box::as_mut) else { return };
-        if let Some((member, _)) = round.best_offer(self.config.tie_permille * 10).filter(|_| !round.is_awarding()) {
+        let Some(Task { phase: Phase::Placing(round), failed_at, .. }) = self.tasks.get_mut(&id).map(Box::as_mut)
+        else {
+            return;
+        };
+        let best = round.best_offer(self.config.tie_permille * 10).filter(|_| !round.is_awarding());
+        if let Some((member, _)) = best.filter(|(member, _)| !round.is_premature(*member, failed_at)) {
             // The other regions have not had their full time, so do not count them as timed out.
             self.award(now, id, member, out);
             return;
@@ -354,5 +366,6 @@ pub(super) fn ranked(
 ) -> Ranking {
     let mut ranking = rank(&ranking_request(directory, config, me, task, now, verbose), directory.iter());
     projects.all[task.charge.project].keep_budgeted(directory, &task.need, &mut ranking);
+    keep_in_time(directory, task.deadline_at.map(|at| at.since_ms(now.mono)), &mut ranking);
     ranking
 }

@@ -13,6 +13,7 @@ use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::{Choice, PlanResult, PlannedOffer};
+use crate::negotiation::ranking::lead_time::{keep_in_time, with_lead_time};
 use crate::negotiation::ranking::rank::rank;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
@@ -56,6 +57,7 @@ impl Origin {
         if let Some(project) = project.and_then(|name| self.projects.find(name)) {
             self.projects.all[project].keep_budgeted(&self.directory, &request.need, &mut ranking);
         }
+        keep_in_time(&self.directory, request.deadline_ms, &mut ranking);
         let unasked = ranking.candidates.len().saturating_sub(ASKED_MAX);
         ranking.candidates.truncate(ASKED_MAX);
         let id = request.plan;
@@ -121,6 +123,8 @@ impl Origin {
             return true;
         }
         let terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
+        let (wishes, dictionary) = (&plan.request.wishes, self.directory.dictionary());
+        let terms = with_lead_time(terms, self.directory.get(from), &offer.target, wishes, dictionary);
         let region = self.directory.get(from).filter(|_| from != self.me);
         let missing = |region: &Region| region.missing_bytes(&plan.request.need, &plan.request.wishes, now.mono);
         let data_bytes = region.map_or(0, missing);

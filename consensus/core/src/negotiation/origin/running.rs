@@ -10,6 +10,7 @@ use crate::negotiation::message::{Attempt, Ended, Message, Progress, Renew, Rene
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::provider::is_eviction;
+use crate::negotiation::work_order::is_order_failure;
 use crate::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Fault, Reason, ReasonCode};
@@ -45,6 +46,7 @@ impl Origin {
 
     /// Handles a bound run's timer: lease expiry, retransmission or a fetch retry.
     pub(crate) fn bound_due(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
+        self.extend_for_order(now, id);
         let resend_ms = self.config.resend_every_ms;
         let lease_ms = self.config.lease_ttl_ms;
         let Some(task) = self.tasks.get_mut(&id) else { return };
@@ -196,6 +198,7 @@ impl Origin {
             if task.is_bound_to(from, attempt) {
                 if let Some(bound) = task.bound_mut() {
                     bound.lease_until = bound.lease_until.max(until);
+                    bound.silent_since = None;
                 }
                 seen.insert(attempt.task);
                 if task.shown == Some(ReasonCode::PeerUnreachable) {
@@ -356,9 +359,11 @@ impl Origin {
         let attempt = Attempt { task: id, fence: bound.fence };
         let stopping = task.custody.cancel.is_some() || task.expired;
         let evicted = outcome.reason.as_ref().is_some_and(is_eviction) && task.evictions < EVICTIONS_MAX;
-        task.evictions += u32::from(evicted);
+        // Nothing ran, so this uses up no attempt, also if a restart has lost the count of earlier ones.
+        let unfulfilled = outcome.reason.as_ref().is_some_and(is_order_failure) && task.custody.runs <= EVICTIONS_MAX;
+        task.evictions += u32::from(evicted || unfulfilled);
         if let Some(reason) = outcome.reason.clone().filter(|_| !stopping && is_retryable(task, &outcome))
-            && task.has_attempts_left()
+            && (unfulfilled || task.has_attempts_left())
         {
             task.note_run(now, reason.clone(), true);
             self.place_again(now, id, reason, Some((bound.provider, attempt)), out);

@@ -106,7 +106,15 @@ impl Provider {
             return;
         }
         let commit = ask.mode == AskMode::CommitIf;
-        let wanted = FitRequest { from, need: &ask.need, limits: &ask.limits, commit, round: ask.round, at: now.wall };
+        let wanted = FitRequest {
+            from,
+            task: ask.task,
+            need: &ask.need,
+            limits: &ask.limits,
+            commit,
+            round: ask.round,
+            at: now.wall,
+        };
         let picked =
             self.check(from, ask.task, &ask.need, ask.mode).and_then(|()| self.pick(wanted, &ask.targets, rng));
         let fit = match picked {
@@ -220,6 +228,7 @@ impl Provider {
         let targets = [award.target];
         let wanted = FitRequest {
             from,
+            task: award.task,
             need: &award.need,
             limits: &award.limits,
             commit: false,

@@ -8,6 +8,7 @@ use crate::negotiation::counter::{Counter, price_in_round};
 use crate::negotiation::message::{AskMode, ClassUpdate, Limits, TARGETS_MAX};
 use crate::negotiation::need::Need;
 use crate::negotiation::target::Target;
+use crate::negotiation::work_order::too_late;
 use crate::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -37,6 +38,7 @@ pub(super) struct Fit {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FitRequest<'a> {
     pub from: MemberId,
+    pub task: TaskId,
     pub need: &'a Need,
     pub limits: &'a Limits,
     /// Whether the provider would commit without making an offer first.
@@ -163,7 +165,7 @@ impl Provider {
     }
 
     fn fit(&self, wanted: FitRequest<'_>, target: &Target, rng: &mut ChaCha8Rng) -> Result<Fit, Refusal> {
-        let FitRequest { from, need, limits, commit, round, at } = wanted;
+        let FitRequest { from, task, need, limits, commit, round, at } = wanted;
         let way = need
             .variants
             .get(usize::from(target.variant))
@@ -179,6 +181,9 @@ impl Provider {
         if let Some(why) = own_only.or(self.restrictions.own_only_pools.get(&spec.name)).filter(|_| from != self.me) {
             let detail = format!("pool {} runs only its own region's tasks: {why}", spec.name);
             return Err(refuse(ReasonCode::PolicyRefused, detail));
+        }
+        if let Some(reason) = self.failed_orders.get(&task).and_then(|pools| pools.get(&spec.name)) {
+            return Err((reason.clone(), 60_000));
         }
         let (commands, images) = self.runs_what[usize::from(pool)];
         if if way.image { !images } else { !commands } {
@@ -216,7 +221,15 @@ impl Provider {
             return Err(refuse(ReasonCode::ShapeTooLarge, detail));
         }
         let quantity = way.in_all(&each);
-        let start_in_ms = self.starts.get(&pool).map_or(0, |starts| starts.mean_ms());
+        let ready_in_ms = self.ready_in_ms(&spec.name);
+        let start_in_ms = ready_in_ms.unwrap_or_else(|| self.starts.get(&pool).map_or(0, |starts| starts.mean_ms()));
+        if let Some((ready, left)) = ready_in_ms.zip(limits.start_in_ms_max).filter(|(ready, left)| ready > left) {
+            return Err((too_late(&spec.name, ready, left), 0));
+        }
+        if commit && ready_in_ms.is_some() {
+            // Origins of every release then request an offer, which states the lead time.
+            return Err(refuse(ReasonCode::Contended, format!("pool {} needs a work order", spec.name)));
+        }
         let span = (at, start_in_ms.saturating_add(need.max_runtime_ms));
         let scheduled = self.scheduled_price(spec, from, &quantity, span);
         let list = scheduled.unwrap_or_else(|| spec.price.hour_micro(&quantity));
@@ -331,7 +344,8 @@ impl Provider {
     /// Finds a variant and class that fit now and were not among `targets`.
     fn another_way(&self, wanted: FitRequest<'_>, targets: &[Target], rng: &mut ChaCha8Rng) -> Option<Target> {
         for variant in 0..wanted.need.variants.len() {
-            for spec in self.book.specs() {
+            // Only the origin may decide to wait for a work order.
+            for spec in self.book.specs().filter(|spec| self.ready_in_ms(&spec.name).is_none()) {
                 for class in &spec.classes {
                     let pool = spec.name.as_str().into();
                     let target = Target { variant: variant as u16, pool, class: class.name.as_str().into() };

@@ -15,6 +15,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord, Record};
 use crate::negotiation::target::Target;
+use crate::negotiation::work_order::{ORDER_BARRED_MS, is_order_failure};
 use crate::time::Now;
 use bytes::Bytes;
 use cpi::ids::{LeaseId, MemberId};
@@ -262,6 +263,11 @@ impl Provider {
             self.settle(now, attempt, out);
             return;
         }
+        if let Some(reason) = outcome.reason.as_ref().filter(|reason| is_order_failure(reason)) {
+            let pools = self.failed_orders.entry(attempt.task).or_default();
+            pools.insert(lease.record.target.pool.to_string(), reason.clone());
+            self.timers.arm(Due::Reorder(attempt.task), now.mono.plus_ms(ORDER_BARRED_MS));
+        }
         // A run that succeeded before its eviction took effect keeps its result.
         if let Some(eviction) = eviction_of(&lease.record).filter(|_| !outcome.is_success()) {
             outcome.reason = Some(eviction.clone());
@@ -309,8 +315,11 @@ impl Provider {
                 let stops = pool.and_then(|pool| self.stops.get(pool)).is_none_or(|stops| *stops);
                 // A run that cannot be frozen would overlap with the next attempt, so stop it immediately.
                 let frozen_ms_max = if stops { self.config.provider.frozen_ms_max } else { 0 };
-                let last = lease.until.plus_ms(frozen_ms_max);
-                if lease.record.finish_on_partition {
+                // A work order outlasts an outage of the origin, since nothing runs yet and the order has a deadline.
+                let is_manual = self.restrictions.ready_in_ms.contains_key(lease.record.target.pool.as_str());
+                let frozen_at = lease.until.max(lease.began.filter(|_| is_manual).unwrap_or_default());
+                let last = frozen_at.plus_ms(frozen_ms_max);
+                if lease.record.finish_on_partition || (is_manual && !lease.running) {
                     self.timers.arm(Due::Lapse(attempt), now.mono.plus_ms(self.config.lease_ttl_ms));
                 } else if now.mono < last {
                     // The supervisor has frozen the run on its own clock. Wait for the origin to renew or supersede it.

@@ -86,6 +86,7 @@ pub(super) enum Due {
     Waiting(u16, u16),
     Batch(u16, u16),
     Readmit(TaskId),
+    Reorder(TaskId),
     Review(u16, u16),
     Relist,
 }
@@ -136,6 +137,8 @@ pub struct Provider {
     pub(super) disk_full: bool,
     /// Recently evicted tasks, with the reason for which they are declined.
     pub(super) evicted: BTreeMap<TaskId, Reason>,
+    /// For each task, the manual pools that recently did not fulfil its work order, with the reason.
+    failed_orders: BTreeMap<TaskId, BTreeMap<String, Reason>>,
     /// Other users' usage of shared platforms, by pool and class name.
     pub(super) others: BTreeMap<(String, String), ExternalUsage>,
     pub(super) holds: BTreeMap<Attempt, Hold>,
@@ -190,6 +193,7 @@ impl Provider {
             own_only: false,
             disk_full: false,
             evicted: BTreeMap::new(),
+            failed_orders: BTreeMap::new(),
             others: BTreeMap::new(),
             holds: BTreeMap::new(),
             holds_of_class: BTreeMap::new(),
@@ -317,7 +321,7 @@ impl Provider {
         // A pool that returns under the same name may have another currency or no longer be shared.
         self.signals.retain(|name, _| pools.iter().any(|pool| pool.spec.name == *name));
         let shared = |name: &str| pools.iter().any(|p| p.spec.name == name && p.spec.firmness == Firmness::Estimate);
-        self.others.retain(|(pool, _), _| shared(pool));
+        self.others.retain(|(pool, _), _| shared(pool) || self.restrictions.ready_in_ms.contains_key(pool));
         self.runs_what = pools.iter().map(|p| (p.commands, p.images)).collect();
         self.volumes = pools.iter().map(|p| p.volumes).collect();
         self.gangs = pools.iter().map(|p| p.gangs).collect();
@@ -507,6 +511,7 @@ impl Provider {
                 Due::Review(pool, class) => self.review(now.mono, (pool, class)),
                 Due::Relist => self.relist(now),
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
+                Due::Reorder(task) => drop(self.failed_orders.remove(&task)),
                 Due::Waiting(pool, class) => {
                     // No task was declined recently, so the listed ones were placed elsewhere or gave up.
                     self.waitlists.remove(&(pool, class));

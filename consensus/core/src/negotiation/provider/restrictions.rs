@@ -13,6 +13,8 @@ pub struct Restrictions {
     pub closed_classes: BTreeMap<String, BTreeSet<String>>,
     /// Pools that decline other regions' tasks, each with the reason.
     pub own_only_pools: BTreeMap<String, String>,
+    /// The manual pools, each with the time in ms after which a work order opened now is expected to start its run.
+    pub ready_in_ms: BTreeMap<String, u64>,
 }
 
 impl Restrictions {
@@ -20,6 +22,7 @@ impl Restrictions {
     pub fn extend(&mut self, other: Self) {
         self.closed_pools.extend(other.closed_pools);
         self.own_only_pools.extend(other.own_only_pools);
+        self.ready_in_ms.extend(other.ready_in_ms);
         for (pool, classes) in other.closed_classes {
             self.closed_classes.entry(pool).or_default().extend(classes);
         }
@@ -36,6 +39,11 @@ impl Provider {
     pub fn restrict(&mut self, restrictions: Restrictions) {
         self.changes += u64::from(self.restrictions != restrictions);
         self.restrictions = restrictions;
+    }
+
+    /// The lead time of a manual pool.
+    pub fn ready_in_ms(&self, pool: &str) -> Option<u64> {
+        self.restrictions.ready_in_ms.get(pool).copied()
     }
 
     /// The current restrictions.

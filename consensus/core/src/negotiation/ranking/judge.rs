@@ -1,9 +1,10 @@
 //! Checks a task against one region's capacity digest, returning the targets that fit or the reason that none does.
 
+use super::lead_time::manual_start_term;
 use super::request::RankingRequest;
 use super::score::{fragmentation_of, raw_terms, slots_of, total_micro};
 use crate::negotiation::amount::{in_words_for, share_of};
-use crate::negotiation::decision::{Answer, Clause, Ranked};
+use crate::negotiation::decision::{Answer, Clause, Ranked, Terms};
 use crate::negotiation::digest::PoolDigest;
 use crate::negotiation::message::TARGETS_MAX;
 use crate::negotiation::need::Need;
@@ -106,8 +107,10 @@ pub(crate) fn judge(
                                 let is_same = ranked.currency == pool.price.currency;
                                 let present_price = if is_same { ranked.price_hour_micro } else { price };
                                 let present = (present_price, ranked.terms.fragmentation, ranked.left);
-                                if (pool.down, price, fragmentation, left)
-                                    < (best_is_down, present.0, present.1, present.2)
+                                let start = manual_start_term(region, pool, request.wishes, request.dictionary);
+                                let is_deferred = Terms { start: start.unwrap_or(0), ..ranked.terms }.is_deferred();
+                                if (pool.down, is_deferred, price, fragmentation, left)
+                                    < (best_is_down, ranked.terms.is_deferred(), present.0, present.1, present.2)
                                 {
                                     best_is_down = pool.down;
                                     ranked.targets.insert(0, target);
@@ -153,6 +156,10 @@ pub(crate) fn judge(
             }
             position += 1;
         }
+    }
+    if let Some(ranked) = best.as_mut().filter(|_| digest.pools.iter().any(|pool| pool.ready_in_ms().is_some())) {
+        // The provider takes the first target that fits, so manual pools come last among the alternatives.
+        ranked.targets[1..].sort_by_cached_key(|target| region.ready_in_ms(target));
     }
     match best {
         // Availability is checked last, so that reasons why the task does not fit are reported first.

@@ -1,5 +1,6 @@
 //! The terms of a score and their weighted mean.
 
+use super::lead_time::manual_start_term;
 use super::request::RankingRequest;
 use crate::negotiation::config::Weights;
 use crate::negotiation::decision::{Ranked, Terms};
@@ -13,6 +14,8 @@ use cpi::resource::Quantity;
 use cpi::task::Objective;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The worst ordinary score. It is added to that of a deferred candidate.
+const SCORE_MAX: u32 = 10_000;
 
 /// How many tasks of size `need` fit in the total `free`, at most 1,000,000.
 pub(crate) fn slots_of(free: &Quantity, need: &Quantity) -> u32 {
@@ -128,11 +131,12 @@ pub(crate) fn raw_terms(
     } else {
         permille(whole.cpu_milli.saturating_sub(class.free.cpu_milli), whole.cpu_milli)
     };
-    let queued = pool.queue.min(1000);
+    let queued = pool.waiting().min(1000);
     let rtt = if own { 0 } else { region.rtt_ms.unwrap_or(1000) };
     Terms {
         price: 0,
-        start: (scarce + queued).min(1000),
+        start: manual_start_term(region, pool, request.wishes, request.dictionary)
+            .unwrap_or((scarce + queued).min(1000)),
         data: region.data_term(moved_bytes(request, member, region)),
         latency: (rtt * 2).min(1000),
         carbon: pool.carbon_g_per_kwh.unwrap_or(500).min(1000),
@@ -200,7 +204,7 @@ pub(crate) fn weighted(weights: &Weights, terms: &Terms) -> u32 {
     let sum: u64 = pairs.iter().map(|(w, t)| u64::from(*w) * u64::from(*t)).sum();
     let whole: u64 = pairs.iter().map(|(w, _)| u64::from(*w)).sum();
     let credit = terms.credit.map_or(0, |credit| u64::from(credit.weight) * u64::from(credit.term));
-    ((sum + credit) * 10 / whole.max(1)) as u32
+    ((sum + credit) * 10 / whole.max(1)) as u32 + if terms.is_deferred() { SCORE_MAX } else { 0 }
 }
 
 /// The configured weights, adjusted for the task's objective.

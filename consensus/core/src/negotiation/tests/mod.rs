@@ -8,6 +8,7 @@ mod gravity;
 mod guests;
 mod haggling;
 mod lapse;
+mod manual;
 mod net;
 mod persisting;
 mod places;

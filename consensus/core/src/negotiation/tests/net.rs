@@ -31,6 +31,8 @@ pub struct Node {
     /// Runs, and whether each was started.
     pub runs: BTreeMap<Attempt, bool>,
     pub pools: Vec<OwnPool>,
+    /// Set for a manual pool, whose runs wait for [`Net::fulfil`].
+    pub ready_in_ms: Option<u64>,
     incarnation: u64,
     held: Vec<(PersistId, MemberId, Message)>,
     orders: Vec<(PersistId, RunOrder)>,
@@ -48,6 +50,10 @@ pub struct Net {
     digests: u64,
 }
 
+fn manual_pool(ready_in_ms: u64) -> Input {
+    Input::Restrict(Restrictions { ready_in_ms: [("p".to_owned(), ready_in_ms)].into(), ..Restrictions::default() })
+}
+
 impl Net {
     /// Connected regions with one pool each, given as (servers, chips per server).
     pub fn of(pools: &[(u32, u64)], mut config: NegotiationConfig) -> Self {
@@ -58,6 +64,7 @@ impl Net {
             disk: Disk::default(),
             runs: BTreeMap::new(),
             pools: vec![pool(*servers, *chips)],
+            ready_in_ms: None,
             incarnation: 0,
             held: Vec::new(),
             orders: Vec::new(),
@@ -107,6 +114,9 @@ impl Net {
         });
         let restored = Restored { tasks: tasks.collect(), leases: node.disk.leases.values().cloned().collect() };
         machine.restore(now, restored);
+        if let Some(ms) = node.ready_in_ms {
+            machine.handle(now, manual_pool(ms));
+        }
         machine.handle(now, Input::Pools(node.pools.clone()));
         node.machine = Some(machine);
         self.perform(index);
@@ -215,8 +225,11 @@ impl Net {
             let outcome = RunOutcome { reason: reason.map(Into::into), wall_ms: 10, ..RunOutcome::default() };
             Input::Run(attempt, RunNotice::Ended(Box::new(outcome)))
         };
+        let is_manual = self.nodes[index].ready_in_ms.is_some();
         let runs = &mut self.nodes[index].runs;
         match order {
+            RunOrder::Start { .. } if is_manual => Vec::new(),
+            RunOrder::Reattach(grant) if is_manual && runs.get(&grant.attempt) == Some(&false) => Vec::new(),
             RunOrder::Prepare(grant) => {
                 runs.entry(grant.attempt).or_insert(false);
                 Vec::new()
@@ -248,6 +261,19 @@ impl Net {
                 Vec::new()
             }
         }
+    }
+
+    /// Makes a region's pool `p` a manual one.
+    pub fn make_manual(&mut self, index: usize, ready_in_ms: u64) {
+        self.nodes[index].ready_in_ms = Some(ready_in_ms);
+        self.feed(index, manual_pool(ready_in_ms));
+        self.gossip();
+    }
+
+    /// Starts a run that waits for its work order.
+    pub fn fulfil(&mut self, index: usize, attempt: Attempt) {
+        assert_eq!(self.nodes[index].runs.insert(attempt, true), Some(false), "the run no longer waits");
+        self.feed(index, Input::Run(attempt, RunNotice::Started));
     }
 
     /// Completes a run successfully.
