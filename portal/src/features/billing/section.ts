@@ -1,8 +1,24 @@
 import { AccountBookOutlined } from '@ant-design/icons';
+import { lazy } from 'react';
+import type { Access } from '@/api/session';
 import type { Section } from '@/app/section';
+
+const inAnyProject = (access: Access): boolean => access.canAnywhere('cost');
+const inRegion = (access: Access): boolean => access.can('cost');
 
 export const billing: Section = {
   label: ['Billing', '计费'],
   icon: AccountBookOutlined,
-  pages: [],
+  pages: [
+    { path: '/billing', label: ['Spend and income', '收支概览'], allowed: inAnyProject, component: lazy(() => import('./Spend')) },
+    { path: '/billing/budgets', label: ['Budgets', '预算'], allowed: inAnyProject, component: lazy(() => import('./Budgets')) },
+    { path: '/billing/receipts', label: ['Receipts', '计量凭证'], allowed: inAnyProject, component: lazy(() => import('./Receipts')) },
+    { path: '/billing/receipts/:id', allowed: inAnyProject, component: lazy(() => import('./Receipt')) },
+    { path: '/billing/statements', label: ['Statements', '对账单'], allowed: inRegion, component: lazy(() => import('./Statements')) },
+    { path: '/billing/statements/:id', allowed: inRegion, component: lazy(() => import('./Statement')) },
+    { path: '/billing/invoices', label: ['Invoices', '账单'], allowed: inRegion, component: lazy(() => import('./Invoices')) },
+    { path: '/billing/invoices/:id', allowed: inRegion, component: lazy(() => import('./Invoice')) },
+    { path: '/billing/payments', label: ['Payments', '收付款'], allowed: inRegion, component: lazy(() => import('./Payments')) },
+    { path: '/billing/tariffs', label: ['Tariffs', '资费'], allowed: inRegion, component: lazy(() => import('./Tariffs')) },
+  ],
 };

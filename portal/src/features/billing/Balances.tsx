@@ -1,0 +1,110 @@
+/** What this region and the others owe each other. */
+
+import { useQuery, type UseQueryResult } from '@tanstack/react-query';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { http, POLL, type Schema } from '@/api/client';
+import { allPages } from '@/api/pages';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Rows, type Column } from '@/ui/DataTable';
+import { MISSING, money } from '@/ui/format';
+import { Panel, Stat } from '@/ui/Page';
+import { actionsColumn } from '@/ui/rowActions';
+import { Loaded, Notice } from '@/ui/states';
+import { Status } from '@/ui/Status';
+import { Totals } from './amounts';
+import { RecordPayment } from './RecordPayment';
+
+const t = texts({
+  title: ['Balances with other regions', '与其他区域的往来余额'],
+  about: ['Invoices in both directions are offset, and confirmed payments deducted.', '双方账单相互抵销，并已扣除确认到账的款项。'],
+  receivable: ['Receivable', '应收'],
+  payable: ['Payable', '应付'],
+  invoiced: ['Invoiced and unpaid', '已出账、未结清'],
+  settled: ['Settled', '已结清'],
+  sold: ['Sold', '售出'],
+  bought: ['Bought', '购入'],
+  net: ['Balance', '余额'],
+  overdue: ['Overdue', '已逾期'],
+  claimed: ['Paid, unconfirmed', '已付待确认'],
+  empty: ['No balances yet', '暂无往来余额'],
+  emptyHint: ['A balance appears once a month with another region is invoiced.', '与其他区域的账期出账后，余额会显示在这里。'],
+});
+
+type Balance = Schema['PartnerBalance'];
+
+/** A smaller remainder is carried forward. */
+const PAYABLE_MICRO_MIN = 10_000;
+
+function useBalances(): UseQueryResult<Balance[]> {
+  return useQuery({
+    queryKey: ['partner-balances'],
+    queryFn: () => allPages((query) => http.GET('/v1/partner-balances', { params: { query } })),
+    ...POLL,
+  });
+}
+
+export function BalanceStats(): ReactNode {
+  const { data } = useBalances();
+  const owed = (sign: number): ReactNode =>
+    data ? <Totals amounts={data.map((row) => [row.currency, Math.max(0, sign * row.net_micro)])} /> : MISSING;
+  return (
+    <>
+      <Stat label={t.receivable} value={owed(1)} note={t.invoiced} />
+      <Stat label={t.payable} value={owed(-1)} note={t.invoiced} />
+    </>
+  );
+}
+
+function standing({ net_micro, overdue_micro }: Balance): ReactNode {
+  if (Math.abs(net_micro) < PAYABLE_MICRO_MIN) return <Status tone="success">{t.settled}</Status>;
+  return <Status tone={overdue_micro ? 'danger' : 'accent'}>{net_micro > 0 ? t.receivable : t.payable}</Status>;
+}
+
+/** Records the part of a balance that is not paid or claimed yet, rounded to 0.01. */
+function Settle({ balance }: { balance: Balance }): ReactNode {
+  const { partner, currency } = balance;
+  const rest = balance.net_micro - balance.claimed_micro;
+  if (Math.abs(rest) < PAYABLE_MICRO_MIN) return null;
+  const micro = Math.round(Math.abs(rest) / PAYABLE_MICRO_MIN) * PAYABLE_MICRO_MIN;
+  return <RecordPayment debt={{ partner, currency, micro, direction: rest > 0 ? 'received' : 'sent' }} />;
+}
+
+export function Balances(): ReactNode {
+  const { can } = useAccess();
+  const figure = (title: string, micro: (row: Balance) => number): Column<Balance> => ({
+    title,
+    align: 'right',
+    secondary: true,
+    cell: (row) => (micro(row) ? money(micro(row), row.currency) : MISSING),
+  });
+  return (
+    <Panel flush title={t.title} description={t.about}>
+      <Loaded query={useBalances()}>
+        {(balances) => (
+          <Rows
+            label={t.title}
+            rows={balances}
+            rowKey={(row) => `${row.partner} ${row.currency}`}
+            empty={<Notice title={t.empty}>{t.emptyHint}</Notice>}
+            columns={[
+              {
+                title: common.region,
+                cell: ({ partner }) => <Link to={`/billing/invoices?partner=${encodeURIComponent(partner)}`}>{partner}</Link>,
+              },
+              { title: common.state, cell: standing },
+              { title: t.net, align: 'right', cell: (row) => <strong>{money(Math.abs(row.net_micro), row.currency)}</strong> },
+              figure(t.overdue, (row) => Math.abs(row.overdue_micro)),
+              figure(t.claimed, (row) => Math.abs(row.claimed_micro)),
+              figure(t.sold, (row) => row.sold_micro),
+              figure(t.bought, (row) => row.bought_micro),
+              can('settle') && actionsColumn((row) => <Settle balance={row} />),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Panel>
+  );
+}

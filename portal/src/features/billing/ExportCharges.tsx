@@ -1,0 +1,87 @@
+/** Exports a month's charges with the columns of `causeway invoice export`. */
+
+import { DownloadOutlined } from '@ant-design/icons';
+import { Form, Radio, Select } from 'antd';
+import type { ReactNode } from 'react';
+import { choices, useRegionNames } from '@/api/choices';
+import { http, type Schema } from '@/api/client';
+import { allPages } from '@/api/pages';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DialogButton } from '@/ui/Dialog';
+import { downloadCsv, type Cell } from '@/ui/download';
+import { decimal } from './amounts';
+import { monthAgo, monthOptions } from './months';
+import { sides, w } from './words';
+
+const t = texts({
+  export: ['Export charges', '导出费用明细'],
+  about: [
+    'One row for each run, and then rebates and tax. Rows without an invoice number can still change.',
+    '每次运行一行，其后为返利和税费。尚无账单编号的行仍可能变动。',
+  ],
+});
+
+type Charge = Schema['ChargeView'];
+
+const COLUMNS: Record<string, (charge: Charge) => Cell> = {
+  period: (charge) => charge.period,
+  invoice: (charge) => charge.invoice,
+  kind: (charge) => charge.kind,
+  provider: (charge) => charge.provider,
+  buyer: (charge) => charge.buyer,
+  project: ({ run }) => run?.project,
+  receipt: ({ run }) => run?.receipt,
+  pool: (charge) => charge.pool,
+  class: (charge) => charge.class,
+  from: (charge) => charge.from,
+  until: (charge) => charge.until,
+  billed_ms: ({ run }) => run?.billed_ms,
+  free_ms: ({ run }) => Object.entries(run?.free_ms ?? {}).map(([reason, ms]) => `${reason}=${ms}`).join(' '),
+  measure: ({ run }) => (run?.measure_micro == null ? null : decimal(run.measure_micro)),
+  measure_unit: ({ run }) => run?.measure_unit,
+  amount: (charge) => decimal(charge.amount_micro),
+  currency: (charge) => charge.currency,
+  note: ({ run }) => run?.note,
+};
+
+interface Selection {
+  period: string;
+  side: Schema['ReceiptSide'];
+  partner?: string;
+}
+
+async function save(selection: Selection): Promise<void> {
+  const charges = await allPages((page) => http.GET('/v1/charges', { params: { query: { ...selection, ...page } } }));
+  const rows = charges.map((charge) => Object.values(COLUMNS).map((cell) => cell(charge)));
+  downloadCsv(`${selection.side === 'provider' ? 'sales' : 'purchases'}-${selection.period}.csv`, [Object.keys(COLUMNS), ...rows]);
+}
+
+export function ExportCharges({ initial }: { initial?: Selection }): ReactNode {
+  const { can } = useAccess();
+  const regions = useRegionNames();
+  return (
+    <DialogButton<Selection, unknown>
+      label={t.export}
+      title={t.export}
+      description={t.about}
+      confirm={common.exportCsv}
+      button={{ icon: <DownloadOutlined aria-hidden /> }}
+      initialValues={initial ?? { period: monthAgo(0), side: 'buyer' }}
+      onSubmit={save}
+    >
+      <Form.Item name="side" label={w.side} hidden={!can('cost')}>
+        <Radio.Group optionType="button" options={sides.options()} />
+      </Form.Item>
+      <div className="fields">
+        <Form.Item name="period" label={w.month}>
+          <Select options={monthOptions()} />
+        </Form.Item>
+        <Form.Item name="partner" label={w.otherRegion}>
+          <Select allowClear showSearch placeholder={common.all} options={choices(regions)} />
+        </Form.Item>
+      </div>
+    </DialogButton>
+  );
+}

@@ -1,0 +1,187 @@
+import { useQuery } from '@tanstack/react-query';
+import { Form, Input } from 'antd';
+import dayjs from 'dayjs';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { api, http, type Schema } from '@/api/client';
+import { allPages } from '@/api/pages';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { CodeBlock } from '@/ui/Copy';
+import { Rows, type Column } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
+import { Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Loaded, Notice } from '@/ui/states';
+import { decimal, exact } from './amounts';
+
+const t = texts({
+  title: ['Tariffs', '资费'],
+  about: ["The prices of this region's pools by date, time of day and buyer.", '本区域资源池按日期、时段和购买方设定的价格。'],
+  add: ['Add tariff', '添加资费'],
+  edit: [(name: string) => `Edit the tariff ${name}`, (name: string) => `编辑资费 ${name}`],
+  effect: [
+    "It applies to new offers at once, and replaces the pool's price signal. Existing runs keep their price.",
+    '保存后立即用于新的报价，并取代该资源池的临时价格信号。已有运行的价格不变。',
+  ],
+  file: ['Tariff file (TOML)', '资费文件（TOML）'],
+  unnamed: ['The file needs a line such as name = "standard" before its first table.', '文件的第一个表之前需要有 name = "standard" 这样的一行。'],
+  taken: [(name: string) => `The tariff ${name} exists already.`, (name: string) => `资费 ${name} 已存在。`],
+  remove: [(name: string) => `Remove the tariff ${name}?`, (name: string) => `删除资费 ${name}？`],
+  removeEffect: [
+    "On its days the pool's own price applies again, and months that are still open lose its rebates. Existing runs keep their price.",
+    '其有效期内将恢复使用资源池自身的价格，尚未结账的月份不再享有其返利。已有运行的价格不变。',
+  ],
+  days: ['Applies', '有效期'],
+  from: [(day: string) => `From ${day}`, (day: string) => `${day} 起`],
+  core: ['Per core-hour', '每核时'],
+  memory: ['Per GiB-hour', '每 GiB·小时'],
+  chip: ['Per chip-hour', '每卡时'],
+  empty: ['No tariffs', '暂无资费'],
+  emptyHint: [
+    'Pools charge their own price. A tariff adds dates, night rates, discounts and volume rebates.',
+    '资源池按自身价格计费。通过资费可设置有效期、分时价格、折扣和用量返利。',
+  ],
+  nightRate: ['Optional: another price for a time of day', '可选：分时价格'],
+  discount: ["Optional: discounts by the buyer's region", '可选：按购买方区域给予折扣'],
+  rebate: ["Optional: a rebate on a month's amount above a threshold", '可选：月度金额超出阈值部分的返利'],
+});
+
+const states = enumeration({
+  current: ['Current', '生效中', 'success'],
+  future: ['Upcoming', '未生效', 'accent'],
+  ended: ['Ended', '已结束'],
+  inactive: ['Inactive', '已失效', 'warning'],
+});
+
+type Tariff = Schema['TariffView'];
+
+/** A file to start from, with the pool's current prices. */
+function template(pool?: Schema['PoolView']): string {
+  const name = pool?.name ?? 'general';
+  return `name = "${name}-${dayjs().year()}"
+pool = "${name}"
+currency = "${pool && pool.currency !== 'XXX' ? pool.currency : 'CNY'}"
+first_day = ${dayjs().format('YYYY-MM-DD')}
+# last_day = ${dayjs().year()}-12-31
+
+[price]
+cpu_core_hour = ${decimal(pool?.cpu_core_hour_micro ?? 0)}
+memory_gib_hour = ${decimal(pool?.memory_gib_hour_micro ?? 0)}
+chip_hour = ${decimal(pool?.chip_hour_micro ?? 0)}
+
+# ${t.nightRate}
+# [[rate]]
+# name = "night"
+# from = "22:00"
+# to = "07:00"
+# cpu_core_hour = 0.06
+
+# ${t.discount}
+# [discount_percent]
+# dalian = 10
+
+# ${t.rebate}
+# [[rebate]]
+# above_per_month = 10000
+# percent = 5
+`;
+}
+
+/** The top-level `name`, which the request's path must repeat. The node checks everything else. */
+function nameIn(text: string): string {
+  const [head = ''] = text.split(/^\s*\[/m);
+  return /^\s*["']?name["']?\s*=\s*["']+([^"'\n]+)/m.exec(head)?.[1] ?? '';
+}
+
+function Editor({ tariff, text, all }: { tariff?: Tariff; text: string; all: Tariff[] }): ReactNode {
+  const check = (_rule: unknown, value: string): Promise<void> => {
+    const name = nameIn(value);
+    const taken = name !== tariff?.name && all.some((other) => other.name === name);
+    return name && !taken ? Promise.resolve() : Promise.reject(new Error(taken ? t.taken(name) : t.unnamed));
+  };
+  return (
+    <DialogButton<Schema['TariffFile'], unknown>
+      label={tariff ? common.edit : t.add}
+      title={tariff ? t.edit(tariff.name) : t.add}
+      description={t.effect}
+      confirm={common.save}
+      width={720}
+      button={tariff ? IN_ROW : { type: 'primary' }}
+      initialValues={{ text }}
+      onSubmit={(body) => http.PUT('/v1/tariffs/{tariff}', { params: { path: { tariff: nameIn(body.text) } }, body })}
+    >
+      <Form.Item name="text" label={t.file} rules={[{ validator: check }]}>
+        <Input.TextArea className="tariff-file" rows={18} spellCheck={false} wrap="off" />
+      </Form.Item>
+    </DialogButton>
+  );
+}
+
+function AddTariff({ all }: { all: Tariff[] }): ReactNode {
+  const pools = api.useQuery('get', '/v1/pools', { params: { query: { own: true } } }).data?.items ?? [];
+  const unpriced = pools.find(({ name }) => all.every((tariff) => tariff.pool !== name));
+  return <Editor text={template(unpriced ?? pools[0])} all={all} />;
+}
+
+export default function Tariffs(): ReactNode {
+  const { can, region } = useAccess();
+  const tariffs = useQuery({
+    queryKey: ['tariffs'],
+    queryFn: () => allPages((query) => http.GET('/v1/tariffs', { params: { query } })),
+  });
+  const all = tariffs.data ?? [];
+  const price = (title: string, micro: (tariff: Tariff) => number): Column<Tariff> => ({
+    title,
+    align: 'right',
+    cell: (tariff) => exact(micro(tariff), tariff.currency),
+  });
+  const actions = (tariff: Tariff): ReactNode => (
+    <>
+      <Editor tariff={tariff} text={tariff.text} all={all} />
+      <DialogButton
+        danger
+        label={common.remove}
+        title={t.remove(tariff.name)}
+        description={t.removeEffect}
+        button={IN_ROW}
+        onSubmit={() => http.DELETE('/v1/tariffs/{tariff}', { params: { path: { tariff: tariff.name } } })}
+      />
+    </>
+  );
+  return (
+    <Page title={t.title} description={t.about} actions={can('pools') && <AddTariff all={all} />}>
+      <Panel flush>
+        <Loaded query={tariffs}>
+          {(rows) => (
+            <Rows<Tariff>
+              label={t.title}
+              rows={rows}
+              rowKey={({ name }) => name}
+              empty={<Notice title={t.empty}>{t.emptyHint}</Notice>}
+              expandable={{
+                columnTitle: <span className="visually-hidden">{common.details}</span>,
+                expandedRowRender: ({ text }) => <CodeBlock text={text} />,
+              }}
+              columns={[
+                { title: common.name, cell: ({ name }) => <strong>{name}</strong> },
+                { title: common.state, cell: (row) => states.status(row.state) },
+                {
+                  title: common.pool,
+                  cell: ({ pool }) => <Link to={`/resources/pools/${encodeURIComponent(region)}/${encodeURIComponent(pool)}`}>{pool}</Link>,
+                },
+                { title: t.days, cell: (row) => (row.last_day ? `${row.first_day} – ${row.last_day}` : t.from(row.first_day)) },
+                price(t.core, (row) => row.cpu_core_hour_micro),
+                price(t.memory, (row) => row.memory_gib_hour_micro),
+                price(t.chip, (row) => row.chip_hour_micro),
+                can('pools') && actionsColumn(actions),
+              ]}
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}
