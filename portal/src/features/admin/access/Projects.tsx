@@ -1,0 +1,122 @@
+import { Checkbox, Form } from 'antd';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { api, http, queries, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DataTable } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Notice } from '@/ui/states';
+import { usePaging } from '@/ui/url';
+import { UrlTabs } from '@/ui/UrlTabs';
+import { Described } from '../parts';
+import { DescriptionField, NameField, w } from './fields';
+import { quotaColumns, SetQuota } from './quotas';
+
+const t = texts({
+  title: ['Projects and quotas', '项目与配额'],
+  about: ['A project owns tasks and their data. Figures are the current use, against the limit if there is one.', '任务及其数据归属于项目。表中为当前用量及其上限（如有）。'],
+  projects: ['Projects', '项目'],
+  regions: ['Quotas of regions', '区域配额'],
+  regionsAbout: ["What each region may use of this region's pools.", '各区域可使用本区域资源池的额度。'],
+  add: ['Add project', '添加项目'],
+  reuse: ['If a removed project had this name, take over its tasks and data', '如有已删除的同名项目，接管其任务和数据'],
+  removeEffect: ['Its grants and tokens are removed too. Its tasks continue, and stay visible to region-wide roles.', '其授权和令牌将一并删除。任务会继续运行，且对区域级角色仍然可见。'],
+  empty: ['You have no role in any project', '你在任何项目中都没有角色'],
+});
+
+type Project = Schema['ProjectView'];
+
+/** It always exists. */
+const DEFAULT_PROJECT = 'default';
+
+async function remove(project: string): Promise<void> {
+  await http.DELETE('/v1/projects/{project}', { params: { path: { project } } });
+  queries.removeQueries({ queryKey: ['quota', 'project', project] });
+}
+
+function ProjectList(): ReactNode {
+  const { can } = useAccess();
+  const paging = usePaging();
+  const projects = api.useQuery('get', '/v1/projects', { params: { query: paging.query } });
+  const actions = ({ name }: Project): ReactNode => (
+    <>
+      {can('quotas') && <SetQuota kind="project" name={name} />}
+      {can('users') && (
+        <DialogButton danger label={common.remove} title={w.remove(name)} description={t.removeEffect} button={{ ...IN_ROW, disabled: name === DEFAULT_PROJECT }} onSubmit={() => remove(name)} />
+      )}
+    </>
+  );
+  return (
+    <Panel flush>
+      <DataTable<Project>
+        label={t.projects}
+        query={projects}
+        paging={paging}
+        rowKey={({ name }) => name}
+        empty={<Notice title={t.empty} />}
+        columns={[
+          {
+            title: common.project,
+            cell: ({ name, description }) => (
+              <Described note={description && <span className="truncate" title={description}>{description}</span>}>
+                {can('view', name) ? <Link to={`/tasks?project=${encodeURIComponent(name)}`}>{name}</Link> : name}
+              </Described>
+            ),
+          },
+          ...quotaColumns<Project>('project'),
+          (can('quotas') || can('users')) && actionsColumn(actions),
+        ]}
+      />
+    </Panel>
+  );
+}
+
+function RegionQuotas(): ReactNode {
+  const { can } = useAccess();
+  const paging = usePaging();
+  const members = api.useQuery('get', '/v1/members', { params: { query: { state: 'active', ...paging.query } } });
+  const data = members.data && { ...members.data, items: members.data.items.map(({ region }) => ({ name: region })) };
+  return (
+    <Panel flush title={t.regions} description={t.regionsAbout}>
+      <DataTable<{ name: string }>
+        label={t.regions}
+        query={{ data, error: members.error, refetch: members.refetch }}
+        paging={paging}
+        rowKey={({ name }) => name}
+        empty={null}
+        columns={[
+          { title: common.region, cell: ({ name }) => <Link to={`/admin/members/${encodeURIComponent(name)}`}>{name}</Link> },
+          ...quotaColumns('region'),
+          can('quotas') && actionsColumn(({ name }) => <SetQuota kind="region" name={name} />),
+        ]}
+      />
+    </Panel>
+  );
+}
+
+export default function Projects(): ReactNode {
+  const { can } = useAccess();
+  const add = can('users') && (
+    <DialogButton<Schema['NewProject'], unknown> label={t.add} title={t.add} button={{ type: 'primary' }} onSubmit={(body) => http.POST('/v1/projects', { body })}>
+      <NameField />
+      <DescriptionField />
+      <Form.Item name="reuse" valuePropName="checked">
+        <Checkbox>{t.reuse}</Checkbox>
+      </Form.Item>
+    </DialogButton>
+  );
+  return (
+    <Page title={t.title} description={t.about} actions={add}>
+      <UrlTabs
+        tabs={[
+          { key: 'projects', label: t.projects, children: <ProjectList /> },
+          can('inspect') && { key: 'regions', label: t.regions, children: <RegionQuotas /> },
+        ]}
+      />
+    </Page>
+  );
+}

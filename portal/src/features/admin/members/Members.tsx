@@ -1,0 +1,92 @@
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Rows } from '@/ui/DataTable';
+import { duration, MISSING } from '@/ui/format';
+import { Page, Panel } from '@/ui/Page';
+import { Loaded, Notice } from '@/ui/states';
+import { Chip } from '@/ui/Status';
+import { UrlTabs } from '@/ui/UrlTabs';
+import { Described } from '../parts';
+import { FederationPolicy } from './FederationPolicy';
+import { Invitations, Invite } from './Invitations';
+import { openProposals, Proposals } from './Proposals';
+import { connections, memberStates, registryRole, useMembers, usePolicy, w, type Member } from './roster';
+
+const t = texts({
+  about: ['The regions of this federation. They decide together, by signed votes.', '组成本联邦的各个区域，通过签名投票共同决策。'],
+  list: ['Members', '成员'],
+  votes: ['Votes', '表决'],
+  invitations: ['Invitations', '邀请'],
+  policy: ['Federation policy', '联邦策略'],
+  slowest: ['99th percentile', 'P99 时延'],
+  empty: ['No members', '暂无成员'],
+});
+
+function MemberList({ members }: { members: Member[] }): ReactNode {
+  return (
+    <Rows
+      label={w.members}
+      rows={members}
+      rowKey={({ id }) => id}
+      empty={<Notice title={t.empty} />}
+      columns={[
+        {
+          title: common.region,
+          sorter: (a, b) => a.region.localeCompare(b.region),
+          cell: ({ id, region }) => (
+            <>
+              <Link to={`/admin/members/${encodeURIComponent(id)}`}>{region}</Link> <small className="muted">{id}</small>
+            </>
+          ),
+        },
+        { title: common.state, cell: ({ state }) => memberStates.status(state) },
+        {
+          title: w.connection,
+          cell: ({ state, connection, relay }) =>
+            state === 'expelled' ? MISSING : <Described note={relay && w.via(relay)}>{connections.status(connection)}</Described>,
+        },
+        {
+          title: w.roundTrip,
+          align: 'right',
+          sorter: (a, b) => (a.rtt_ms ?? 0) - (b.rtt_ms ?? 0),
+          cell: ({ rtt_ms }) => duration(rtt_ms),
+        },
+        { title: t.slowest, align: 'right', secondary: true, cell: ({ rtt_p99_ms }) => duration(rtt_p99_ms) },
+        { title: w.location, secondary: true, cell: ({ city, country }) => `${country} · ${city}` },
+        { title: w.role, secondary: true, cell: ({ state, role }) => (state === 'expelled' ? MISSING : registryRole(role)) },
+        { title: w.version, secondary: true, cell: ({ version }) => version ?? MISSING },
+      ]}
+    />
+  );
+}
+
+export default function Members(): ReactNode {
+  const { can } = useAccess();
+  const [members, policy] = [useMembers(), usePolicy()];
+  const proposals = openProposals(members.data ?? [], policy.data);
+  const list = (
+    <Panel flush>
+      <Loaded query={members}>{(all) => <MemberList members={all.filter(({ state }) => state !== 'waiting')} />}</Loaded>
+    </Panel>
+  );
+  const votes = (
+    <Panel flush>
+      <Loaded query={members}>{() => <Proposals proposals={proposals} />}</Loaded>
+    </Panel>
+  );
+  return (
+    <Page title={w.members} description={t.about} actions={can('members') && <Invite />}>
+      <UrlTabs
+        tabs={[
+          { key: 'members', label: t.list, children: list },
+          { key: 'votes', label: <>{t.votes} {proposals.length > 0 && <Chip>{proposals.length}</Chip>}</>, children: votes },
+          can('members') && { key: 'invitations', label: t.invitations, children: <Invitations /> },
+          { key: 'policy', label: t.policy, children: <FederationPolicy /> },
+        ]}
+      />
+    </Page>
+  );
+}
