@@ -1,7 +1,9 @@
-import { Tabs } from 'antd';
-import type { ReactNode } from 'react';
-import { useNavigate } from 'react-router';
+import { Fragment, type ReactNode } from 'react';
+import { texts } from '@/i18n';
+import { TabLinks } from './TabLinks';
 import { useQueryParams } from './url';
+
+const t = texts({ views: ['Views of this page', '本页视图'] });
 
 interface Tab {
   key: string;
@@ -9,18 +11,16 @@ interface Tab {
   children: ReactNode;
 }
 
-/** Tabs whose choice is `?tab=`. Switching drops the other parameters. `false` is a tab that this user does not get. */
+/** `TabLinks` with the current tab's content below them. `false` is a tab that this user does not get. */
 export function UrlTabs({ tabs }: { tabs: (Tab | false)[] }): ReactNode {
   const [params] = useQueryParams();
-  const navigate = useNavigate();
   const shown = tabs.filter((tab) => tab !== false);
   const current = shown.find(({ key }) => key === params.tab) ?? shown[0];
-  if (shown.length < 2) return current?.children;
+  if (!current) return null;
   return (
-    <Tabs
-      activeKey={current?.key}
-      items={shown.map((tab) => ({ ...tab, children: tab === current && <div className="stack">{tab.children}</div> }))}
-      onChange={(key) => void navigate({ search: key === shown[0]?.key ? '' : `tab=${key}` })}
-    />
+    <>
+      {shown.length > 1 && <TabLinks label={t.views} current={current.key} tabs={shown} />}
+      <Fragment key={current.key}>{current.children}</Fragment>
+    </>
   );
 }

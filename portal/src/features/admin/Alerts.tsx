@@ -1,0 +1,137 @@
+import { CheckCircleOutlined } from '@ant-design/icons';
+import { keepPreviousData } from '@tanstack/react-query';
+import { Button, Segmented } from 'antd';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { choices } from '@/api/choices';
+import { api, http, POLL, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { ALERT_KINDS, alertKind } from '@/i18n/alerts';
+import { common } from '@/i18n/common';
+import { useAction } from '@/ui/actions';
+import { DataTable } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
+import { SelectFilter } from '@/ui/filters';
+import { dateTime, number } from '@/ui/format';
+import { Facts, Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Notice } from '@/ui/states';
+import { Time } from '@/ui/Time';
+import { usePaging, useQueryParams } from '@/ui/url';
+import { Described, UserLink } from './parts';
+
+const t = texts({
+  title: ['Alerts', '告警'],
+  about: ['Events that someone should look at. If an acknowledged one happens again, a new alert is raised.', '需要有人关注的事件。已确认的事件再次发生时，会产生新的告警。'],
+  alert: ['Alert', '告警'],
+  kind: ['Kind', '类型'],
+  count: ['Events', '次数'],
+  first: ['First event', '首次发生'],
+  last: ['Latest event', '最近发生'],
+  next: ['What to do', '处理建议'],
+  address: ['Client address', '客户端地址'],
+  token: ['Token', '令牌'],
+  acknowledge: ['Acknowledge', '确认'],
+  acknowledgedBy: ['Acknowledged by', '确认人'],
+  acknowledgedAt: ['Acknowledged at', '确认时间'],
+  audit: ['See the audit log', '查看审计日志'],
+  removeTitle: ['Remove this alert?', '删除该告警？'],
+  removeEffect: ['This cannot be undone. The audit log keeps the calls that caused it.', '此操作无法撤销。触发告警的调用仍保留在审计日志中。'],
+  calm: ['No open alerts', '没有待处理的告警'],
+  empty: ['No alerts', '暂无告警'],
+});
+
+const states = enumeration({ open: ['Open', '待处理', 'danger'], acknowledged: ['Acknowledged', '已确认'] });
+
+const deliveries = enumeration({
+  pending: ['Being sent', '发送中', 'accent'],
+  delivered: ['Delivered', '已送达', 'success'],
+  failed: ['Not delivered', '发送失败', 'danger'],
+});
+
+type Alert = Schema['AlertView'];
+
+function Details({ alert }: { alert: Alert }): ReactNode {
+  const { can } = useAccess();
+  const { user, address, token } = alert;
+  const trail: Record<string, string> | undefined = address ? { address } : user ? { principal: user } : undefined;
+  return (
+    <div className="stack alert-details">
+      <div>
+        <small className="muted">{t.next}</small>
+        <p lang="en">{alert.next_step}</p>
+      </div>
+      <Facts
+        items={[
+          [t.first, dateTime(alert.first_at)],
+          [t.last, dateTime(alert.last_at)],
+          [common.user, user && <UserLink name={user} />],
+          [t.address, address],
+          [t.token, token && <code>{token}</code>],
+          [t.acknowledgedBy, alert.acknowledged_by],
+          [t.acknowledgedAt, alert.acknowledged_at && dateTime(alert.acknowledged_at)],
+          ['Webhook', alert.delivery && deliveries.status(alert.delivery)],
+        ]}
+      />
+      {trail && can('audit') && <Link to={`/admin/audit?${new URLSearchParams(trail)}`}>{t.audit}</Link>}
+    </div>
+  );
+}
+
+function Actions({ alert: { id, state } }: { alert: Alert }): ReactNode {
+  const params = { path: { id } };
+  const acknowledge = useAction(() => http.POST('/v1/alerts/{id}/acknowledge', { params }));
+  return state === 'open' ? (
+    <Button {...IN_ROW} loading={acknowledge.pending} onClick={() => acknowledge.run()}>
+      {t.acknowledge}
+    </Button>
+  ) : (
+    <DialogButton danger label={common.remove} title={t.removeTitle} description={t.removeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/alerts/{id}', { params })} />
+  );
+}
+
+export default function Alerts(): ReactNode {
+  const [params, change] = useQueryParams();
+  const paging = usePaging();
+  const state = params.state === 'all' ? undefined : (states.parse(params.state) ?? 'open');
+  const query = { state, kind: params.kind, ...paging.query };
+  const alerts = api.useQuery('get', '/v1/alerts', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  return (
+    <Page title={t.title} description={t.about}>
+      <Panel flush>
+        <div className="toolbar">
+          <Segmented aria-label={common.state} options={[...states.options(), { value: 'all', label: common.all }]} value={state ?? 'all'} onChange={(value) => change({ state: value })} />
+          <SelectFilter name="kind" label={t.kind} options={choices(Object.keys(ALERT_KINDS), alertKind)} />
+        </div>
+        <DataTable<Alert>
+          label={t.title}
+          query={alerts}
+          paging={paging}
+          rowKey={({ id }) => id}
+          empty={state === 'open' ? <Notice tone="success" icon={<CheckCircleOutlined />} title={t.calm} /> : <Notice title={t.empty} />}
+          expandable={{
+            columnTitle: <span className="visually-hidden">{common.details}</span>,
+            expandedRowRender: (alert) => <Details alert={alert} />,
+          }}
+          columns={[
+            {
+              title: t.alert,
+              wrap: true,
+              cell: ({ kind, summary }) => (
+                <Described note={<span lang="en">{summary}</span>}>
+                  <strong>{alertKind(kind)}</strong>
+                </Described>
+              ),
+            },
+            !state && { title: common.state, secondary: true, cell: (alert) => states.status(alert.state) },
+            { title: t.count, align: 'right', secondary: true, cell: ({ count }) => number(count) },
+            { title: t.last, secondary: true, cell: ({ last_at }) => <Time value={last_at} /> },
+            actionsColumn((alert) => <Actions alert={alert} />),
+          ]}
+        />
+      </Panel>
+    </Page>
+  );
+}
