@@ -2,7 +2,7 @@
 
 import { useQuery } from '@tanstack/react-query';
 import { http } from './client';
-import { allPages } from './pages';
+import { allPages } from './lists';
 import { useAccess } from './session';
 
 export interface Choice {

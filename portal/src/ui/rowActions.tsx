@@ -8,5 +8,9 @@ export const IN_ROW: ButtonProps = { size: 'small', danger: false };
 
 /** A table's last column, with the buttons of each row. */
 export function actionsColumn<Row>(buttons: (row: Row) => ReactNode): Column<Row> {
-  return { title: common.actions, align: 'right', cell: (row) => <div className="row row-actions">{buttons(row)}</div> };
+  return {
+    title: common.actions,
+    align: 'right',
+    cell: (row) => <div className="row row-actions">{buttons(row)}</div>,
+  };
 }

@@ -24,7 +24,10 @@ import { Described, UserLink } from './parts';
 
 const t = texts({
   title: ['Alerts', '告警'],
-  about: ['Events that someone should look at. If an acknowledged one happens again, a new alert is raised.', '需要有人关注的事件。已确认的事件再次发生时，会产生新的告警。'],
+  about: [
+    'Events that someone should look at. If an acknowledged one happens again, a new alert is raised.',
+    '需要有人关注的事件。已确认的事件再次发生时，会产生新的告警。',
+  ],
   alert: ['Alert', '告警'],
   kind: ['Kind', '类型'],
   count: ['Events', '次数'],
@@ -38,7 +41,10 @@ const t = texts({
   acknowledgedAt: ['Acknowledged at', '确认时间'],
   audit: ['See the audit log', '查看审计日志'],
   removeTitle: ['Remove this alert?', '删除该告警？'],
-  removeEffect: ['This cannot be undone. The audit log keeps the calls that caused it.', '此操作无法撤销。触发告警的调用仍保留在审计日志中。'],
+  removeEffect: [
+    'This cannot be undone. The audit log keeps the calls that caused it.',
+    '此操作无法撤销。触发告警的调用仍保留在审计日志中。',
+  ],
   calm: ['No open alerts', '没有待处理的告警'],
   empty: ['No alerts', '暂无告警'],
 });
@@ -88,7 +94,14 @@ function Actions({ alert: { id, state } }: { alert: Alert }): ReactNode {
       {t.acknowledge}
     </Button>
   ) : (
-    <DialogButton danger label={common.remove} title={t.removeTitle} description={t.removeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/alerts/{id}', { params })} />
+    <DialogButton
+      danger
+      label={common.remove}
+      title={t.removeTitle}
+      description={t.removeEffect}
+      button={IN_ROW}
+      onSubmit={() => http.DELETE('/v1/alerts/{id}', { params })}
+    />
   );
 }
 
@@ -97,12 +110,22 @@ export default function Alerts(): ReactNode {
   const paging = usePaging();
   const state = params.state === 'all' ? undefined : (states.parse(params.state) ?? 'open');
   const query = { state, kind: params.kind, ...paging.query };
-  const alerts = api.useQuery('get', '/v1/alerts', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const alerts = api.useQuery(
+    'get',
+    '/v1/alerts',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   return (
     <Page title={t.title} description={t.about}>
       <Panel flush>
         <div className="toolbar">
-          <Segmented aria-label={common.state} options={[...states.options(), { value: 'all', label: common.all }]} value={state ?? 'all'} onChange={(value) => change({ state: value })} />
+          <Segmented
+            aria-label={common.state}
+            options={[...states.options(), { value: 'all', label: common.all }]}
+            value={state ?? 'all'}
+            onChange={(value) => change({ state: value })}
+          />
           <SelectFilter name="kind" label={t.kind} options={choices(Object.keys(ALERT_KINDS), alertKind)} />
         </div>
         <DataTable<Alert>
@@ -110,7 +133,13 @@ export default function Alerts(): ReactNode {
           query={alerts}
           paging={paging}
           rowKey={({ id }) => id}
-          empty={state === 'open' ? <Notice tone="success" icon={<CheckCircleOutlined />} title={t.calm} /> : <Notice title={t.empty} />}
+          empty={
+            state === 'open' ? (
+              <Notice tone="success" icon={<CheckCircleOutlined />} title={t.calm} />
+            ) : (
+              <Notice title={t.empty} />
+            )
+          }
           expandable={{
             columnTitle: <span className="visually-hidden">{common.details}</span>,
             expandedRowRender: (alert) => <Details alert={alert} />,

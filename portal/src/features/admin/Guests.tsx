@@ -32,7 +32,10 @@ const t = texts({
     'The run is stopped and not charged. Its origin places the task elsewhere, and this region declines it for an hour.',
     '该运行将被终止且不计费。发起区域会将任务调度到别处，本区域在一小时内不再接收该任务。',
   ],
-  reasonHint: ['The origin sees this, and it is written to the audit log.', '发起区域可以看到该原因，且会记入审计日志。'],
+  reasonHint: [
+    'The origin sees this, and it is written to the audit log.',
+    '发起区域可以看到该原因，且会记入审计日志。',
+  ],
   empty: ['No runs of other regions', '没有其他区域的运行'],
 });
 
@@ -52,7 +55,9 @@ function evict({ task, origin }: Guest): ReactNode {
       title={t.evictTitle(origin)}
       description={t.evictEffect}
       button={IN_ROW}
-      onSubmit={({ reason }) => http.POST('/v1/guests/{id}/evict', { params: { path: { id: task } }, body: { reason: reason || undefined } })}
+      onSubmit={({ reason }) =>
+        http.POST('/v1/guests/{id}/evict', { params: { path: { id: task } }, body: { reason: reason || undefined } })
+      }
     >
       <Form.Item name="reason" label={common.reason} extra={t.reasonHint}>
         <Input maxLength={300} />
@@ -67,7 +72,12 @@ export function Guests({ pools }: { pools: string[] }): ReactNode {
   const paging = usePaging();
   const origins = useRegionNames().filter((name) => name !== region);
   const query = { pool, origin, ...paging.query };
-  const guests = api.useQuery('get', '/v1/guests', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const guests = api.useQuery(
+    'get',
+    '/v1/guests',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   const filters = (
     <>
       <SelectFilter name="origin" label={t.origin} options={choices(origins)} />

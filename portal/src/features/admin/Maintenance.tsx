@@ -21,7 +21,10 @@ import { PoolLink } from './parts';
 
 const t = texts({
   title: ['Maintenance', '维护'],
-  about: ['Take the region or a pool out of service. A restart of the node needs neither.', '让本区域或某个资源池暂停服务。仅重启节点时无需排空。'],
+  about: [
+    'Take the region or a pool out of service. A restart of the node needs neither.',
+    '让本区域或某个资源池暂停服务。仅重启节点时无需排空。',
+  ],
   pools: ['Pools', '资源池'],
   adapter: ['Adapter', '适配器'],
   runs: ['Runs', '运行数'],
@@ -58,13 +61,26 @@ function state(cordoned: boolean, runs: number): ReactNode {
 function Drain({ pool, button }: { pool?: string; button?: ButtonProps }): ReactNode {
   const { region } = useAccess();
   const drain = (): Promise<unknown> =>
-    pool ? http.POST('/v1/pools/{pool}/drain', { params: { path: { pool } }, body: {} }) : http.POST('/v1/region/drain', { body: {} });
-  return <DialogButton danger label={t.drain} title={t.drainTitle(pool ?? region)} description={t.drainEffect} button={button} onSubmit={drain} />;
+    pool
+      ? http.POST('/v1/pools/{pool}/drain', { params: { path: { pool } }, body: {} })
+      : http.POST('/v1/region/drain', { body: {} });
+  return (
+    <DialogButton
+      danger
+      label={t.drain}
+      title={t.drainTitle(pool ?? region)}
+      description={t.drainEffect}
+      button={button}
+      onSubmit={drain}
+    />
+  );
 }
 
 function Uncordon({ pool, button }: { pool?: string; button?: ButtonProps }): ReactNode {
   const { run, pending } = useAction(() =>
-    pool ? http.POST('/v1/pools/{pool}/uncordon', { params: { path: { pool } }, body: {} }) : http.POST('/v1/region/uncordon', { body: {} }),
+    pool
+      ? http.POST('/v1/pools/{pool}/uncordon', { params: { path: { pool } }, body: {} })
+      : http.POST('/v1/region/uncordon', { body: {} }),
   );
   return (
     <Button {...button} loading={pending} onClick={() => run()}>
@@ -101,7 +117,11 @@ export default function Maintenance(): ReactNode {
   const pools = usePools();
   const own = pools.data?.filter((pool) => pool.region === region) ?? [];
   const adapter = ({ backend }: Pool): ReactNode =>
-    backend && can('inspect') ? <Link to={`/admin/adapters/${encodeURIComponent(backend)}`}>{backend}</Link> : (backend ?? MISSING);
+    backend && can('inspect') ? (
+      <Link to={`/admin/adapters/${encodeURIComponent(backend)}`}>{backend}</Link>
+    ) : (
+      (backend ?? MISSING)
+    );
   return (
     <Page title={t.title} description={t.about}>
       {own.length > 0 && <Region pools={own} />}
@@ -117,11 +137,19 @@ export default function Maintenance(): ReactNode {
                 { title: common.pool, cell: ({ name }) => <PoolLink name={name} /> },
                 {
                   title: common.state,
-                  cell: (pool) => (pool.draining && !pool.cordoned ? <span className="muted">{t.regionClosed}</span> : state(pool.cordoned, pool.runs ?? 0)),
+                  cell: (pool) =>
+                    pool.draining && !pool.cordoned ? (
+                      <span className="muted">{t.regionClosed}</span>
+                    ) : (
+                      state(pool.cordoned, pool.runs ?? 0)
+                    ),
                 },
                 { title: t.adapter, secondary: true, cell: adapter },
                 { title: t.runs, align: 'right', cell: ({ runs }) => number(runs) },
-                can('pools') && actionsColumn(({ name, cordoned }) => (cordoned ? <Uncordon pool={name} button={IN_ROW} /> : <Drain pool={name} button={IN_ROW} />)),
+                can('pools') &&
+                  actionsColumn(({ name, cordoned }) =>
+                    cordoned ? <Uncordon pool={name} button={IN_ROW} /> : <Drain pool={name} button={IN_ROW} />,
+                  ),
               ]}
             />
           )}

@@ -44,7 +44,11 @@ export function NodeLines({ lines }: { lines: readonly string[] }): ReactNode {
 
 export function UserLink({ name }: { name: string }): ReactNode {
   const { can } = useAccess();
-  return can('directory') && name !== NODE_USER ? <Link to={`/admin/users/${encodeURIComponent(name)}`}>{name}</Link> : name;
+  return can('directory') && name !== NODE_USER ? (
+    <Link to={`/admin/users/${encodeURIComponent(name)}`}>{name}</Link>
+  ) : (
+    name
+  );
 }
 
 /** One of this region's pools. */

@@ -4,7 +4,7 @@ import { useQuery, type UseQueryResult } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { http, POLL, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -19,7 +19,10 @@ import { RecordPayment } from './RecordPayment';
 
 const t = texts({
   title: ['Balances with other regions', '与其他区域的往来余额'],
-  about: ['Invoices in both directions are offset, and confirmed payments deducted.', '双方账单相互抵销，并已扣除确认到账的款项。'],
+  about: [
+    'Invoices in both directions are offset, and confirmed payments deducted.',
+    '双方账单相互抵销，并已扣除确认到账的款项。',
+  ],
   receivable: ['Receivable', '应收'],
   payable: ['Payable', '应付'],
   invoiced: ['Invoiced and unpaid', '已出账、未结清'],
@@ -30,7 +33,10 @@ const t = texts({
   overdue: ['Overdue', '已逾期'],
   claimed: ['Paid, unconfirmed', '已付待确认'],
   empty: ['No balances yet', '暂无往来余额'],
-  emptyHint: ['A balance appears once a month with another region is invoiced.', '与其他区域的账期出账后，余额会显示在这里。'],
+  emptyHint: [
+    'A balance appears once a month with another region is invoiced.',
+    '与其他区域的账期出账后，余额会显示在这里。',
+  ],
 });
 
 type Balance = Schema['PartnerBalance'];
@@ -92,15 +98,21 @@ export function Balances(): ReactNode {
             columns={[
               {
                 title: common.region,
-                cell: ({ partner }) => <Link to={`/billing/invoices?partner=${encodeURIComponent(partner)}`}>{partner}</Link>,
+                cell: ({ partner }) => (
+                  <Link to={`/billing/invoices?partner=${encodeURIComponent(partner)}`}>{partner}</Link>
+                ),
               },
               { title: common.state, cell: standing },
-              { title: t.net, align: 'right', cell: (row) => <strong>{money(Math.abs(row.net_micro), row.currency)}</strong> },
+              {
+                title: t.net,
+                align: 'right',
+                cell: (row) => <strong>{money(Math.abs(row.net_micro), row.currency)}</strong>,
+              },
               figure(t.overdue, (row) => Math.abs(row.overdue_micro)),
               figure(t.claimed, (row) => Math.abs(row.claimed_micro)),
               figure(t.sold, (row) => row.sold_micro),
               figure(t.bought, (row) => row.bought_micro),
-              can('settle') && actionsColumn((row) => <Settle balance={row} />),
+              can('settle') && actionsColumn<Balance>((row) => <Settle balance={row} />),
             ]}
           />
         )}

@@ -26,10 +26,16 @@ const t = texts({
   title: ['Budgets', '预算'],
   about: ['Limits on what a project spends, each month or in total.', '按月或按累计总额限制项目的支出。'],
   add: ['Add budget', '添加预算'],
-  replaces: ["It replaces the project's budget for the same currency and period, if there is one.", '如果该项目已有相同币种和周期的预算，将被替换。'],
+  replaces: [
+    "It replaces the project's budget for the same currency and period, if there is one.",
+    '如果该项目已有相同币种和周期的预算，将被替换。',
+  ],
   edit: [(project: string) => `Change the budget of ${project}`, (project: string) => `修改 ${project} 的预算`],
   remove: [(project: string) => `Remove the budget of ${project}?`, (project: string) => `删除 ${project} 的预算？`],
-  removeEffect: ['It stops limiting the project, and tasks that it held back start.', '该预算将不再限制项目支出，因它而等待的任务将开始运行。'],
+  removeEffect: [
+    'It stops limiting the project, and tasks that it held back start.',
+    '该预算将不再限制项目支出，因它而等待的任务将开始运行。',
+  ],
   span: ['Period', '周期'],
   kind: ['At the limit', '达到上限时'],
   limit: ['Limit', '上限'],
@@ -132,7 +138,11 @@ function usage({ project, state, spent_micro, limit_micro }: Budget): ReactNode 
   const share = limit_micro ? spent_micro / limit_micro : 1;
   return (
     <div className="share">
-      <Meter share={share} label={project} tone={state === 'used_up' ? 'danger' : state === 'warning' ? 'warning' : 'accent'} />
+      <Meter
+        share={share}
+        label={project}
+        tone={state === 'used_up' ? 'danger' : state === 'warning' ? 'warning' : 'accent'}
+      />
       {percent(share)}
     </div>
   );
@@ -144,7 +154,12 @@ export default function Budgets(): ReactNode {
   const paging = usePaging();
   const projects = useProjectNames().filter((name) => can('cost', name));
   const query = { project, ...paging.query };
-  const budgets = api.useQuery('get', '/v1/budgets', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const budgets = api.useQuery(
+    'get',
+    '/v1/budgets',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   return (
     <Page title={t.title} description={t.about} actions={can('settle') && <AddBudget project={project} />}>
       <Panel flush>

@@ -5,7 +5,7 @@ import { Form, Radio, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useRegionNames } from '@/api/choices';
 import { http, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -38,7 +38,10 @@ const COLUMNS: Record<string, (charge: Charge) => Cell> = {
   from: (charge) => charge.from,
   until: (charge) => charge.until,
   billed_ms: ({ run }) => run?.billed_ms,
-  free_ms: ({ run }) => Object.entries(run?.free_ms ?? {}).map(([reason, ms]) => `${reason}=${ms}`).join(' '),
+  free_ms: ({ run }) =>
+    Object.entries(run?.free_ms ?? {})
+      .map(([reason, ms]) => `${reason}=${ms}`)
+      .join(' '),
   measure: ({ run }) => (run?.measure_micro == null ? null : decimal(run.measure_micro)),
   measure_unit: ({ run }) => run?.measure_unit,
   amount: (charge) => decimal(charge.amount_micro),
@@ -55,7 +58,10 @@ interface Selection {
 async function save(selection: Selection): Promise<void> {
   const charges = await allPages((page) => http.GET('/v1/charges', { params: { query: { ...selection, ...page } } }));
   const rows = charges.map((charge) => Object.values(COLUMNS).map((cell) => cell(charge)));
-  downloadCsv(`${selection.side === 'provider' ? 'sales' : 'purchases'}-${selection.period}.csv`, [Object.keys(COLUMNS), ...rows]);
+  downloadCsv(`${selection.side === 'provider' ? 'sales' : 'purchases'}-${selection.period}.csv`, [
+    Object.keys(COLUMNS),
+    ...rows,
+  ]);
 }
 
 export function ExportCharges({ initial }: { initial?: Selection }): ReactNode {

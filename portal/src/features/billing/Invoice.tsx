@@ -23,13 +23,20 @@ const t = texts({
   address: ['Address', '地址'],
   account: ['Bank account', '银行账户'],
   zone: ['Time zone', '时区'],
-  offset: ['What the two regions owe each other is offset, so pay the balance.', '双方互欠的款项相互抵销，请按往来余额付款。'],
+  offset: [
+    'What the two regions owe each other is offset, so pay the balance.',
+    '双方互欠的款项相互抵销，请按往来余额付款。',
+  ],
   balances: ['See the balances', '查看往来余额'],
   internal: ['This is use within one region. Nothing is to be paid.', '本区域内部使用，无需付款。'],
   notVat: ['This is not a Chinese VAT invoice (fapiao).', '本单据不是增值税发票，不得用于抵扣税款。'],
 });
 
-const languages = enumeration({ both: ['Chinese and English', '中英双语'], zh: ['Chinese', '中文'], en: ['English', '英文'] });
+const languages = enumeration({
+  both: ['Chinese and English', '中英双语'],
+  zh: ['Chinese', '中文'],
+  en: ['English', '英文'],
+});
 
 type View = Schema['InvoiceView'];
 
@@ -42,14 +49,27 @@ function Print({ number }: { number: string }): ReactNode {
       <Button type="primary" icon={<PrinterOutlined aria-hidden />} href={address(language.get())} target="_blank">
         {t.print}
       </Button>
-      <Dropdown autoFocus trigger={['click']} placement="bottomRight" menu={{ items, onClick: ({ key }) => open(address(key)) }}>
+      <Dropdown
+        autoFocus
+        trigger={['click']}
+        placement="bottomRight"
+        menu={{ items, onClick: ({ key }) => open(address(key)) }}
+      >
         <Button type="primary" aria-label={t.printIn} icon={<DownOutlined aria-hidden />} />
       </Dropdown>
     </Space.Compact>
   );
 }
 
-function Party({ title, region, party }: { title: string; region: string; party?: Schema['PartyView'] | null }): ReactNode {
+function Party({
+  title,
+  region,
+  party,
+}: {
+  title: string;
+  region: string;
+  party?: Schema['PartyView'] | null;
+}): ReactNode {
   return (
     <Panel title={title}>
       <Facts
@@ -84,7 +104,11 @@ function Details({ invoice }: { invoice: View }): ReactNode {
         <div className="stack">
           <Panel flush title={t.services} description={monthName(period)}>
             <Lines label={t.services} lines={lines} />
-            <Sums total={invoice} taxPpm={terms.tax_ppm} outstanding={payable ? invoice.outstanding_micro : undefined} />
+            <Sums
+              total={invoice}
+              taxPpm={terms.tax_ppm}
+              outstanding={payable ? invoice.outstanding_micro : undefined}
+            />
           </Panel>
           <FreeTime times={lines.flatMap((line) => Object.entries(line.free_ms))} />
           <small className="muted">

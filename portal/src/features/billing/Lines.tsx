@@ -43,7 +43,11 @@ export function Lines({ label, lines }: { label: string; lines: Line[] }): React
         { title: t.runs, align: 'right', secondary: true, cell: (line) => number(line.runs) },
         { title: w.billedTime, align: 'right', cell: (line) => signedDuration(line.billed_ms) },
         { title: w.freeTime, align: 'right', secondary: true, cell: (line) => signedDuration(free(line)) },
-        lines.some((line) => line.rebate_micro) && { title: t.rebate, align: 'right', cell: (line) => exact(-line.rebate_micro, line.currency) },
+        lines.some((line) => line.rebate_micro) && {
+          title: t.rebate,
+          align: 'right',
+          cell: (line) => exact(-line.rebate_micro, line.currency),
+        },
         { title: w.amount, align: 'right', cell: (line) => exact(line.amount_micro, line.currency) },
       ]}
     />

@@ -26,7 +26,10 @@ const t = texts({
   propose: ['Propose netting', '生成轧差方案'],
   again: ['Propose again', '重新生成'],
   off: ['This region does not take part in netting', '本区域未参与轧差'],
-  offHint: ["To take part, set billing.netting = true in the node's configuration.", '如需参与，请在节点配置中设置 billing.netting = true。'],
+  offHint: [
+    "To take part, set billing.netting = true in the node's configuration.",
+    '如需参与，请在节点配置中设置 billing.netting = true。',
+  ],
   id: ['Proposal', '方案编号'],
   members: ['Taking part', '参与成员'],
   unreachable: ['Left out because they did not respond', '因未响应而未纳入'],
@@ -41,7 +44,15 @@ const t = texts({
   nothing: ['Nothing to settle', '没有需要结清的款项'],
 });
 
-function Transfers({ title, hint, rows }: { title: string; hint: string; rows: Schema['NettingTransfer'][] }): ReactNode {
+function Transfers({
+  title,
+  hint,
+  rows,
+}: {
+  title: string;
+  hint: string;
+  rows: Schema['NettingTransfer'][];
+}): ReactNode {
   return (
     <Panel flush title={title} description={hint}>
       <Rows
@@ -64,10 +75,16 @@ export function Netting(): ReactNode {
   const query = api.useQuery('get', '/v1/netting', {}, { enabled: false, gcTime: 0 });
   const ask = { loading: query.isFetching, onClick: () => void query.refetch() };
   if (!query.isFetched) {
-    const action = <Button type="primary" {...ask}>{t.propose}</Button>;
+    const action = (
+      <Button type="primary" {...ask}>
+        {t.propose}
+      </Button>
+    );
     return (
       <Panel>
-        <Notice icon={<SwapOutlined />} title={t.start} action={action}>{t.startHint}</Notice>
+        <Notice icon={<SwapOutlined />} title={t.start} action={action}>
+          {t.startHint}
+        </Notice>
       </Panel>
     );
   }
@@ -75,7 +92,9 @@ export function Netting(): ReactNode {
   if (error instanceof ApiError && error.code === 'conflict') {
     return (
       <Panel>
-        <Notice icon={<SwapOutlined />} title={t.off}>{t.offHint}</Notice>
+        <Notice icon={<SwapOutlined />} title={t.off}>
+          {t.offHint}
+        </Notice>
       </Panel>
     );
   }
@@ -83,12 +102,32 @@ export function Netting(): ReactNode {
     <Loaded query={query}>
       {({ id, members, unreachable, mismatches, transfers, debts }) => (
         <>
-          <Panel title={t.title} description={t.about} actions={<Button icon={<ReloadOutlined aria-hidden />} {...ask}>{t.again}</Button>}>
-            <Facts items={[[t.id, <code>{id}</code>], [t.members, members.join(', ')]]} />
+          <Panel
+            title={t.title}
+            description={t.about}
+            actions={
+              <Button icon={<ReloadOutlined aria-hidden />} {...ask}>
+                {t.again}
+              </Button>
+            }
+          >
+            <Facts
+              items={[
+                [t.id, <code>{id}</code>],
+                [t.members, members.join(', ')],
+              ]}
+            />
           </Panel>
-          {unreachable.length > 0 && <Alert type="warning" showIcon title={t.unreachable} description={unreachable.join(', ')} />}
+          {unreachable.length > 0 && (
+            <Alert type="warning" showIcon title={t.unreachable} description={unreachable.join(', ')} />
+          )}
           {mismatches.length > 0 && (
-            <Alert type="warning" showIcon title={t.mismatches} description={mismatches.map((pair) => `${pair.regions.join(' ↔ ')} (${pair.currency})`).join(', ')} />
+            <Alert
+              type="warning"
+              showIcon
+              title={t.mismatches}
+              description={mismatches.map((pair) => `${pair.regions.join(' ↔ ')} (${pair.currency})`).join(', ')}
+            />
           )}
           <div className="columns">
             <Transfers title={t.transfers} hint={t.transfersHint} rows={transfers} />

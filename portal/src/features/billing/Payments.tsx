@@ -22,7 +22,10 @@ import { w } from './words';
 
 const t = texts({
   title: ['Payments', '收付款'],
-  about: ['Transfers between this region and others. One counts once its payee has confirmed it.', '本区域与其他区域之间的转账，经收款方确认后生效。'],
+  about: [
+    'Transfers between this region and others. One counts once its payee has confirmed it.',
+    '本区域与其他区域之间的转账，经收款方确认后生效。',
+  ],
   list: ['Payments', '收付款记录'],
   balances: ['Balances', '往来余额'],
   netting: ['Netting', '多边轧差'],
@@ -37,7 +40,8 @@ const t = texts({
   reject: ['Reject', '驳回'],
   rejectTitle: ['Reject this payment?', '驳回该款项？'],
   rejectEffect: [
-    (amount: string, payer: string) => `You state that ${amount} from ${payer} has not arrived. You can still confirm it later.`,
+    (amount: string, payer: string) =>
+      `You state that ${amount} from ${payer} has not arrived. You can still confirm it later.`,
     (amount: string, payer: string) => `即声明未收到 ${payer} 支付的 ${amount}。之后仍可确认到账。`,
   ],
   empty: ['No payments yet', '暂无收付款记录'],
@@ -85,7 +89,12 @@ function PaymentList(): ReactNode {
   const paging = usePaging();
   const partners = useRegionNames().filter((name) => name !== region);
   const query = { partner, state: states.parse(state), ...paging.query };
-  const payments = api.useQuery('get', '/v1/payments', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const payments = api.useQuery(
+    'get',
+    '/v1/payments',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   const undecided = payments.data?.items.some((row) => row.payee === region && row.state !== 'received') ?? false;
   return (
     <Panel flush>
@@ -100,7 +109,14 @@ function PaymentList(): ReactNode {
         rowKey={(row) => `${row.payer} ${row.payee} ${row.reference}`}
         empty={partner || state ? <Notice title={w.noMatch} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>}
         columns={[
-          { title: t.reference, cell: ({ reference }) => <span className="truncate" title={reference}>{reference}</span> },
+          {
+            title: t.reference,
+            cell: ({ reference }) => (
+              <span className="truncate" title={reference}>
+                {reference}
+              </span>
+            ),
+          },
           { title: common.state, cell: (row) => states.status(row.state) },
           { title: w.payer, cell: (row) => row.payer },
           { title: w.payee, cell: (row) => row.payee },

@@ -85,7 +85,10 @@ function Run({ receipt }: { receipt: View }): ReactNode {
           [w.buyer, receipt.buyer],
           [common.project, project && <Link to={`/billing?project=${encodeURIComponent(project)}`}>{project}</Link>],
           [w.provider, provider],
-          [common.pool, <Link to={`/resources/pools/${encodeURIComponent(provider)}/${encodeURIComponent(pool)}`}>{pool}</Link>],
+          [
+            common.pool,
+            <Link to={`/resources/pools/${encodeURIComponent(provider)}/${encodeURIComponent(pool)}`}>{pool}</Link>,
+          ],
           [w.serverClass, receipt.class],
           [receiptKind(kind), visible ? <Link to={`/tasks/${encodeURIComponent(task)}`}>{id}</Link> : id],
         ]}
@@ -128,7 +131,11 @@ function Details({ receipt }: { receipt: View }): ReactNode {
           {metered && <Usage metered={metered} measure={receipt.measure} />}
           <FreeTime times={receipt.free.map(({ reason, duration_ms }) => [reason, duration_ms])} />
         </div>
-        <Signatures kind="receipt" document={receipt} buyer={objected ? 'refused' : countersigned ? 'signed' : 'waiting'} />
+        <Signatures
+          kind="receipt"
+          document={receipt}
+          buyer={objected ? 'refused' : countersigned ? 'signed' : 'waiting'}
+        />
       </div>
     </Page>
   );

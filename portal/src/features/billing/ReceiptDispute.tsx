@@ -22,7 +22,8 @@ const t = texts({
   reported: ['Time reported with the result', '随结果上报的时长'],
   approve: ['Approve amount', '认可金额'],
   approveEffect: [
-    (amount: string, provider: string) => `This region accepts ${amount} as the total that it owes ${provider} for this run. This cannot be undone.`,
+    (amount: string, provider: string) =>
+      `This region accepts ${amount} as the total that it owes ${provider} for this run. This cannot be undone.`,
     (amount: string, provider: string) => `本区域将认可此次运行应向 ${provider} 支付 ${amount}。此操作无法撤销。`,
   ],
   approved: ['Approved. It is countersigned within 30 seconds.', '已认可，将在 30 秒内完成会签。'],
@@ -37,12 +38,18 @@ const t = texts({
 });
 
 const ground = labels({
-  terms: ['The lease, pool, capacity, price or currency differs from the award', '租约、资源池、算力、单价或币种与成交时不一致'],
+  terms: [
+    'The lease, pool, capacity, price or currency differs from the award',
+    '租约、资源池、算力、单价或币种与成交时不一致',
+  ],
   amount: ['The amount is not the price times the time', '金额不等于单价乘以时长'],
   time: ['The billed time exceeds what the buyer recorded', '计费时长超过购买方记录的时长'],
   run_lost: ['The buyer had given the run up', '购买方已放弃该次运行'],
   unknown_run: ['The buyer has no record of this run', '购买方没有该次运行的记录'],
-  needs_approval: ["The correction raises the total, and needs the buyer's approval", '更正后的金额更高，需要购买方认可'],
+  needs_approval: [
+    "The correction raises the total, and needs the buyer's approval",
+    '更正后的金额更高，需要购买方认可',
+  ],
   period: ['The receipt charges the wrong month', '凭证计入的账期有误'],
   unanswered: ['The buyer has not answered in time', '购买方未按时答复'],
 });

@@ -17,7 +17,10 @@ import { receiptStates, sides, w } from './words';
 
 const t = texts({
   title: ['Receipts', '计量凭证'],
-  about: ['The charge for each run. The provider meters and signs it, and the buyer countersigns.', '每次运行的费用：由服务方计量并签名，购买方核对后会签。'],
+  about: [
+    'The charge for each run. The provider meters and signs it, and the buyer countersigns.',
+    '每次运行的费用：由服务方计量并签名，购买方核对后会签。',
+  ],
   receipt: ['Receipt', '凭证'],
   task: ['Full id of a task or machine', '任务或主机的完整 ID'],
   until: ['Metered', '计量时间'],
@@ -37,7 +40,12 @@ export default function Receipts(): ReactNode {
     state: receiptStates.parse(params.state),
   };
   const query = { ...filter, ...paging.query };
-  const receipts = api.useQuery('get', '/v1/receipts', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const receipts = api.useQuery(
+    'get',
+    '/v1/receipts',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   return (
     <Page title={t.title} description={t.about}>
       <Panel flush>
@@ -52,7 +60,13 @@ export default function Receipts(): ReactNode {
           query={receipts}
           paging={paging}
           rowKey={(row) => `${row.id} ${row.side}`}
-          empty={Object.values(filter).some(Boolean) ? <Notice title={w.noMatch} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>}
+          empty={
+            Object.values(filter).some(Boolean) ? (
+              <Notice title={w.noMatch} />
+            ) : (
+              <Notice title={t.empty}>{t.emptyHint}</Notice>
+            )
+          }
           columns={[
             {
               title: t.receipt,
@@ -68,7 +82,11 @@ export default function Receipts(): ReactNode {
             { title: w.billedTime, align: 'right', cell: (row) => duration(row.billed_ms) },
             { title: w.buyer, cell: (row) => [row.buyer, row.project].filter(Boolean).join(' / ') },
             { title: w.provider, cell: (row) => `${row.provider} / ${row.pool}` },
-            { title: t.until, secondary: true, cell: ({ metered }) => (metered ? <Time value={metered.until} /> : MISSING) },
+            {
+              title: t.until,
+              secondary: true,
+              cell: ({ metered }) => (metered ? <Time value={metered.until} /> : MISSING),
+            },
           ]}
         />
       </Panel>

@@ -15,11 +15,20 @@ import { w } from './words';
 
 const t = texts({
   record: ['Record payment', '登记款项'],
-  about: ['Money moves through your bank. Record here a transfer that has taken place.', '资金通过银行划转，此处仅登记已完成的转账。'],
+  about: [
+    'Money moves through your bank. Record here a transfer that has taken place.',
+    '资金通过银行划转，此处仅登记已完成的转账。',
+  ],
   sent: ['It counts once the other region has confirmed it.', '对方区域确认到账后生效。'],
-  received: ['It counts at once, and only a payment in the opposite direction undoes it.', '立即生效，且只能通过反向付款冲销。'],
+  received: [
+    'It counts at once, and only a payment in the opposite direction undoes it.',
+    '立即生效，且只能通过反向付款冲销。',
+  ],
   reference: ['Bank reference', '银行流水号'],
-  referenceHint: ['A transfer that both regions record under one reference counts once.', '双方以同一流水号登记的转账只计一次。'],
+  referenceHint: [
+    'A transfer that both regions record under one reference counts once.',
+    '双方以同一流水号登记的转账只计一次。',
+  ],
   day: ['Day of the transfer', '转账日期'],
   currencyHint: ['Needed if there are several.', '涉及多个币种时必填。'],
   done: ['The payment is recorded', '款项已登记'],
@@ -63,10 +72,19 @@ function Fields(): ReactNode {
 }
 
 /** With `debt`, the button is for a table's row and fills in the form. */
-export function RecordPayment({ debt }: { debt?: Pick<Values, 'partner' | 'currency' | 'direction'> & { micro: number } }): ReactNode {
+export function RecordPayment({
+  debt,
+}: {
+  debt?: Pick<Values, 'partner' | 'currency' | 'direction'> & { micro: number };
+}): ReactNode {
   const record = ({ amount, currency, reference, ...values }: Values): Promise<unknown> =>
     http.POST('/v1/payments', {
-      body: { ...values, amount_micro: parseMicro(amount), currency: currency || undefined, reference: reference.trim() },
+      body: {
+        ...values,
+        amount_micro: parseMicro(amount),
+        currency: currency || undefined,
+        reference: reference.trim(),
+      },
     });
   return (
     <DialogButton<Values, unknown>
@@ -75,7 +93,12 @@ export function RecordPayment({ debt }: { debt?: Pick<Values, 'partner' | 'curre
       description={t.about}
       done={t.done}
       button={debt ? IN_ROW : { type: 'primary' }}
-      initialValues={{ direction: 'sent', paid_on: dayjs().format('YYYY-MM-DD'), ...debt, amount: debt && decimal(debt.micro) }}
+      initialValues={{
+        direction: 'sent',
+        paid_on: dayjs().format('YYYY-MM-DD'),
+        ...debt,
+        amount: debt && decimal(debt.micro),
+      }}
       onSubmit={record}
     >
       <Fields />

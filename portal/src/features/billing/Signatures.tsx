@@ -42,7 +42,10 @@ export function Signatures({ kind, document, buyer }: SignaturesProps): ReactNod
           <>
             <small className="muted">{t.verify}</small>
             <CodeBlock text={`causeway ${kind} verify ${file}`} />
-            <Button icon={<DownloadOutlined aria-hidden />} onClick={() => download(file, JSON.stringify(document, null, 2), 'application/json')}>
+            <Button
+              icon={<DownloadOutlined aria-hidden />}
+              onClick={() => download(file, JSON.stringify(document, null, 2), 'application/json')}
+            >
               {w.signedCopy}
             </Button>
           </>

@@ -6,7 +6,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices, useProjectNames } from '@/api/choices';
 import { http, POLL, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -34,11 +34,18 @@ const t = texts({
   noChip: ['No accelerator', '无加速芯片'],
   overTime: ['Amounts over time', '金额趋势'],
   empty: ['Nothing was charged in this period', '此时间范围内没有费用'],
-  emptyHint: ['A run in a pool with prices appears once its receipt is signed.', '在已定价资源池中的运行，会在计量凭证签名后显示在这里。'],
+  emptyHint: [
+    'A run in a pool with prices appears once its receipt is signed.',
+    '在已定价资源池中的运行，会在计量凭证签名后显示在这里。',
+  ],
 });
 
 const flows = enumeration({ buyer: ['Spend', '支出'], provider: ['Income', '收入'] });
-const ranges = enumeration({ hour: ['24 hours', '24 小时'], day: ['31 days', '31 天'], month: ['12 months', '12 个月'] });
+const ranges = enumeration({
+  hour: ['24 hours', '24 小时'],
+  day: ['31 days', '31 天'],
+  month: ['12 months', '12 个月'],
+});
 const lately = enumeration({
   hour: ['In the last 24 hours', '最近 24 小时'],
   day: ['In the last 31 days', '最近 31 天'],
@@ -71,7 +78,9 @@ function useCost(selection: Selection): UseQueryResult<Selection & { rows: Row[]
   return useQuery({
     queryKey: ['cost', selection],
     queryFn: async () => {
-      const rows = await allPages((page) => http.GET('/v1/reports/cost', { params: { query: { ...selection, ...page } } }));
+      const rows = await allPages((page) =>
+        http.GET('/v1/reports/cost', { params: { query: { ...selection, ...page } } }),
+      );
       return { ...selection, rows: rows.filter((row) => row.amount_micro !== 0) };
     },
     placeholderData: keepPreviousData,
@@ -87,7 +96,11 @@ function TotalStat(selection: Selection): ReactNode {
 }
 
 function Breakdown({ rows, interval, by = '', currency }: Selection & { rows: Row[]; currency: string }): ReactNode {
-  const { periods, groups } = overTime(rows.filter((row) => row.currency === currency), interval, by);
+  const { periods, groups } = overTime(
+    rows.filter((row) => row.currency === currency),
+    interval,
+    by,
+  );
   const total = groups.reduce((sum, group) => sum + group.total, 0);
   const title = ({ name }: Group): string => name || (by === 'chip' ? t.noChip : common.none);
   return (
@@ -152,7 +165,12 @@ export default function Spend(): ReactNode {
 
   const actions = (
     <>
-      <Segmented aria-label={t.range} options={ranges.options()} value={interval} onChange={(value) => change({ interval: value })} />
+      <Segmented
+        aria-label={t.range}
+        options={ranges.options()}
+        value={interval}
+        onChange={(value) => change({ interval: value })}
+      />
       <ExportCharges />
     </>
   );
@@ -166,19 +184,31 @@ export default function Spend(): ReactNode {
       <Panel flush>
         <div className="toolbar">
           {regionWide && (
-            <Segmented aria-label={w.side} options={flows.options()} value={side} onChange={(value) => change({ side: value, by: null, project: null })} />
+            <Segmented
+              aria-label={w.side}
+              options={flows.options()}
+              value={side}
+              onChange={(value) => change({ side: value, by: null, project: null })}
+            />
           )}
           <SelectFilter name="by" label={t.by} options={choices(DIMENSIONS[side], dimensions.label)} fallback={by} />
           {side === 'buyer' && <SelectFilter name="project" label={common.project} options={choices(projects)} />}
           <span className="spacer" />
           {currencies.length > 1 ? (
-            <Segmented aria-label={w.currency} options={currencies} value={currency} onChange={(value) => change({ currency: value })} />
+            <Segmented
+              aria-label={w.currency}
+              options={currencies}
+              value={currency}
+              onChange={(value) => change({ currency: value })}
+            />
           ) : (
             <span className="muted">{currency}</span>
           )}
         </div>
         <Loaded query={cost}>
-          {(report) => (currency ? <Breakdown {...report} currency={currency} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>)}
+          {(report) =>
+            currency ? <Breakdown {...report} currency={currency} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>
+          }
         </Loaded>
       </Panel>
       {regionWide && <Balances />}

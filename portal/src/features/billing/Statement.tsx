@@ -19,7 +19,10 @@ const t = texts({
   charges: ['Charges', '费用明细'],
   providers: ["The provider's figures", '服务方的数据'],
   buyers: ["The buyer's figures", '购买方的数据'],
-  open: ["The month is open. These are this region's own figures so far, without rebates and tax.", '本月尚未结账。以下为本区域目前的统计，不含返利和税费。'],
+  open: [
+    "The month is open. These are this region's own figures so far, without rebates and tax.",
+    '本月尚未结账。以下为本区域目前的统计，不含返利和税费。',
+  ],
   invoices: ['Invoices', '账单'],
   zone: ['Time zone', '时区'],
   ends: [
@@ -28,7 +31,8 @@ const t = texts({
   ],
   approve: ['Approve statement', '认可对账单'],
   approveEffect: [
-    (total: string) => `This region accepts the provider's total of ${total}. Any difference from its own receipts is posted as an adjustment. This cannot be undone.`,
+    (total: string) =>
+      `This region accepts the provider's total of ${total}. Any difference from its own receipts is posted as an adjustment. This cannot be undone.`,
     (total: string) => `本区域将认可服务方的总额 ${total}，与本区域凭证的差额将记为调整项。此操作无法撤销。`,
   ],
 });
@@ -102,7 +106,11 @@ function Details({ statement }: { statement: View }): ReactNode {
               ]}
             />
           </Panel>
-          <Signatures kind="statement" document={statement} buyer={dispute ? 'refused' : state === 'agreed' ? 'signed' : 'waiting'} />
+          <Signatures
+            kind="statement"
+            document={statement}
+            buyer={dispute ? 'refused' : state === 'agreed' ? 'signed' : 'waiting'}
+          />
         </div>
       </div>
     </Page>

@@ -17,17 +17,26 @@ import { sides, statementStates, w } from './words';
 
 const t = texts({
   title: ['Statements', '对账单'],
-  about: ['What each provider charges each buyer for a month. Once both have signed, it is invoiced.', '服务方与购买方每月的费用汇总，双方签名后出具账单。'],
+  about: [
+    'What each provider charges each buyer for a month. Once both have signed, it is invoiced.',
+    '服务方与购买方每月的费用汇总，双方签名后出具账单。',
+  ],
   close: ['Close a month', '结账'],
   confirm: ['Close the month', '确认结账'],
   closeEffect: [
     'This region signs its statements to all its buyers for this month and earlier ones, without waiting for the grace period. A closed month cannot be reopened.',
     '本区域将不再等待宽限期，立即向所有购买方签发该月及之前各月的对账单。结账后无法反结账。',
   ],
-  current: ['This month has not ended. Later usage will be charged in the next one.', '本月尚未结束，此后的用量将计入下月。'],
+  current: [
+    'This month has not ended. Later usage will be charged in the next one.',
+    '本月尚未结束，此后的用量将计入下月。',
+  ],
   closed: ['The statements are being sent', '正在发送对账单'],
   empty: ['No statements yet', '暂无对账单'],
-  emptyHint: ['A month appears here with its first signed receipt.', '当月产生第一张双方签名的凭证后，即会显示在这里。'],
+  emptyHint: [
+    'A month appears here with its first signed receipt.',
+    '当月产生第一张双方签名的凭证后，即会显示在这里。',
+  ],
 });
 
 function MonthField(): ReactNode {
@@ -48,7 +57,12 @@ export default function Statements(): ReactNode {
   const paging = usePaging();
   const filter = { period, partner, side: sides.parse(side), state: statementStates.parse(state) };
   const query = { ...filter, ...paging.query };
-  const statements = api.useQuery('get', '/v1/statements', { params: { query } }, { placeholderData: keepPreviousData, ...POLL });
+  const statements = api.useQuery(
+    'get',
+    '/v1/statements',
+    { params: { query } },
+    { placeholderData: keepPreviousData, ...POLL },
+  );
   const close = can('settle') && (
     <DialogButton<Schema['ClosePeriod'], unknown>
       danger
@@ -73,9 +87,18 @@ export default function Statements(): ReactNode {
           query={statements}
           paging={paging}
           rowKey={(row) => `${row.id} ${row.side}`}
-          empty={Object.values(filter).some(Boolean) ? <Notice title={w.noMatch} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>}
+          empty={
+            Object.values(filter).some(Boolean) ? (
+              <Notice title={w.noMatch} />
+            ) : (
+              <Notice title={t.empty}>{t.emptyHint}</Notice>
+            )
+          }
           columns={[
-            { title: w.statement, cell: ({ id }) => <Link to={`/billing/statements/${encodeURIComponent(id)}`}>{id}</Link> },
+            {
+              title: w.statement,
+              cell: ({ id }) => <Link to={`/billing/statements/${encodeURIComponent(id)}`}>{id}</Link>,
+            },
             { title: common.state, cell: (row) => statementStates.status(row.state) },
             { title: w.month, secondary: true, cell: (row) => monthName(row.period) },
             { title: w.provider, cell: (row) => row.provider },
@@ -83,7 +106,8 @@ export default function Statements(): ReactNode {
             {
               title: common.total,
               align: 'right',
-              cell: (row) => row.totals.map(({ currency, total_micro }) => <div key={currency}>{money(total_micro, currency)}</div>),
+              cell: (row) =>
+                row.totals.map(({ currency, total_micro }) => <div key={currency}>{money(total_micro, currency)}</div>),
             },
           ]}
         />

@@ -4,7 +4,7 @@ import dayjs from 'dayjs';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { api, http, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -19,7 +19,10 @@ import { decimal, exact } from './amounts';
 
 const t = texts({
   title: ['Tariffs', '资费'],
-  about: ["The prices of this region's pools by date, time of day and buyer.", '本区域资源池按日期、时段和购买方设定的价格。'],
+  about: [
+    "The prices of this region's pools by date, time of day and buyer.",
+    '本区域资源池按日期、时段和购买方设定的价格。',
+  ],
   add: ['Add tariff', '添加资费'],
   edit: [(name: string) => `Edit the tariff ${name}`, (name: string) => `编辑资费 ${name}`],
   effect: [
@@ -27,7 +30,10 @@ const t = texts({
     '保存后立即用于新的报价，并取代该资源池的临时价格信号。已有运行的价格不变。',
   ],
   file: ['Tariff file (TOML)', '资费文件（TOML）'],
-  unnamed: ['The file needs a line such as name = "standard" before its first table.', '文件的第一个表之前需要有 name = "standard" 这样的一行。'],
+  unnamed: [
+    'The file needs a line such as name = "standard" before its first table.',
+    '文件的第一个表之前需要有 name = "standard" 这样的一行。',
+  ],
   taken: [(name: string) => `The tariff ${name} exists already.`, (name: string) => `资费 ${name} 已存在。`],
   remove: [(name: string) => `Remove the tariff ${name}?`, (name: string) => `删除资费 ${name}？`],
   removeEffect: [
@@ -170,9 +176,16 @@ export default function Tariffs(): ReactNode {
                 { title: common.state, cell: (row) => states.status(row.state) },
                 {
                   title: common.pool,
-                  cell: ({ pool }) => <Link to={`/resources/pools/${encodeURIComponent(region)}/${encodeURIComponent(pool)}`}>{pool}</Link>,
+                  cell: ({ pool }) => (
+                    <Link to={`/resources/pools/${encodeURIComponent(region)}/${encodeURIComponent(pool)}`}>
+                      {pool}
+                    </Link>
+                  ),
                 },
-                { title: t.days, cell: (row) => (row.last_day ? `${row.first_day} – ${row.last_day}` : t.from(row.first_day)) },
+                {
+                  title: t.days,
+                  cell: (row) => (row.last_day ? `${row.first_day} – ${row.last_day}` : t.from(row.first_day)),
+                },
                 price(t.core, (row) => row.cpu_core_hour_micro),
                 price(t.memory, (row) => row.memory_gib_hour_micro),
                 price(t.chip, (row) => row.chip_hour_micro),

@@ -16,11 +16,18 @@ export function monthAgo(count: number): string {
 }
 
 export function monthName(month: string): string {
-  return new Date(`${month}-01T00:00Z`).toLocaleDateString(locale(), { year: 'numeric', month: 'long', timeZone: 'UTC' });
+  return new Date(`${month}-01T00:00Z`).toLocaleDateString(locale(), {
+    year: 'numeric',
+    month: 'long',
+    timeZone: 'UTC',
+  });
 }
 
 export function monthOptions(): Choice[] {
-  return choices(Array.from({ length: MONTHS_OFFERED }, (_, count) => monthAgo(count)), monthName);
+  return choices(
+    Array.from({ length: MONTHS_OFFERED }, (_, count) => monthAgo(count)),
+    monthName,
+  );
 }
 
 /** The day of `time` in the provider's time zone, as the printed invoice has it. */

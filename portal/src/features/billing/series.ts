@@ -25,7 +25,8 @@ function periodKey({ period }: Row, interval: Interval): string {
 function latestPeriods(sample: Row, interval: Interval, now: number): string[] {
   const start = Date.parse(sample.period.start);
   return Array.from({ length: PERIODS[interval] }, (_, back) => {
-    if (interval === 'hour') return new Date(start + (Math.floor((now - start) / HOUR_MS) - back) * HOUR_MS).toISOString();
+    if (interval === 'hour')
+      return new Date(start + (Math.floor((now - start) / HOUR_MS) - back) * HOUR_MS).toISOString();
     // A bare date is parsed as UTC, so the difference is the offset of the billing time zone.
     const day = new Date(now + Date.parse(sample.period.name) - start);
     if (interval === 'day') day.setUTCDate(day.getUTCDate() - back);

@@ -18,7 +18,10 @@ import { Tokens } from './Tokens';
 
 const t = texts({
   title: ['Your account', '我的账号'],
-  nodeUser: ["You are signed in with the node's own key, which has every permission and no password.", '你正以节点自身的密钥登录，拥有全部权限，且没有密码。'],
+  nodeUser: [
+    "You are signed in with the node's own key, which has every permission and no password.",
+    '你正以节点自身的密钥登录，拥有全部权限，且没有密码。',
+  ],
   principal: ['Name in the federation', '联邦内名称'],
   ends: ['This session ends', '当前会话过期时间'],
   tokens: ['API tokens', 'API 令牌'],
@@ -33,7 +36,9 @@ function Rights({ region, projects }: Schema['Rights']): ReactNode {
   if (region.length === 0) {
     return (
       <Panel>
-        <Notice icon={<LockOutlined />} title={t.none}>{t.noneHint}</Notice>
+        <Notice icon={<LockOutlined />} title={t.none}>
+          {t.noneHint}
+        </Notice>
       </Panel>
     );
   }
@@ -58,7 +63,11 @@ export default function Account(): ReactNode {
   const account = api.useQuery('get', '/v1/users/{user}', { params: { path: { user } } }, { enabled: hasAccount }).data;
   if (!me) return null;
   return (
-    <Page title={t.title} description={hasAccount ? account?.description : t.nodeUser} actions={account && <SetPassword user={account} />}>
+    <Page
+      title={t.title}
+      description={hasAccount ? account?.description : t.nodeUser}
+      actions={account && <SetPassword user={account} />}
+    >
       <Panel>
         <Facts
           items={[

@@ -14,7 +14,10 @@ import { permissionName, PERMISSIONS } from './permissions';
 
 const t = texts({
   create: ['Create token', '创建令牌'],
-  about: ["A token has its user's current permissions, unless you limit them here.", '令牌默认拥有其用户当前的全部权限，可在此加以限制。'],
+  about: [
+    "A token has its user's current permissions, unless you limit them here.",
+    '令牌默认拥有其用户当前的全部权限，可在此加以限制。',
+  ],
   purpose: ['What it is for', '用途'],
   lifetime: ['Valid for', '有效期'],
   days: [(count: number) => (count === 1 ? '1 day' : `${count} days`), (count: number) => `${count} 天`],
@@ -43,9 +46,19 @@ export function CreateToken({ user }: { user?: string }): ReactNode {
   const { canAnywhere } = useAccess();
   const [users, projects] = [useUserNames(), useProjectNames()];
   const create = ({ permissions, ...token }: Schema['NewToken']): Promise<Schema['IssuedToken']> =>
-    body(http.POST('/v1/tokens', { body: { user, ...token, permissions: permissions?.length ? permissions : undefined } }));
+    body(
+      http.POST('/v1/tokens', { body: { user, ...token, permissions: permissions?.length ? permissions : undefined } }),
+    );
   return (
-    <DialogButton label={t.create} title={t.create} description={t.about} button={{ type: 'primary' }} initialValues={{ ttl_s: 90 * DAY_S }} onSubmit={create} result={issued}>
+    <DialogButton
+      label={t.create}
+      title={t.create}
+      description={t.about}
+      button={{ type: 'primary' }}
+      initialValues={{ ttl_s: 90 * DAY_S }}
+      onSubmit={create}
+      result={issued}
+    >
       {!user && (
         <Form.Item name="user" label={common.user} rules={required()}>
           <Select showSearch options={choices(users)} />
@@ -67,7 +80,10 @@ export function CreateToken({ user }: { user?: string }): ReactNode {
           mode="multiple"
           placeholder={common.all}
           showSearch={{ optionFilterProp: ['label', 'value'] }}
-          options={PERMISSIONS.filter((permission) => canAnywhere(permission)).map((value) => ({ value, label: permissionName(value) }))}
+          options={PERMISSIONS.filter((permission) => canAnywhere(permission)).map((value) => ({
+            value,
+            label: permissionName(value),
+          }))}
         />
       </Form.Item>
     </DialogButton>

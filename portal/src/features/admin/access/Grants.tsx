@@ -5,7 +5,7 @@ import { AutoComplete, Form, Radio, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { choices, useGroupNames, useProjectNames, useUserNames } from '@/api/choices';
 import { http, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { refreshIdentity, useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -28,12 +28,21 @@ import { roleName, rolePurpose } from './permissions';
 const t = texts({
   grants: ['Grants', '授权'],
   grant: ['Grant a role', '授予角色'],
-  grantEffect: ['It applies at once. You can grant only permissions that you hold in the same place.', '授权立即生效。只能授予你在同一范围内拥有的权限。'],
+  grantEffect: [
+    'It applies at once. You can grant only permissions that you hold in the same place.',
+    '授权立即生效。只能授予你在同一范围内拥有的权限。',
+  ],
   holder: ['Granted to', '授予对象'],
   scope: ['Applies in', '适用范围'],
   by: ['Granted by', '授权人'],
-  revokeTitle: [(role: string, holder: string) => `Revoke the role ${role} from ${holder}?`, (role: string, holder: string) => `撤销 ${holder} 的“${role}”角色？`],
-  revokeEffect: ['Its permissions end at once, unless another role gives them.', '相应权限将立即失效，除非其他角色也包含这些权限。'],
+  revokeTitle: [
+    (role: string, holder: string) => `Revoke the role ${role} from ${holder}?`,
+    (role: string, holder: string) => `撤销 ${holder} 的“${role}”角色？`,
+  ],
+  revokeEffect: [
+    'Its permissions end at once, unless another role gives them.',
+    '相应权限将立即失效，除非其他角色也包含这些权限。',
+  ],
   empty: ['No roles are granted', '暂无授权'],
   emptyHint: ['Nothing is allowed without a role.', '未被授予角色时没有任何权限。'],
 });
@@ -61,7 +70,10 @@ function GrantFields(): ReactNode {
   const [kind, scope] = [Form.useWatch<Values['kind']>('kind'), Form.useWatch<string | undefined>('scope')];
   const [users, groups, projects] = [useUserNames(), useGroupNames(), useProjectNames()];
   const roles = useRoles().data ?? [];
-  const scopes = [...(access.can('grant') ? [WHOLE_REGION] : []), ...projects.filter((name) => access.can('grant', name))];
+  const scopes = [
+    ...(access.can('grant') ? [WHOLE_REGION] : []),
+    ...projects.filter((name) => access.can('grant', name)),
+  ];
   return (
     <>
       <div className="fields">
@@ -74,7 +86,10 @@ function GrantFields(): ReactNode {
         </Form.Item>
       </div>
       <Form.Item name="scope" label={t.scope} rules={required()}>
-        <Select showSearch={{ optionFilterProp: 'label' }} options={choices(scopes, (name) => projectOf(name) ?? w.wholeRegion)} />
+        <Select
+          showSearch={{ optionFilterProp: 'label' }}
+          options={choices(scopes, (name) => projectOf(name) ?? w.wholeRegion)}
+        />
       </Form.Item>
       <Form.Item name="role" label={w.role} rules={required()}>
         <Select
@@ -114,11 +129,19 @@ export function Grants({ holder }: { holder?: Schema['UserView'] }): ReactNode {
     queryFn: () => allPages((page) => http.GET('/v1/grants', { params: { query: { ...filter, ...page } } })),
     placeholderData: keepPreviousData,
   });
-  const applies = (row: Grant): boolean => !holder || row.user === holder.name || holder.groups.includes(row.group ?? '');
+  const applies = (row: Grant): boolean =>
+    !holder || row.user === holder.name || holder.groups.includes(row.group ?? '');
   const actions = (row: Grant): ReactNode =>
     roles.some((held) => held.name === row.role && mayGrant(access, held, row.project)) &&
     !(holder && row.group) && (
-      <DialogButton danger label={w.revoke} title={t.revokeTitle(roleName(row.role), row.user ?? row.group ?? '')} description={t.revokeEffect} button={IN_ROW} onSubmit={() => revoke(row.id)} />
+      <DialogButton
+        danger
+        label={w.revoke}
+        title={t.revokeTitle(roleName(row.role), row.user ?? row.group ?? '')}
+        description={t.revokeEffect}
+        button={IN_ROW}
+        onSubmit={() => revoke(row.id)}
+      />
     );
   return (
     <Panel flush>
@@ -129,7 +152,14 @@ export function Grants({ holder }: { holder?: Schema['UserView'] }): ReactNode {
             <SelectFilter name="group" label={holders.label('group')} options={choices(groups)} />
           </>
         )}
-        <SelectFilter name="role" label={w.role} options={choices(roles.map(({ name }) => name), roleName)} />
+        <SelectFilter
+          name="role"
+          label={w.role}
+          options={choices(
+            roles.map(({ name }) => name),
+            roleName,
+          )}
+        />
         <SelectFilter name="project" label={common.project} options={choices(projects)} />
         <span className="spacer" />
         {access.canAnywhere('grant') && (
@@ -138,7 +168,12 @@ export function Grants({ holder }: { holder?: Schema['UserView'] }): ReactNode {
             title={t.grant}
             description={t.grantEffect}
             button={{ type: 'primary' }}
-            initialValues={{ kind: group ? 'group' : 'user', holder: group ?? holder?.name ?? user, scope: project, role }}
+            initialValues={{
+              kind: group ? 'group' : 'user',
+              holder: group ?? holder?.name ?? user,
+              scope: project,
+              role,
+            }}
             onSubmit={grant}
           >
             <GrantFields />
@@ -151,11 +186,24 @@ export function Grants({ holder }: { holder?: Schema['UserView'] }): ReactNode {
             label={t.grants}
             rows={all.filter(applies)}
             rowKey={({ id }) => id}
-            empty={Object.values(filter).some(Boolean) ? <Notice title={w.noMatch} /> : <Notice title={t.empty}>{t.emptyHint}</Notice>}
+            empty={
+              Object.values(filter).some(Boolean) ? (
+                <Notice title={w.noMatch} />
+              ) : (
+                <Notice title={t.empty}>{t.emptyHint}</Notice>
+              )
+            }
             columns={[
               {
                 title: t.holder,
-                cell: (row) => (row.user ? <UserLink name={row.user} /> : <>{row.group} <Chip>{holders.label('group')}</Chip></>),
+                cell: (row) =>
+                  row.user ? (
+                    <UserLink name={row.user} />
+                  ) : (
+                    <>
+                      {row.group} <Chip>{holders.label('group')}</Chip>
+                    </>
+                  ),
               },
               { title: w.role, cell: (row) => roleName(row.role) },
               { title: t.scope, cell: (row) => (row.project ? <Chip>{row.project}</Chip> : w.wholeRegion) },

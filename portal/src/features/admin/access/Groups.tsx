@@ -60,7 +60,14 @@ function actions(group: Group): ReactNode {
   return (
     <>
       <ChangeUsers group={group} />
-      <DialogButton danger label={common.remove} title={w.remove(group.name)} description={t.removeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/groups/{group}', { params: { path: { group: group.name } } })} />
+      <DialogButton
+        danger
+        label={common.remove}
+        title={w.remove(group.name)}
+        description={t.removeEffect}
+        button={IN_ROW}
+        onSubmit={() => http.DELETE('/v1/groups/{group}', { params: { path: { group: group.name } } })}
+      />
     </>
   );
 }
@@ -74,7 +81,12 @@ export function Groups(): ReactNode {
       <div className="toolbar">
         <span className="muted spacer">{t.about}</span>
         {can('users') && (
-          <DialogButton<Schema['NewGroup'], unknown> label={t.add} title={t.add} button={{ type: 'primary' }} onSubmit={(body) => http.POST('/v1/groups', { body })}>
+          <DialogButton<Schema['NewGroup'], unknown>
+            label={t.add}
+            title={t.add}
+            button={{ type: 'primary' }}
+            onSubmit={(body) => http.POST('/v1/groups', { body })}
+          >
             <NameField />
             <DescriptionField />
           </DialogButton>

@@ -18,13 +18,19 @@ import { quotaColumns, SetQuota } from './quotas';
 
 const t = texts({
   title: ['Projects and quotas', '项目与配额'],
-  about: ['A project owns tasks and their data. Figures are the current use, against the limit if there is one.', '任务及其数据归属于项目。表中为当前用量及其上限（如有）。'],
+  about: [
+    'A project owns tasks and their data. Figures are the current use, against the limit if there is one.',
+    '任务及其数据归属于项目。表中为当前用量及其上限（如有）。',
+  ],
   projects: ['Projects', '项目'],
   regions: ['Quotas of regions', '区域配额'],
   regionsAbout: ["What each region may use of this region's pools.", '各区域可使用本区域资源池的额度。'],
   add: ['Add project', '添加项目'],
   reuse: ['If a removed project had this name, take over its tasks and data', '如有已删除的同名项目，接管其任务和数据'],
-  removeEffect: ['Its grants and tokens are removed too. Its tasks continue, and stay visible to region-wide roles.', '其授权和令牌将一并删除。任务会继续运行，且对区域级角色仍然可见。'],
+  removeEffect: [
+    'Its grants and tokens are removed too. Its tasks continue, and stay visible to region-wide roles.',
+    '其授权和令牌将一并删除。任务会继续运行，且对区域级角色仍然可见。',
+  ],
   empty: ['You have no role in any project', '你在任何项目中都没有角色'],
 });
 
@@ -46,7 +52,14 @@ function ProjectList(): ReactNode {
     <>
       {can('quotas') && <SetQuota kind="project" name={name} />}
       {can('users') && (
-        <DialogButton danger label={common.remove} title={w.remove(name)} description={t.removeEffect} button={{ ...IN_ROW, disabled: name === DEFAULT_PROJECT }} onSubmit={() => remove(name)} />
+        <DialogButton
+          danger
+          label={common.remove}
+          title={w.remove(name)}
+          description={t.removeEffect}
+          button={{ ...IN_ROW, disabled: name === DEFAULT_PROJECT }}
+          onSubmit={() => remove(name)}
+        />
       )}
     </>
   );
@@ -62,7 +75,15 @@ function ProjectList(): ReactNode {
           {
             title: common.project,
             cell: ({ name, description }) => (
-              <Described note={description && <span className="truncate" title={description}>{description}</span>}>
+              <Described
+                note={
+                  description && (
+                    <span className="truncate" title={description}>
+                      {description}
+                    </span>
+                  )
+                }
+              >
                 {can('view', name) ? <Link to={`/tasks?project=${encodeURIComponent(name)}`}>{name}</Link> : name}
               </Described>
             ),
@@ -89,7 +110,10 @@ function RegionQuotas(): ReactNode {
         rowKey={({ name }) => name}
         empty={null}
         columns={[
-          { title: common.region, cell: ({ name }) => <Link to={`/admin/members/${encodeURIComponent(name)}`}>{name}</Link> },
+          {
+            title: common.region,
+            cell: ({ name }) => <Link to={`/admin/members/${encodeURIComponent(name)}`}>{name}</Link>,
+          },
           ...quotaColumns('region'),
           can('quotas') && actionsColumn(({ name }) => <SetQuota kind="region" name={name} />),
         ]}
@@ -101,7 +125,12 @@ function RegionQuotas(): ReactNode {
 export default function Projects(): ReactNode {
   const { can } = useAccess();
   const add = can('users') && (
-    <DialogButton<Schema['NewProject'], unknown> label={t.add} title={t.add} button={{ type: 'primary' }} onSubmit={(body) => http.POST('/v1/projects', { body })}>
+    <DialogButton<Schema['NewProject'], unknown>
+      label={t.add}
+      title={t.add}
+      button={{ type: 'primary' }}
+      onSubmit={(body) => http.POST('/v1/projects', { body })}
+    >
       <NameField />
       <DescriptionField />
       <Form.Item name="reuse" valuePropName="checked">

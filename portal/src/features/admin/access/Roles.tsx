@@ -20,7 +20,10 @@ import { permissionName, PermissionPicker, PERMISSIONS, roleName, rolePurpose } 
 
 const t = texts({
   title: ['Roles and grants', '角色与授权'],
-  about: ['A role is a set of permissions. It is granted to a user or group, in one project or the whole region.', '角色是一组权限，可在某个项目或整个区域内授予用户或用户组。'],
+  about: [
+    'A role is a set of permissions. It is granted to a user or group, in one project or the whole region.',
+    '角色是一组权限，可在某个项目或整个区域内授予用户或用户组。',
+  ],
   grants: ['Grants', '授权'],
   roles: ['Roles', '角色'],
   fixed: ['Built-in roles cannot be changed.', '内置角色不可修改。'],
@@ -62,7 +65,14 @@ function Actions({ role: { name, description, permissions, built_in } }: { role:
       >
         <RoleFields />
       </DialogButton>
-      <DialogButton danger label={common.remove} title={w.remove(name)} description={t.removeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/roles/{role}', { params })} />
+      <DialogButton
+        danger
+        label={common.remove}
+        title={w.remove(name)}
+        description={t.removeEffect}
+        button={IN_ROW}
+        onSubmit={() => http.DELETE('/v1/roles/{role}', { params })}
+      />
     </>
   );
 }
@@ -74,7 +84,13 @@ function RoleList(): ReactNode {
       <div className="toolbar">
         <span className="muted spacer">{t.fixed}</span>
         {can('users') && (
-          <DialogButton<Schema['NewRole'], unknown> label={t.add} title={t.add} width={880} button={{ type: 'primary' }} onSubmit={(body) => http.POST('/v1/roles', { body })}>
+          <DialogButton<Schema['NewRole'], unknown>
+            label={t.add}
+            title={t.add}
+            width={880}
+            button={{ type: 'primary' }}
+            onSubmit={(body) => http.POST('/v1/roles', { body })}
+          >
             <NameField />
             <RoleFields />
           </DialogButton>
@@ -94,14 +110,20 @@ function RoleList(): ReactNode {
                 width: '32%',
                 cell: (role) => (
                   <Described note={rolePurpose(role)}>
-                    <Link to={`?role=${encodeURIComponent(role.name)}`} title={role.name}>{roleName(role.name)}</Link>
+                    <Link to={`?role=${encodeURIComponent(role.name)}`} title={role.name}>
+                      {roleName(role.name)}
+                    </Link>
                   </Described>
                 ),
               },
               {
                 title: w.permissions,
                 wrap: true,
-                cell: ({ permissions }) => <Chips names={permissions.length < PERMISSIONS.length ? permissions.map(permissionName) : [t.everything]} />,
+                cell: ({ permissions }) => (
+                  <Chips
+                    names={permissions.length < PERMISSIONS.length ? permissions.map(permissionName) : [t.everything]}
+                  />
+                ),
               },
               can('users') && actionsColumn((role) => <Actions role={role} />),
             ]}

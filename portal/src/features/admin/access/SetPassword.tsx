@@ -26,10 +26,15 @@ export function SetPassword({ user }: { user: Schema['UserView'] }): ReactNode {
   if (user.service || !(needsCurrent || access.can('users'))) return null;
 
   const save = ({ password, current_password }: Schema['SetPassword']): Promise<unknown> =>
-    http.PUT('/v1/users/{user}/password', { params: { path: { user: user.name } }, body: { password, current_password } }).catch((error: unknown) => {
-      if (!(needsCurrent && error instanceof ApiError && error.code === 'denied')) throw error;
-      throw new ApiError(error.status, { ...error.problem, field_errors: [{ field: 'current_password', message: t.wrong }] });
-    });
+    http
+      .PUT('/v1/users/{user}/password', { params: { path: { user: user.name } }, body: { password, current_password } })
+      .catch((error: unknown) => {
+        if (!(needsCurrent && error instanceof ApiError && error.code === 'denied')) throw error;
+        throw new ApiError(error.status, {
+          ...error.problem,
+          field_errors: [{ field: 'current_password', message: t.wrong }],
+        });
+      });
   const label = needsCurrent ? t.change : t.set;
   return (
     <DialogButton label={label} title={label} description={own ? t.ownEffect : t.effect} done={t.done} onSubmit={save}>

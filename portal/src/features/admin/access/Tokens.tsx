@@ -4,7 +4,7 @@ import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 import { choices, useUserNames } from '@/api/choices';
 import { http, identity, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -34,8 +34,14 @@ const t = texts({
   never: ['Never', '从未使用'],
   expires: ['Expires', '过期时间'],
   current: ['This session', '当前会话'],
-  revokeTitle: [(name: string, user: string) => `Revoke “${name}” of ${user}?`, (name: string, user: string) => `撤销 ${user} 的“${name}”？`],
-  revokeEffect: ['It stops working at once, and its open streams and downloads end. This cannot be undone.', '撤销后立即失效，其正在进行的数据流和下载也会中断。此操作无法恢复。'],
+  revokeTitle: [
+    (name: string, user: string) => `Revoke “${name}” of ${user}?`,
+    (name: string, user: string) => `撤销 ${user} 的“${name}”？`,
+  ],
+  revokeEffect: [
+    'It stops working at once, and its open streams and downloads end. This cannot be undone.',
+    '撤销后立即失效，其正在进行的数据流和下载也会中断。此操作无法恢复。',
+  ],
   noTokens: ['No tokens', '暂无令牌'],
   noTokensHint: ['A token lets a script or the CLI call the API.', '脚本或命令行可凭令牌调用 API。'],
   noSessions: ['No sessions', '暂无会话'],
@@ -60,7 +66,11 @@ function title({ session, name }: Token): string {
 }
 
 function scope({ permissions, project }: Token): ReactNode {
-  return <Described note={project && t.inProject(project)}>{permissions?.map(permissionName).join(' · ') ?? t.everything}</Described>;
+  return (
+    <Described note={project && t.inProject(project)}>
+      {permissions?.map(permissionName).join(' · ') ?? t.everything}
+    </Described>
+  );
 }
 
 /** Those of `user`, or else everyone's. */
@@ -81,7 +91,14 @@ export function Tokens({ user, sessions = false }: { user?: string; sessions?: b
     if (token.id === current) return <Status tone="accent">{t.current}</Status>;
     return (
       manages(token.user) && (
-        <DialogButton danger label={w.revoke} title={t.revokeTitle(title(token), token.user)} description={t.revokeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/tokens/{id}', { params: { path: { id: token.id } } })} />
+        <DialogButton
+          danger
+          label={w.revoke}
+          title={t.revokeTitle(title(token), token.user)}
+          description={t.revokeEffect}
+          button={IN_ROW}
+          onSubmit={() => http.DELETE('/v1/tokens/{id}', { params: { path: { id: token.id } } })}
+        />
       )
     );
   };
@@ -97,7 +114,9 @@ export function Tokens({ user, sessions = false }: { user?: string; sessions?: b
         {(all) => (
           <Rows<Token>
             label={sessions ? t.session : t.token}
-            rows={all.filter((token) => token.session === sessions && token.state === state).sort((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at))}
+            rows={all
+              .filter((token) => token.session === sessions && token.state === state)
+              .sort((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at))}
             rowKey={({ id }) => id}
             empty={sessions ? <Notice title={t.noSessions} /> : <Notice title={t.noTokens}>{t.noTokensHint}</Notice>}
             columns={[
@@ -112,7 +131,11 @@ export function Tokens({ user, sessions = false }: { user?: string; sessions?: b
               !user && { title: common.user, cell: (token) => <UserLink name={token.user} /> },
               !sessions && { title: t.scope, wrap: true, secondary: true, cell: scope },
               { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
-              { title: t.used, secondary: true, cell: ({ last_used_at }) => (last_used_at ? <Time value={last_used_at} /> : t.never) },
+              {
+                title: t.used,
+                secondary: true,
+                cell: ({ last_used_at }) => (last_used_at ? <Time value={last_used_at} /> : t.never),
+              },
               state !== 'revoked' && { title: t.expires, cell: ({ expires_at }) => <Time value={expires_at} /> },
               state === 'active' && actionsColumn(actions),
             ]}

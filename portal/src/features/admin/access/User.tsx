@@ -30,8 +30,14 @@ const t = texts({
   enable: ['Enable', '启用'],
   disable: ['Disable', '停用'],
   disableTitle: [(name: string) => `Disable ${name}?`, (name: string) => `停用 ${name}？`],
-  disableEffect: ['Its logins, sessions and tokens are refused until it is enabled again. Nothing is removed.', '重新启用之前，其登录、会话和令牌都将被拒绝。不会删除任何数据。'],
-  removeEffect: ['Its roles and tokens are removed too. Its tasks stay in their projects. This cannot be undone.', '其角色和令牌将一并删除，任务仍保留在所属项目中。此操作无法撤销。'],
+  disableEffect: [
+    'Its logins, sessions and tokens are refused until it is enabled again. Nothing is removed.',
+    '重新启用之前，其登录、会话和令牌都将被拒绝。不会删除任何数据。',
+  ],
+  removeEffect: [
+    'Its roles and tokens are removed too. Its tasks stay in their projects. This cannot be undone.',
+    '其角色和令牌将一并删除，任务仍保留在所属项目中。此操作无法撤销。',
+  ],
 });
 
 type View = Schema['UserView'];
@@ -47,7 +53,13 @@ function Actions({ user }: { user: View }): ReactNode {
   };
   return (
     <>
-      <DialogButton label={common.edit} title={user.name} confirm={common.save} initialValues={{ description: user.description }} onSubmit={change}>
+      <DialogButton
+        label={common.edit}
+        title={user.name}
+        confirm={common.save}
+        initialValues={{ description: user.description }}
+        onSubmit={change}
+      >
         <DescriptionField />
       </DialogButton>
       <SetPassword user={user} />
@@ -56,9 +68,22 @@ function Actions({ user }: { user: View }): ReactNode {
           {t.enable}
         </Button>
       ) : (
-        <DialogButton danger label={t.disable} title={t.disableTitle(user.name)} description={t.disableEffect} button={{ danger: false }} onSubmit={() => change({ disabled: true })} />
+        <DialogButton
+          danger
+          label={t.disable}
+          title={t.disableTitle(user.name)}
+          description={t.disableEffect}
+          button={{ danger: false }}
+          onSubmit={() => change({ disabled: true })}
+        />
       )}
-      <DialogButton danger label={common.remove} title={w.remove(user.name)} description={t.removeEffect} onSubmit={remove} />
+      <DialogButton
+        danger
+        label={common.remove}
+        title={w.remove(user.name)}
+        description={t.removeEffect}
+        onSubmit={remove}
+      />
     </>
   );
 }

@@ -3,7 +3,7 @@ import { Form, Radio } from 'antd';
 import type { ReactNode } from 'react';
 import { useNavigate } from 'react-router';
 import { http, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -58,11 +58,20 @@ function NewUserFields(): ReactNode {
 function AddUser(): ReactNode {
   const navigate = useNavigate();
   const add = async ({ name, kind, description, password }: NewUser): Promise<void> => {
-    await http.POST('/v1/users', { body: { name, description, service: kind === 'service', password: password || undefined } });
+    await http.POST('/v1/users', {
+      body: { name, description, service: kind === 'service', password: password || undefined },
+    });
     await navigate(`/admin/users/${encodeURIComponent(name)}`);
   };
   return (
-    <DialogButton<NewUser, unknown> label={t.add} title={t.add} description={t.addEffect} button={{ type: 'primary' }} initialValues={{ kind: 'person' }} onSubmit={add}>
+    <DialogButton<NewUser, unknown>
+      label={t.add}
+      title={t.add}
+      description={t.addEffect}
+      button={{ type: 'primary' }}
+      initialValues={{ kind: 'person' }}
+      onSubmit={add}
+    >
       <NewUserFields />
     </DialogButton>
   );
@@ -92,9 +101,21 @@ function UserList(): ReactNode {
             rowKey={({ name }) => name}
             empty={<Notice title={q ? w.noMatch : t.empty} />}
             columns={[
-              { title: common.user, wrap: true, cell: ({ name, description }) => <Described note={description}><UserLink name={name} /></Described> },
+              {
+                title: common.user,
+                wrap: true,
+                cell: ({ name, description }) => (
+                  <Described note={description}>
+                    <UserLink name={name} />
+                  </Described>
+                ),
+              },
               { title: common.state, cell: ({ disabled }) => userStates.status(disabled ? 'disabled' : 'enabled') },
-              { title: t.kind, secondary: true, cell: ({ service }) => userKinds.label(service ? 'service' : 'person') },
+              {
+                title: t.kind,
+                secondary: true,
+                cell: ({ service }) => userKinds.label(service ? 'service' : 'person'),
+              },
               { title: w.groups, wrap: true, secondary: true, cell: ({ groups }) => <Chips names={groups} /> },
               { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
             ]}

@@ -2,7 +2,7 @@
 
 import { useQuery, type UseQueryResult } from '@tanstack/react-query';
 import { http, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import type { Access } from '@/api/session';
 import { IN_PROJECTS } from './permissions';
 

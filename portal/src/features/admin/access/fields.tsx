@@ -34,7 +34,12 @@ const t = texts({
 
 export function NameField(): ReactNode {
   return (
-    <Form.Item name="name" label={common.name} normalize={(text: string) => text.trim()} rules={[{ required: true, pattern: /^[a-z0-9][a-z0-9._-]{0,62}$/, message: t.badName }]}>
+    <Form.Item
+      name="name"
+      label={common.name}
+      normalize={(text: string) => text.trim()}
+      rules={[{ required: true, pattern: /^[a-z0-9][a-z0-9._-]{0,62}$/, message: t.badName }]}
+    >
       <Input autoFocus autoComplete="off" autoCapitalize="none" />
     </Form.Item>
   );
@@ -55,10 +60,21 @@ export function PasswordFields({ optional }: { optional?: string }): ReactNode {
     again === (form.getFieldValue('password') ?? '') ? Promise.resolve() : Promise.reject(new Error(t.differs));
   return (
     <>
-      <Form.Item name="password" label={t.password} extra={optional} rules={[{ required: !optional, min: 8, message: t.short }]}>
+      <Form.Item
+        name="password"
+        label={t.password}
+        extra={optional}
+        rules={[{ required: !optional, min: 8, message: t.short }]}
+      >
         <Input.Password autoComplete="new-password" />
       </Form.Item>
-      <Form.Item name="again" label={t.again} required={!optional} dependencies={['password']} rules={[{ validator: same }]}>
+      <Form.Item
+        name="again"
+        label={t.again}
+        required={!optional}
+        dependencies={['password']}
+        rules={[{ validator: same }]}
+      >
         <Input.Password autoComplete="new-password" />
       </Form.Item>
     </>

@@ -25,7 +25,10 @@ const t = texts({
   unlimited: ['No limit', '不限'],
   edit: ['Set quota', '设置配额'],
   title: [(name: string) => `Quota of ${name}`, (name: string) => `${name} 的配额`],
-  effect: ['It applies at once, and never stops a run or deletes data. An empty field means no limit.', '立即生效，但不会终止运行或删除数据。留空表示不限。'],
+  effect: [
+    'It applies at once, and never stops a run or deletes data. An empty field means no limit.',
+    '立即生效，但不会终止运行或删除数据。留空表示不限。',
+  ],
 });
 
 type Quota = Schema['QuotaView'];
@@ -86,7 +89,10 @@ export function quotaColumns<Row extends { name: string }>(kind: Subject['kind']
     align: 'right',
     cell: ({ name }) => <Use subject={{ kind, name }} limit={limit} />,
   });
-  return [...limitsOf(kind).map(use), { title: t.weight, align: 'right', cell: ({ name }) => <Weight kind={kind} name={name} /> }];
+  return [
+    ...limitsOf(kind).map(use),
+    { title: t.weight, align: 'right', cell: ({ name }) => <Weight kind={kind} name={name} /> },
+  ];
 }
 
 export function SetQuota({ kind, name }: Subject): ReactNode {
@@ -108,11 +114,25 @@ export function SetQuota({ kind, name }: Subject): ReactNode {
       : http.PATCH('/v1/quotas/partners/{member}', { params: { path: { member: name } }, body: change });
   };
   return (
-    <DialogButton label={t.edit} title={t.title(name)} description={t.effect} confirm={common.save} button={{ ...IN_ROW, disabled: !quota, onClickCapture: open }} initialValues={initial} onSubmit={save}>
+    <DialogButton
+      label={t.edit}
+      title={t.title(name)}
+      description={t.effect}
+      confirm={common.save}
+      button={{ ...IN_ROW, disabled: !quota, onClickCapture: open }}
+      initialValues={initial}
+      onSubmit={save}
+    >
       <div className="fields">
         {limits.map((limit) => (
           <Form.Item key={limit.key} name={limit.key} label={t[limit.key]}>
-            <InputNumber className="full-width" min={0} precision={limit.unit === 1 ? 0 : undefined} placeholder={t.unlimited} suffix={'suffix' in limit ? limit.suffix : undefined} />
+            <InputNumber
+              className="full-width"
+              min={0}
+              precision={limit.unit === 1 ? 0 : undefined}
+              placeholder={t.unlimited}
+              suffix={'suffix' in limit ? limit.suffix : undefined}
+            />
           </Form.Item>
         ))}
         <Form.Item name="weight" label={t.weight} extra={t.weightHint}>

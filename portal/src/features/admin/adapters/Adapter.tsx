@@ -102,8 +102,22 @@ function Overview({ adapter, plugin }: Schema['AdapterDetail']): ReactNode {
   const abilities = [...ABILITIES.filter((name) => adapter[name]), ...(adapter.volumes === 'none' ? [] : ['volumes'])];
   return (
     <>
-      {plugin?.reason && <Alert type={adapter.ready ? 'warning' : 'error'} showIcon title={t.failure} description={<span lang="en">{plugin.reason}</span>} />}
-      {adapter.notes.length > 0 && <Alert type={adapter.ready ? 'info' : 'warning'} showIcon title={t.notes} description={<NodeLines lines={adapter.notes} />} />}
+      {plugin?.reason && (
+        <Alert
+          type={adapter.ready ? 'warning' : 'error'}
+          showIcon
+          title={t.failure}
+          description={<span lang="en">{plugin.reason}</span>}
+        />
+      )}
+      {adapter.notes.length > 0 && (
+        <Alert
+          type={adapter.ready ? 'info' : 'warning'}
+          showIcon
+          title={t.notes}
+          description={<NodeLines lines={adapter.notes} />}
+        />
+      )}
       <div className="columns">
         <Panel title={common.details}>
           <Facts
@@ -112,7 +126,15 @@ function Overview({ adapter, plugin }: Schema['AdapterDetail']): ReactNode {
               [w.version, adapter.version],
               [w.origin, adapterOrigin(adapter.origin)],
               [t.firmness, firmness(adapter.firmness)],
-              [w.pools, adapter.pools.length > 0 && adapter.pools.map((name) => <div key={name}><PoolLink name={name} /></div>)],
+              [
+                w.pools,
+                adapter.pools.length > 0 &&
+                  adapter.pools.map((name) => (
+                    <div key={name}>
+                      <PoolLink name={name} />
+                    </div>
+                  )),
+              ],
             ]}
           />
         </Panel>
@@ -136,7 +158,9 @@ export default function Adapter(): ReactNode {
           title={name}
           badge={health(detail.adapter)}
           back={{ to: '/admin/adapters', label: w.adapters }}
-          actions={detail.plugin && can('adapters') && <PluginActions adapter={detail.adapter} plugin={detail.plugin} />}
+          actions={
+            detail.plugin && can('adapters') && <PluginActions adapter={detail.adapter} plugin={detail.plugin} />
+          }
         >
           <UrlTabs
             tabs={[

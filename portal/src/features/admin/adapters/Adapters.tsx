@@ -15,7 +15,10 @@ const t = texts({
   about: ["The backends that run the work of this region's pools.", '负责执行本区域各资源池任务的后端。'],
   notes: ['Notes', '备注'],
   empty: ['No adapters', '暂无适配器'],
-  emptyHint: ["Add one to the node's configuration, or with causeway adapter register.", '可在节点配置中添加，或使用 causeway adapter register 注册。'],
+  emptyHint: [
+    "Add one to the node's configuration, or with causeway adapter register.",
+    '可在节点配置中添加，或使用 causeway adapter register 注册。',
+  ],
 });
 
 export default function Adapters(): ReactNode {
@@ -31,7 +34,10 @@ export default function Adapters(): ReactNode {
           rowKey={({ name }) => name}
           empty={<Notice title={t.empty}>{t.emptyHint}</Notice>}
           columns={[
-            { title: common.name, cell: ({ name }) => <Link to={`/admin/adapters/${encodeURIComponent(name)}`}>{name}</Link> },
+            {
+              title: common.name,
+              cell: ({ name }) => <Link to={`/admin/adapters/${encodeURIComponent(name)}`}>{name}</Link>,
+            },
             { title: common.state, cell: health },
             { title: w.backend, cell: ({ backend, version }) => `${backend} ${version}` },
             { title: w.origin, secondary: true, cell: ({ origin }) => adapterOrigin(origin) },
@@ -41,7 +47,14 @@ export default function Adapters(): ReactNode {
               wrap: true,
               secondary: true,
               width: '36%',
-              cell: ({ notes }) => (notes.length > 0 ? <small className="muted"><NodeLines lines={notes} /></small> : MISSING),
+              cell: ({ notes }) =>
+                notes.length > 0 ? (
+                  <small className="muted">
+                    <NodeLines lines={notes} />
+                  </small>
+                ) : (
+                  MISSING
+                ),
             },
           ]}
         />

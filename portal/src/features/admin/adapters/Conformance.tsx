@@ -6,7 +6,6 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices } from '@/api/choices';
 import { api, http, type Schema } from '@/api/client';
-import { ApiError } from '@/api/error';
 import { usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
@@ -21,7 +20,10 @@ import { Described } from '../parts';
 
 const t = texts({
   start: ['Run the test', '开始测试'],
-  effect: ['The test starts and stops real runs in the pool, and creates and deletes machines if the backend can.', '测试会在资源池中启动和终止真实的运行；如果后端支持，还会创建和删除主机。'],
+  effect: [
+    'The test starts and stops real runs in the pool, and creates and deletes machines if the backend can.',
+    '测试会在资源池中启动和终止真实的运行；如果后端支持，还会创建和删除主机。',
+  ],
   needsPool: ['The test needs a drained pool of this adapter.', '测试需要该适配器下有一个已排空的资源池。'],
   drain: ['Drain a pool', '去排空资源池'],
   started: ['The test has started', '测试已开始'],
@@ -42,7 +44,9 @@ function Start({ adapter }: { adapter: Schema['AdapterView'] }): ReactNode {
   const { can } = useAccess();
   const pools = usePools().data;
   if (!can('adapters') || !pools) return null;
-  const drained = pools.filter((pool) => pool.backend === adapter.name && (pool.cordoned || pool.draining) && !pool.runs).map(({ name }) => name);
+  const drained = pools
+    .filter((pool) => pool.backend === adapter.name && (pool.cordoned || pool.draining) && !pool.runs)
+    .map(({ name }) => name);
   if (drained.length === 0) {
     return (
       <p className="muted">
@@ -58,7 +62,12 @@ function Start({ adapter }: { adapter: Schema['AdapterView'] }): ReactNode {
       done={t.started}
       button={{ type: 'primary' }}
       initialValues={{ pool: drained[0] }}
-      onSubmit={({ pool }) => http.POST('/v1/adapters/{adapter}/test', { params: { path: { adapter: adapter.name } }, body: { pool, starts_runs: true } })}
+      onSubmit={({ pool }) =>
+        http.POST('/v1/adapters/{adapter}/test', {
+          params: { path: { adapter: adapter.name } },
+          body: { pool, starts_runs: true },
+        })
+      }
     >
       <Form.Item name="pool" label={common.pool} rules={required()}>
         <Select options={choices(drained)} />
@@ -94,7 +103,9 @@ function Results({ test, start }: { test: Schema['AdapterTestView']; start: Reac
               wrap: true,
               cell: (row) => (
                 <span lang="en">
-                  <Described note={row.failure ?? row.instead}>{[row.case.replaceAll('_', ' '), row.chip].filter(Boolean).join(' · ')}</Described>
+                  <Described note={row.failure ?? row.instead}>
+                    {[row.case.replaceAll('_', ' '), row.chip].filter(Boolean).join(' · ')}
+                  </Described>
                 </span>
               ),
             },
@@ -106,16 +117,15 @@ function Results({ test, start }: { test: Schema['AdapterTestView']; start: Reac
   );
 }
 
-export function Conformance({ adapter }: Schema['AdapterDetail']): ReactNode {
+export function Conformance({ adapter, tested }: Schema['AdapterDetail']): ReactNode {
   const query = api.useQuery(
     'get',
     '/v1/adapters/{adapter}/test',
     { params: { path: { adapter: adapter.name } } },
-    { refetchInterval: ({ state }) => state.data?.state === 'running' && 1000 },
+    { enabled: Boolean(tested), refetchInterval: ({ state }) => state.data?.state === 'running' && 1000 },
   );
   const start = <Start adapter={adapter} />;
-  const error: unknown = query.error;
-  if (error instanceof ApiError && error.code === 'not_found') {
+  if (!tested) {
     return (
       <Panel>
         <Notice icon={<ExperimentOutlined />} title={t.none} action={start} />

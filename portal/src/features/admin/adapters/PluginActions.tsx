@@ -25,10 +25,19 @@ const t = texts({
   args: ['Arguments', '启动参数'],
   argsHint: ['One on each line. Put no secrets here.', '每行一个，请勿包含密钥。'],
   rollback: ['Roll back', '回滚'],
-  rollbackEffect: ['The plugin returns to the version before the last swap. Runs continue.', '插件将恢复到上次替换前的版本，现有运行不受影响。'],
+  rollbackEffect: [
+    'The plugin returns to the version before the last swap. Runs continue.',
+    '插件将恢复到上次替换前的版本，现有运行不受影响。',
+  ],
   reset: ['Reset', '重置'],
-  resetEffect: ['Its quarantine and restart delay are cleared, so that it starts again at once.', '解除隔离并清除重启退避，使插件立即重新启动。'],
-  removeEffect: ['The plugin and its pools are removed. This is refused while they have runs.', '该插件及其资源池将被删除。资源池中仍有运行时无法删除。'],
+  resetEffect: [
+    'Its quarantine and restart delay are cleared, so that it starts again at once.',
+    '解除隔离并清除重启退避，使插件立即重新启动。',
+  ],
+  removeEffect: [
+    'The plugin and its pools are removed. This is refused while they have runs.',
+    '该插件及其资源池将被删除。资源池中仍有运行时无法删除。',
+  ],
 });
 
 const kinds = enumeration({ path: ['Program', '程序'], image: ['Container image', '容器镜像'] });
@@ -50,10 +59,20 @@ function VersionFields(): ReactNode {
       <Form.Item name="kind" label={t.kind}>
         <Radio.Group optionType="button" options={kinds.options()} />
       </Form.Item>
-      <Form.Item name="source" label={image ? kinds.label('image') : t.path} extra={image ? t.imageHint : t.pathHint} rules={required()}>
+      <Form.Item
+        name="source"
+        label={image ? kinds.label('image') : t.path}
+        extra={image ? t.imageHint : t.pathHint}
+        rules={required()}
+      >
         <Input spellCheck={false} />
       </Form.Item>
-      <Form.Item name="sha256" label={image ? t.imageId : 'SHA-256'} extra={t.digestHint} rules={[{ required: true, pattern: DIGEST, message: t.badDigest }]}>
+      <Form.Item
+        name="sha256"
+        label={image ? t.imageId : 'SHA-256'}
+        extra={t.digestHint}
+        rules={[{ required: true, pattern: DIGEST, message: t.badDigest }]}
+      >
         <Input spellCheck={false} autoComplete="off" />
       </Form.Item>
       <Form.Item name="args" label={t.args} extra={t.argsHint}>
@@ -63,7 +82,13 @@ function VersionFields(): ReactNode {
   );
 }
 
-export function PluginActions({ adapter, plugin }: { adapter: Schema['AdapterView']; plugin: Schema['PluginDetail'] }): ReactNode {
+export function PluginActions({
+  adapter,
+  plugin,
+}: {
+  adapter: Schema['AdapterView'];
+  plugin: Schema['PluginDetail'];
+}): ReactNode {
   const navigate = useNavigate();
   const path = { adapter: adapter.name };
   const header = (): { 'Idempotency-Key': string } => ({ 'Idempotency-Key': idempotencyKey() });
@@ -71,7 +96,11 @@ export function PluginActions({ adapter, plugin }: { adapter: Schema['AdapterVie
   const swap = ({ kind, source, sha256, args = '' }: Version): Promise<unknown> =>
     http.POST('/v1/adapters/{adapter}/swap', {
       params: { path, header: header() },
-      body: { [kind]: source.trim(), sha256: sha256.replace(DIGEST, 'sha256:$1').toLowerCase(), args: args.split('\n').filter(Boolean) },
+      body: {
+        [kind]: source.trim(),
+        sha256: sha256.replace(DIGEST, 'sha256:$1').toLowerCase(),
+        args: args.split('\n').filter(Boolean),
+      },
     });
   const remove = async (): Promise<void> => {
     await http.DELETE('/v1/adapters/{adapter}', { params: { path } });
@@ -79,13 +108,40 @@ export function PluginActions({ adapter, plugin }: { adapter: Schema['AdapterVie
   };
   return (
     <>
-      {adapter.origin === 'registered' && <DialogButton danger label={common.remove} title={title(common.remove)} description={t.removeEffect} onSubmit={remove} />}
-      <DialogButton label={t.reset} title={title(t.reset)} description={t.resetEffect} onSubmit={() => http.POST('/v1/adapters/{adapter}/reset', { params: { path }, body: {} })} />
+      {adapter.origin === 'registered' && (
+        <DialogButton
+          danger
+          label={common.remove}
+          title={title(common.remove)}
+          description={t.removeEffect}
+          onSubmit={remove}
+        />
+      )}
+      <DialogButton
+        label={t.reset}
+        title={title(t.reset)}
+        description={t.resetEffect}
+        onSubmit={() => http.POST('/v1/adapters/{adapter}/reset', { params: { path }, body: {} })}
+      />
       {plugin.previous_sha256 && (
-        <DialogButton label={t.rollback} title={title(t.rollback)} description={t.rollbackEffect} onSubmit={() => http.POST('/v1/adapters/{adapter}/rollback', { params: { path, header: header() }, body: {} })} />
+        <DialogButton
+          label={t.rollback}
+          title={title(t.rollback)}
+          description={t.rollbackEffect}
+          onSubmit={() =>
+            http.POST('/v1/adapters/{adapter}/rollback', { params: { path, header: header() }, body: {} })
+          }
+        />
       )}
       {plugin.sha256 && (
-        <DialogButton<Version, unknown> label={t.swap} title={title(t.swap)} description={t.swapEffect} button={{ type: 'primary' }} initialValues={{ kind: 'path' }} onSubmit={swap}>
+        <DialogButton<Version, unknown>
+          label={t.swap}
+          title={title(t.swap)}
+          description={t.swapEffect}
+          button={{ type: 'primary' }}
+          initialValues={{ kind: 'path' }}
+          onSubmit={swap}
+        >
           <VersionFields />
         </DialogButton>
       )}

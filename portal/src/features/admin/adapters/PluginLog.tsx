@@ -10,7 +10,10 @@ import { useQueryParams } from '@/ui/url';
 const t = texts({
   log: ['Log', '日志'],
   search: ['Search the log', '搜索日志'],
-  about: [(count: number) => `The last ${count} lines, kept up to date`, (count: number) => `最近 ${count} 行，自动刷新`],
+  about: [
+    (count: number) => `The last ${count} lines, kept up to date`,
+    (count: number) => `最近 ${count} 行，自动刷新`,
+  ],
   empty: ['The plugin has logged nothing', '该插件暂无日志'],
   noMatch: ['No line matches', '没有匹配的行'],
 });

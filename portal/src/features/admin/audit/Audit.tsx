@@ -19,7 +19,10 @@ import { Verify } from './Verify';
 import { action, outcomes, w, type Entry } from './words';
 
 const t = texts({
-  about: ['Every change made through this node, and every denial, in a signed hash chain.', '经本节点进行的每次变更和每次拒绝，均记录在带签名的哈希链中。'],
+  about: [
+    'Every change made through this node, and every denial, in a signed hash chain.',
+    '经本节点进行的每次变更和每次拒绝，均记录在带签名的哈希链中。',
+  ],
   action: ['Action', '操作'],
   exportLines: ['Export JSON lines', '导出 JSON Lines'],
   empty: ['No records match', '没有符合条件的记录'],
@@ -30,8 +33,17 @@ const t = texts({
 function what(entry: Entry): ReactNode {
   const { seq, path, count } = entry;
   return (
-    <Described note={path && <span className="mono truncate" title={path}>{path}</span>}>
-      {seq ? <Link to={`/admin/audit/${seq}`}>{action(entry)}</Link> : action(entry)} {count && <Chip>× {number(count)}</Chip>}
+    <Described
+      note={
+        path && (
+          <span className="mono truncate" title={path}>
+            {path}
+          </span>
+        )
+      }
+    >
+      {seq ? <Link to={`/admin/audit/${seq}`}>{action(entry)}</Link> : action(entry)}{' '}
+      {count && <Chip>× {number(count)}</Chip>}
     </Described>
   );
 }
@@ -40,9 +52,18 @@ export default function Audit(): ReactNode {
   const { region } = useAccess();
   const filter = useAuditFilter();
   const paging = usePaging();
-  const entries = api.useQuery('get', '/v1/audit', { params: { query: { ...filter, ...paging.query } } }, { placeholderData: keepPreviousData });
+  const entries = api.useQuery(
+    'get',
+    '/v1/audit',
+    { params: { query: { ...filter, ...paging.query } } },
+    { placeholderData: keepPreviousData },
+  );
   const exported = (label: string, format: 'csv' | 'jsonl'): ReactNode => (
-    <Button icon={<DownloadOutlined aria-hidden />} href={`/v1/audit:export?${new URLSearchParams({ ...filter, csv: `${format === 'csv'}` })}`} download={`audit-${region}.${format}`}>
+    <Button
+      icon={<DownloadOutlined aria-hidden />}
+      href={`/v1/audit:export?${new URLSearchParams({ ...filter, csv: `${format === 'csv'}` })}`}
+      download={`audit-${region}.${format}`}
+    >
       {label}
     </Button>
   );
@@ -62,7 +83,13 @@ export default function Audit(): ReactNode {
           query={entries}
           paging={paging}
           rowKey={({ seq, time, trace_id }) => seq ?? `${time} ${trace_id}`}
-          empty={entries.data?.next_page_token ? <Notice title={t.partial}>{t.partialHint}</Notice> : <Notice title={t.empty} />}
+          empty={
+            entries.data?.next_page_token ? (
+              <Notice title={t.partial}>{t.partialHint}</Notice>
+            ) : (
+              <Notice title={t.empty} />
+            )
+          }
           columns={[
             { title: t.action, cell: what },
             { title: w.outcome, cell: ({ outcome }) => (outcome ? outcomes.status(outcome) : MISSING) },

@@ -35,7 +35,15 @@ export function useAuditFilter(): AuditFilter {
 }
 
 /** Applies on Enter or on leaving the field, because the node refuses half an address or time. */
-function Field({ name, label, placeholder }: { name: (typeof FURTHER)[number]; label: string; placeholder?: string }): ReactNode {
+function Field({
+  name,
+  label,
+  placeholder,
+}: {
+  name: (typeof FURTHER)[number];
+  label: string;
+  placeholder?: string;
+}): ReactNode {
   const [params, change] = useQueryParams();
   const [draft, setDraft] = useState<string>();
   const isTime = name === 'since' || name === 'until';

@@ -27,7 +27,8 @@ const t = texts({
 
 /** Nested objects become rows with names such as `weights.price`. */
 function flatten(value: unknown, name: string): [name: string, text: string][] {
-  if (Array.isArray(value) && value.every((item) => typeof item !== 'object')) return [[name, value.join(', ') || common.none]];
+  if (Array.isArray(value) && value.every((item) => typeof item !== 'object'))
+    return [[name, value.join(', ') || common.none]];
   if (typeof value !== 'object' || value === null) return [[name, `${value ?? common.none}`]];
   return Object.entries(value).flatMap(([key, inner]) => flatten(inner, name ? `${name}.${key}` : key));
 }
@@ -80,7 +81,12 @@ function Details({ entry }: { entry: Entry }): ReactNode {
           )}
         </div>
         <Panel title={t.chain}>
-          <Facts items={[[t.hash, <code>{entry.hash}</code>], [t.previous, <code>{entry.prev}</code>]]} />
+          <Facts
+            items={[
+              [t.hash, <code>{entry.hash}</code>],
+              [t.previous, <code>{entry.prev}</code>],
+            ]}
+          />
         </Panel>
       </div>
     </Page>

@@ -11,14 +11,20 @@ import { Described, NodeLines } from '../parts';
 const t = texts({
   verify: ['Verify', '校验'],
   title: ['Verify the audit log', '校验审计日志'],
-  about: ['The node reads the whole log, and compares it with the checkpoints that the other members hold.', '节点将读取全部日志，并与其他成员保存的检查点进行比对。'],
+  about: [
+    'The node reads the whole log, and compares it with the checkpoints that the other members hold.',
+    '节点将读取全部日志，并与其他成员保存的检查点进行比对。',
+  ],
   from: ['Start at record', '起始记录序号'],
   fromHint: ['Only to skip damage whose cause you know.', '仅在需要跳过已知原因的损坏时填写。'],
   intact: ['The log is intact', '日志完整'],
   damaged: ['The log is damaged', '日志已损坏'],
   records: ['Records checked', '已校验的记录'],
   uncovered: ['Not yet covered by a peer', '尚无其他成员见证'],
-  range: [(first: number, last: number) => `records ${first} to ${last}`, (first: number, last: number) => `第 ${first} 至 ${last} 条`],
+  range: [
+    (first: number, last: number) => `records ${first} to ${last}`,
+    (first: number, last: number) => `第 ${first} 至 ${last} 条`,
+  ],
   peers: ['Checkpoints at other members', '其他成员保存的检查点'],
   silent: ['no answer', '未响应'],
 });
@@ -43,7 +49,12 @@ function report({ intact, records, uncovered, problems, peers, notes }: Schema['
           <strong>{damage(kind)}</strong> · {t.range(seq, last_seq)}
         </Described>
       ))}
-      <Facts items={[[t.records, number(records)], [t.uncovered, number(uncovered)]]} />
+      <Facts
+        items={[
+          [t.records, number(records)],
+          [t.uncovered, number(uncovered)],
+        ]}
+      />
       {peers.length > 0 && (
         <div>
           <small className="muted">{t.peers}</small>
@@ -65,7 +76,14 @@ export function Verify(): ReactNode {
   const verify = ({ from }: { from?: number | null }): Promise<Schema['AuditReport']> =>
     body(http.GET('/v1/audit:verify', { params: { query: { from: from ?? undefined } } }));
   return (
-    <DialogButton label={t.verify} title={t.title} description={t.about} button={{ type: 'primary' }} onSubmit={verify} result={report}>
+    <DialogButton
+      label={t.verify}
+      title={t.title}
+      description={t.about}
+      button={{ type: 'primary' }}
+      onSubmit={verify}
+      result={report}
+    >
       <Form.Item name="from" label={t.from} extra={t.fromHint}>
         <InputNumber min={1} precision={0} placeholder="1" />
       </Form.Item>

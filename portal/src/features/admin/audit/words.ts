@@ -148,5 +148,9 @@ export function action({ event: kind, method = '', route = '' }: Entry): string 
   if (/^\/v1\/(sessions|sso)\b/.test(route)) return method === 'DELETE' ? t.signOut : t.signIn;
   const words = route.split(/[/:]/).filter((part) => part && part !== 'v1' && !part.startsWith('{'));
   const verb = method === 'POST' ? verbs.parse(words.at(-1)) : undefined;
-  return (verb ? [...words.slice(0, -1).map((part) => word(part)), verbs.label(verb)] : [...words, method].map((part) => word(part))).join(' · ');
+  return (
+    verb
+      ? [...words.slice(0, -1).map((part) => word(part)), verbs.label(verb)]
+      : [...words, method].map((part) => word(part))
+  ).join(' · ');
 }

@@ -11,7 +11,10 @@ import { useMembers, usePolicy, w } from './roster';
 
 const t = texts({
   approvals: ['Votes per decision', '每项决议所需票数'],
-  approvalsHint: ['To admit, suspend, resume or expel a member, or to change this policy.', '适用于接纳、暂停、恢复、除名成员以及修改本策略。'],
+  approvalsHint: [
+    'To admit, suspend, resume or expel a member, or to change this policy.',
+    '适用于接纳、暂停、恢复、除名成员以及修改本策略。',
+  ],
   majority: ['Majority', '过半数'],
   voters: ['Registry voters', '注册表投票者'],
   votersHint: ['More than half of them must be reachable to register anything.', '须有过半数可达，才能写入注册表。'],
@@ -27,7 +30,10 @@ const t = texts({
 });
 
 function numbers(from: number, to: number, step = 1): { value: number; label: string }[] {
-  return Array.from({ length: (to - from) / step + 1 }, (_, index) => from + index * step).map((value) => ({ value, label: `${value}` }));
+  return Array.from({ length: (to - from) / step + 1 }, (_, index) => from + index * step).map((value) => ({
+    value,
+    label: `${value}`,
+  }));
 }
 
 function Propose({ policy }: { policy: Schema['PolicyView'] }): ReactNode {
@@ -66,7 +72,11 @@ export function FederationPolicy(): ReactNode {
         <>
           {policy.admission_approvals === 1 && active >= 3 && <Alert type="warning" showIcon title={t.alone} />}
           <div className="stats">
-            <Stat label={t.approvals} value={policy.majority ? `${t.majority} (${policy.admission_approvals})` : policy.admission_approvals} note={t.approvalsHint} />
+            <Stat
+              label={t.approvals}
+              value={policy.majority ? `${t.majority} (${policy.admission_approvals})` : policy.admission_approvals}
+              note={t.approvalsHint}
+            />
             <Stat label={t.voters} value={policy.voters} note={t.votersHint} />
             <Stat label={t.learners} value={policy.learners} note={t.learnersHint} />
           </div>

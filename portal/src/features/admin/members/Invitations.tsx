@@ -21,20 +21,32 @@ const t = texts({
   title: ['Invitations', '邀请'],
   invite: ['Invite a region', '邀请区域'],
   create: ['Create invitation', '创建邀请'],
-  about: ["An invitation works once, and counts as this region's vote to admit.", '邀请仅可使用一次，并视为本区域同意其加入的一票。'],
+  about: [
+    "An invitation works once, and counts as this region's vote to admit.",
+    '邀请仅可使用一次，并视为本区域同意其加入的一票。',
+  ],
   regionHint: ['If empty, any region can use the invitation.', '留空则任何区域均可使用该邀请。'],
   codesHint: ['The codes under which it may register identifiers.', '该区域可使用这些代码注册算力标识。'],
   lifetime: ['Valid for', '有效期'],
-  once: ['Copy the token now, and keep it secret. It is not shown again.', '请立即复制令牌并妥善保密，关闭后将不再显示。'],
+  once: [
+    'Copy the token now, and keep it secret. It is not shown again.',
+    '请立即复制令牌并妥善保密，关闭后将不再显示。',
+  ],
   join: ['The new region saves it as a file, and runs:', '新区域将令牌保存为文件后执行：'],
   id: ['Invitation', '邀请编号'],
   anyRegion: ['Any region', '任意区域'],
   expires: ['Expires', '过期时间'],
   revoke: ['Revoke', '撤销'],
   revokeTitle: ['Revoke this invitation?', '撤销该邀请？'],
-  revokeEffect: ['No region can join with it any more, and a join that is waiting with it is dropped.', '该邀请将无法再使用，正在凭其等待加入的申请也会被丢弃。'],
+  revokeEffect: [
+    'No region can join with it any more, and a join that is waiting with it is dropped.',
+    '该邀请将无法再使用，正在凭其等待加入的申请也会被丢弃。',
+  ],
   empty: ['No open invitations', '没有未使用的邀请'],
-  emptyHint: ['Invitations that this region has issued appear here until they are used or expire.', '本区域发出的邀请在使用或过期之前会显示在这里。'],
+  emptyHint: [
+    'Invitations that this region has issued appear here until they are used or expire.',
+    '本区域发出的邀请在使用或过期之前会显示在这里。',
+  ],
 });
 
 const states = enumeration({ open: ['Open', '未使用', 'accent'], revoked: ['Revoked', '已撤销'] });
@@ -57,12 +69,23 @@ function issued({ token, holders }: Schema['InvitationView']): ReactNode {
 
 function invite({ region, ...request }: Schema['InviteRequest']): Promise<Schema['InvitationView']> {
   const params = { header: { 'Idempotency-Key': idempotencyKey() } };
-  return body(http.POST('/v1/members/invitations', { params, body: { ...request, region: region?.trim() || undefined } }));
+  return body(
+    http.POST('/v1/members/invitations', { params, body: { ...request, region: region?.trim() || undefined } }),
+  );
 }
 
 export function Invite(): ReactNode {
   return (
-    <DialogButton label={t.invite} title={t.invite} description={t.about} confirm={t.create} button={{ type: 'primary' }} initialValues={{ ttl_s: 86_400 }} onSubmit={invite} result={issued}>
+    <DialogButton
+      label={t.invite}
+      title={t.invite}
+      description={t.about}
+      confirm={t.create}
+      button={{ type: 'primary' }}
+      initialValues={{ ttl_s: 86_400 }}
+      onSubmit={invite}
+      result={issued}
+    >
       <Form.Item name="region" label={common.region} extra={t.regionHint}>
         <Input autoComplete="off" />
       </Form.Item>
@@ -79,7 +102,14 @@ export function Invitations(): ReactNode {
   const invitations = api.useQuery('get', '/v1/members/invitations', { params: { query: paging.query } });
   const revoke = ({ id, state }: Schema['IssuedInvitation']): ReactNode =>
     state === 'open' && (
-      <DialogButton danger label={t.revoke} title={t.revokeTitle} description={t.revokeEffect} button={IN_ROW} onSubmit={() => http.DELETE('/v1/members/invitations/{id}', { params: { path: { id } } })} />
+      <DialogButton
+        danger
+        label={t.revoke}
+        title={t.revokeTitle}
+        description={t.revokeEffect}
+        button={IN_ROW}
+        onSubmit={() => http.DELETE('/v1/members/invitations/{id}', { params: { path: { id } } })}
+      />
     );
   return (
     <Panel flush>

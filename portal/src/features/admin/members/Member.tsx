@@ -36,7 +36,8 @@ const t = texts({
   city: ['City code', '城市代码'],
   country: ['Country code', '国家代码'],
   differs: [
-    (place: string) => `This node is configured for ${place}. Tasks are placed by the registered location until the other members correct it.`,
+    (place: string) =>
+      `This node is configured for ${place}. Tasks are placed by the registered location until the other members correct it.`,
     (place: string) => `本节点配置的位置为 ${place}。在其他成员投票更正之前，任务仍按登记的位置调度。`,
   ],
 });
@@ -51,14 +52,25 @@ function Standing({ member, standing }: { member: View; standing: string }): Rea
   const { label, title, effect, danger, cast } = standingVote(member, standing);
   const retype = t.retype(member.region);
   return (
-    <DialogButton<{ reason?: string }, unknown> label={label} title={title} description={`${effect} ${useVotesNeeded()}`} danger={danger} done={w.voted} onSubmit={({ reason }) => cast(reason)}>
+    <DialogButton<{ reason?: string }, unknown>
+      label={label}
+      title={title}
+      description={`${effect} ${useVotesNeeded()}`}
+      danger={danger}
+      done={w.voted}
+      onSubmit={({ reason }) => cast(reason)}
+    >
       {danger && (
         <Form.Item name="reason" label={common.reason}>
           <Input maxLength={400} />
         </Form.Item>
       )}
       {standing === 'expelled' && (
-        <Form.Item name="region" label={retype} rules={[{ required: true, type: 'enum', enum: [member.region], message: retype }]}>
+        <Form.Item
+          name="region"
+          label={retype}
+          rules={[{ required: true, type: 'enum', enum: [member.region], message: retype }]}
+        >
           <Input autoComplete="off" />
         </Form.Item>
       )}
@@ -99,7 +111,9 @@ function ChangeCodes({ member }: { member: View }): ReactNode {
       confirm={t.vote}
       done={w.voted}
       initialValues={{ enterprises: member.enterprise_codes }}
-      onSubmit={(body) => http.POST('/v1/members/{member}/enterprises', { params: { path: { member: member.id } }, body })}
+      onSubmit={(body) =>
+        http.POST('/v1/members/{member}/enterprises', { params: { path: { member: member.id } }, body })
+      }
     >
       <CodesField hint={t.codesHint} />
     </DialogButton>
@@ -118,7 +132,12 @@ function Details({ member }: { member: View }): ReactNode {
     </>
   );
   return (
-    <Page title={member.region} badge={memberStates.status(state)} back={{ to: '/admin/members', label: w.members }} actions={actions}>
+    <Page
+      title={member.region}
+      badge={memberStates.status(state)}
+      back={{ to: '/admin/members', label: w.members }}
+      actions={actions}
+    >
       {configured && <Alert type="warning" showIcon title={t.differs(`${configured.country} · ${configured.city}`)} />}
       {proposals.length > 0 && (
         <Panel flush title={t.proposals}>
@@ -144,8 +163,12 @@ function Details({ member }: { member: View }): ReactNode {
         <Chips names={member.enterprise_codes} />
       </Panel>
       <div className="columns">
-        <Panel title={t.addresses}>{member.addresses.length > 0 ? <CodeBlock text={member.addresses.join('\n')} /> : common.none}</Panel>
-        <Panel title={t.keys}>{signing_keys.length > 0 ? <CodeBlock text={signing_keys.join('\n')} /> : common.none}</Panel>
+        <Panel title={t.addresses}>
+          {member.addresses.length > 0 ? <CodeBlock text={member.addresses.join('\n')} /> : common.none}
+        </Panel>
+        <Panel title={t.keys}>
+          {signing_keys.length > 0 ? <CodeBlock text={signing_keys.join('\n')} /> : common.none}
+        </Panel>
       </div>
     </Page>
   );

@@ -16,7 +16,10 @@ import { openProposals, Proposals } from './Proposals';
 import { connections, memberStates, registryRole, useMembers, usePolicy, w, type Member } from './roster';
 
 const t = texts({
-  about: ['The regions of this federation. They decide together, by signed votes.', '组成本联邦的各个区域，通过签名投票共同决策。'],
+  about: [
+    'The regions of this federation. They decide together, by signed votes.',
+    '组成本联邦的各个区域，通过签名投票共同决策。',
+  ],
   list: ['Members', '成员'],
   votes: ['Votes', '表决'],
   invitations: ['Invitations', '邀请'],
@@ -38,7 +41,8 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
           sorter: (a, b) => a.region.localeCompare(b.region),
           cell: ({ id, region }) => (
             <>
-              <Link to={`/admin/members/${encodeURIComponent(id)}`}>{region}</Link> <small className="muted">{id}</small>
+              <Link to={`/admin/members/${encodeURIComponent(id)}`}>{region}</Link>{' '}
+              <small className="muted">{id}</small>
             </>
           ),
         },
@@ -46,7 +50,11 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
         {
           title: w.connection,
           cell: ({ state, connection, relay }) =>
-            state === 'expelled' ? MISSING : <Described note={relay && w.via(relay)}>{connections.status(connection)}</Described>,
+            state === 'expelled' ? (
+              MISSING
+            ) : (
+              <Described note={relay && w.via(relay)}>{connections.status(connection)}</Described>
+            ),
         },
         {
           title: w.roundTrip,
@@ -56,7 +64,11 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
         },
         { title: t.slowest, align: 'right', secondary: true, cell: ({ rtt_p99_ms }) => duration(rtt_p99_ms) },
         { title: w.location, secondary: true, cell: ({ city, country }) => `${country} · ${city}` },
-        { title: w.role, secondary: true, cell: ({ state, role }) => (state === 'expelled' ? MISSING : registryRole(role)) },
+        {
+          title: w.role,
+          secondary: true,
+          cell: ({ state, role }) => (state === 'expelled' ? MISSING : registryRole(role)),
+        },
         { title: w.version, secondary: true, cell: ({ version }) => version ?? MISSING },
       ]}
     />
@@ -69,7 +81,9 @@ export default function Members(): ReactNode {
   const proposals = openProposals(members.data ?? [], policy.data);
   const list = (
     <Panel flush>
-      <Loaded query={members}>{(all) => <MemberList members={all.filter(({ state }) => state !== 'waiting')} />}</Loaded>
+      <Loaded query={members}>
+        {(all) => <MemberList members={all.filter(({ state }) => state !== 'waiting')} />}
+      </Loaded>
     </Panel>
   );
   const votes = (
@@ -82,7 +96,15 @@ export default function Members(): ReactNode {
       <UrlTabs
         tabs={[
           { key: 'members', label: t.list, children: list },
-          { key: 'votes', label: <>{t.votes} {proposals.length > 0 && <Chip>{proposals.length}</Chip>}</>, children: votes },
+          {
+            key: 'votes',
+            label: (
+              <>
+                {t.votes} {proposals.length > 0 && <Chip>{proposals.length}</Chip>}
+              </>
+            ),
+            children: votes,
+          },
           can('members') && { key: 'invitations', label: t.invitations, children: <Invitations /> },
           { key: 'policy', label: t.policy, children: <FederationPolicy /> },
         ]}

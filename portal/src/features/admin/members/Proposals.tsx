@@ -25,12 +25,17 @@ const t = texts({
   final: ['A vote cannot be withdrawn.', '投票后无法撤回。'],
   admit: [(region: string) => `Admit ${region}`, (region: string) => `接纳 ${region} 加入`],
   request: ['Request', '申请摘要'],
-  codes: [(region: string) => `Change the enterprise codes of ${region}`, (region: string) => `修改 ${region} 的企业代码`],
+  codes: [
+    (region: string) => `Change the enterprise codes of ${region}`,
+    (region: string) => `修改 ${region} 的企业代码`,
+  ],
   relocate: [(region: string) => `Correct the location of ${region}`, (region: string) => `更正 ${region} 的位置`],
   policy: ["Change the federation's policy", '修改联邦策略'],
   policyValues: [
-    (approvals: string, voters: number, learners: number) => `Votes per decision: ${approvals}; registry voters: ${voters}; standbys: ${learners}`,
-    (approvals: string, voters: number, learners: number) => `每项决议所需票数：${approvals}；注册表投票者：${voters}；候补：${learners}`,
+    (approvals: string, voters: number, learners: number) =>
+      `Votes per decision: ${approvals}; registry voters: ${voters}; standbys: ${learners}`,
+    (approvals: string, voters: number, learners: number) =>
+      `每项决议所需票数：${approvals}；注册表投票者：${voters}；候补：${learners}`,
   ],
   majority: ['a majority', '过半数'],
   empty: ['Nothing waits for a vote', '没有待表决的事项'],
@@ -54,11 +59,19 @@ export interface Proposal {
 function admission({ region, country, city, enterprise_codes, approvals, request, holders }: Member): Proposal {
   return {
     title: t.admit(region),
-    details: [[country, city, ...enterprise_codes].join(' · '), `${t.request} ${request?.slice(0, 16)}`, ...holdersNeeded(holders)],
+    details: [
+      [country, city, ...enterprise_codes].join(' · '),
+      `${t.request} ${request?.slice(0, 16)}`,
+      ...holdersNeeded(holders),
+    ],
     have: approvals?.have ?? 0,
     need: approvals?.need ?? 0,
     by: [],
-    cast: () => http.POST('/v1/members/{member}/approve', { params: { path: { member: region } }, body: { request: request ?? '' } }),
+    cast: () =>
+      http.POST('/v1/members/{member}/approve', {
+        params: { path: { member: region } },
+        body: { request: request ?? '' },
+      }),
   };
 }
 
@@ -68,7 +81,13 @@ function memberChange(member: Member, motion: Schema['MotionView']): Proposal {
   const params = { path: { member: member.id } };
   if (standing) {
     const { title, effect, danger, cast } = standingVote(member, standing);
-    return { ...tally, title, danger, details: [reason && `“${reason}”`, effect].filter(Boolean), cast: () => cast(reason) };
+    return {
+      ...tally,
+      title,
+      danger,
+      details: [reason && `“${reason}”`, effect].filter(Boolean),
+      cast: () => cast(reason),
+    };
   }
   if (location) {
     const cast = (): Promise<unknown> => http.POST('/v1/members/{member}/location', { params, body: location });
@@ -82,12 +101,21 @@ function memberChange(member: Member, motion: Schema['MotionView']): Proposal {
   };
 }
 
-function policyChange({ admission_approvals, majority, voters, learners, ...tally }: Schema['PolicyMotionView']): Proposal {
+function policyChange({
+  admission_approvals,
+  majority,
+  voters,
+  learners,
+  ...tally
+}: Schema['PolicyMotionView']): Proposal {
   return {
     ...tally,
     title: t.policy,
     details: [t.policyValues(majority ? t.majority : `${admission_approvals}`, voters, learners)],
-    cast: () => http.PATCH('/v1/policy', { body: { admission_approvals: majority ? 'majority' : admission_approvals, voters, learners } }),
+    cast: () =>
+      http.PATCH('/v1/policy', {
+        body: { admission_approvals: majority ? 'majority' : admission_approvals, voters, learners },
+      }),
   };
 }
 
@@ -109,7 +137,15 @@ export function Proposals({ proposals }: { proposals: Proposal[] }): ReactNode {
     if (decided || by.includes(self)) return <Status tone="success">{decided ? t.decided : t.voted}</Status>;
     if (about === self) return null;
     return (
-      <DialogButton label={t.vote} title={title} description={lines([...details, t.final])} danger={danger} done={w.voted} button={IN_ROW} onSubmit={cast} />
+      <DialogButton
+        label={t.vote}
+        title={title}
+        description={lines([...details, t.final])}
+        danger={danger}
+        done={w.voted}
+        button={IN_ROW}
+        onSubmit={cast}
+      />
     );
   };
   return (
@@ -117,9 +153,21 @@ export function Proposals({ proposals }: { proposals: Proposal[] }): ReactNode {
       label={t.proposal}
       rows={proposals}
       rowKey={({ title, details }) => [title, ...details].join('\n')}
-      empty={<Notice icon={<CheckCircleOutlined />} title={t.empty}>{t.emptyHint}</Notice>}
+      empty={
+        <Notice icon={<CheckCircleOutlined />} title={t.empty}>
+          {t.emptyHint}
+        </Notice>
+      }
       columns={[
-        { title: t.proposal, wrap: true, cell: ({ title, details }) => <Described note={lines(details)}><strong>{title}</strong></Described> },
+        {
+          title: t.proposal,
+          wrap: true,
+          cell: ({ title, details }) => (
+            <Described note={lines(details)}>
+              <strong>{title}</strong>
+            </Described>
+          ),
+        },
         {
           title: t.votes,
           cell: ({ have, need }) => (

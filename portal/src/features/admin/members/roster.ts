@@ -2,7 +2,7 @@
 
 import { useQuery, type UseQueryResult } from '@tanstack/react-query';
 import { body, http, POLL, type Schema } from '@/api/client';
-import { allPages } from '@/api/pages';
+import { allPages } from '@/api/lists';
 import { labels, texts } from '@/i18n';
 import { enumeration } from '@/ui/enumeration';
 
@@ -31,8 +31,12 @@ export const w = texts({
   via: [(relay: string) => `Relayed by ${relay}`, (relay: string) => `经 ${relay} 中继`],
   voted: ['Your vote is recorded', '已记录本区域的投票'],
   votesNeeded: [
-    (count: number) => (count > 1 ? `It takes effect once ${count} members have voted for it, or all that may vote.` : 'Your vote alone decides it.'),
-    (count: number) => (count > 1 ? `获得 ${count} 个成员（或全部有投票权的成员）赞成后生效。` : '仅凭本区域一票即可生效。'),
+    (count: number) =>
+      count > 1
+        ? `It takes effect once ${count} members have voted for it, or all that may vote.`
+        : 'Your vote alone decides it.',
+    (count: number) =>
+      count > 1 ? `获得 ${count} 个成员（或全部有投票权的成员）赞成后生效。` : '仅凭本区域一票即可生效。',
   ],
   holderNeeded: [
     (code: string, regions: string) => `${code} is in use, so one of its holders must agree: ${regions}.`,

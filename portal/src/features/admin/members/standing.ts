@@ -6,7 +6,10 @@ import { texts } from '@/i18n';
 const t = texts({
   suspend: ['Suspend', '暂停'],
   suspendTitle: [(region: string) => `Suspend ${region}`, (region: string) => `暂停 ${region} 的成员资格`],
-  suspendEffect: ['It gets no new work and cannot write to the registry until it is resumed.', '恢复之前，该成员不会获得新任务，也不能写入注册表。'],
+  suspendEffect: [
+    'It gets no new work and cannot write to the registry until it is resumed.',
+    '恢复之前，该成员不会获得新任务，也不能写入注册表。',
+  ],
   resume: ['Resume', '恢复'],
   resumeTitle: [(region: string) => `Resume ${region}`, (region: string) => `恢复 ${region} 的成员资格`],
   resumeEffect: ['Its suspension ends.', '该成员的暂停状态将被解除。'],
