@@ -11,7 +11,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Definitions } from '../pools/Definitions';
-import { Activity, ReasonField, words } from '../shared';
+import { Activity, ReasonField, words, type Happening } from '../shared';
 import { Documents } from './Documents';
 import {
   CompanyFields,
@@ -60,14 +60,20 @@ const actionHelp = labels({
 const eventLabel = labels({
   changed: ['Changed', '信息已修改'],
   resumed: ['Resumed', '已恢复'],
-  document_added: ['Document added', '已上传材料'],
-  document_removed: ['Document removed', '已删除材料'],
+  'taken into review': ['Review began', '开始审核'],
+  uploaded: ['Document uploaded', '已上传材料'],
+  removed: ['Document removed', '已删除材料'],
 });
+
+function happening({ event, reason, at, user }: Schema['PartnerEvent']): Happening {
+  const [, verb, document] = /^(\w+) document (.*)/.exec(event) ?? [];
+  return { at, user, what: eventLabel(verb ?? stateLabel(event)), detail: document ? `#${document}` : reason };
+}
 
 const DECISIONS: Record<Partner['state'], Action[]> = {
   applied: ['end', 'reject', 'review', 'approve'],
   in_review: ['end', 'reject', 'approve'],
-  rejected: ['end'],
+  rejected: ['end', 'review'],
   approved: ['end', 'suspend'],
   expired: ['end', 'suspend'],
   suspended: ['end', 'resume'],
@@ -180,13 +186,7 @@ function PartnerPage({ partner }: { partner: Partner }): ReactNode {
             <div className="stack">{contacts}</div>
           </Panel>
           <Panel title={words.history}>
-            <Activity
-              events={partner.history.map(({ event, reason, ...rest }) => ({
-                ...rest,
-                what: eventLabel(stateLabel(event)),
-                detail: reason,
-              }))}
-            />
+            <Activity events={partner.history.map(happening)} />
           </Panel>
         </div>
       </div>

@@ -1,0 +1,43 @@
+import { execFileSync } from 'node:child_process';
+import { expect, expectAccessible, openAs, test } from './fixtures';
+import { call, node } from './ring';
+
+const plan = (origin) => call('POST', '/v1/plans', { command: ['true'], placement: { regions: ['beijing'] } }, origin);
+
+test('a policy is previewed, applies without a restart, and is reset', async ({ page }) => {
+  expect((await plan('dalian')).offers).toHaveLength(1);
+  await openAs(page, 'operator', '/admin/scheduling');
+  await page.locator('[id="weights.carbon"]').fill('1000');
+  await page.locator('#refuse_regions').pressSequentially('dalian,');
+  await page.getByRole('heading', { level: 1 }).click();
+  await expect(page.getByRole('region', { name: 'Preview' })).toContainText(/would have been refused/);
+  await expectAccessible(page);
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Apply' }).click();
+  await expect(page.getByText('Last changed by test-operator')).toBeVisible();
+  expect((await call('GET', '/v1/scheduling-policy')).policy.weights.carbon).toBe(1000);
+  expect(JSON.stringify(await plan('dalian'))).toContain('policy_refused');
+
+  await page.getByRole('button', { name: 'Reset to the configuration file' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Reset' }).click();
+  await expect.poll(async () => (await call('GET', '/v1/scheduling-policy')).overridden).toEqual([]);
+});
+
+test('an identifier is revised by form, and its history shows the difference', async ({ page }) => {
+  const { fields } = await call('POST', '/v1/identifiers:decode', {
+    cpi: (await call('GET', '/v1/identifiers?filter=pool%3Dgeneral')).items[0].cpi,
+  });
+  const { cpi } = await call('POST', '/v1/identifiers:encode', { ...fields, zone: 'Z09', servers: 2 });
+  const { key } = await call('POST', '/v1/identifiers', { cpi });
+  await openAs(page, 'operator', `/resources/identifiers/${key}`);
+  await page.getByRole('button', { name: 'Revise' }).click();
+  await page.getByRole('spinbutton', { name: 'Servers' }).fill('5');
+  await page.getByRole('button', { name: 'Preview' }).click();
+  await page.getByRole('button', { name: 'Save' }).click();
+  await expect(page.locator('.cpi-change')).toHaveText(['Servers 2 → 5']);
+});
+
+test("the generated client matches the node's OpenAPI document", () => {
+  const env = { ...process.env, CAUSEWAY_ADDR: node().url };
+  expect(() => execFileSync(process.execPath, ['scripts/schema.js', '--check'], { env })).not.toThrow();
+});
