@@ -447,6 +447,14 @@ export interface paths {
 		};
 		get: operations["billing_entries"];
 	};
+	"/v1/login-links": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["sessions_create_link"];
+	};
 	"/v1/login-methods": {
 		parameters: {
 			query?: never;
@@ -960,6 +968,31 @@ export interface paths {
 		delete: operations["roles_remove"];
 		patch: operations["roles_change"];
 	};
+	"/v1/scheduling-policy": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["scheduling_get"];
+		put: operations["scheduling_set"];
+	};
+	"/v1/scheduling-policy:preview": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["scheduling_preview"];
+	};
+	"/v1/scheduling-policy:reset": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["scheduling_reset"];
+	};
 	"/v1/sessions": {
 		parameters: {
 			query?: never;
@@ -975,6 +1008,14 @@ export interface paths {
 			path?: never;
 		};
 		delete: operations["sessions_end"];
+	};
+	"/v1/sessions:redeem": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["sessions_redeem"];
 	};
 	"/v1/sso/callback": {
 		parameters: {
@@ -1099,6 +1140,14 @@ export interface paths {
 		};
 		get: operations["billing_cost"];
 	};
+	"/v1/tasks/{id}/document": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_document"];
+	};
 	"/v1/tasks/{id}/events": {
 		parameters: {
 			query?: never;
@@ -1123,6 +1172,14 @@ export interface paths {
 		};
 		get: operations["tasks_logs"];
 	};
+	"/v1/tasks/{id}/logs:size": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_log_sizes"];
+	};
 	"/v1/tasks/{id}/places": {
 		parameters: {
 			query?: never;
@@ -1138,6 +1195,30 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["tasks_ticket"];
+	};
+	"/v1/tasks:counts": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_counts"];
+	};
+	"/v1/tasks:schema": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_schema"];
+	};
+	"/v1/tasks:validate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_validate"];
 	};
 	"/v1/tokens": {
 		parameters: {
@@ -1223,6 +1304,7 @@ export interface components {
 		AdapterDetail: {
 			adapter: components["schemas"]["AdapterView"];
 			plugin?: components["schemas"]["PluginDetail"] | null;
+			tested?: boolean;
 		};
 		AdapterLog: {
 			lines: string[];
@@ -1241,6 +1323,7 @@ export interface components {
 			backend: string;
 			firmness: string;
 			gangs: boolean;
+			lists_servers?: boolean;
 			name: string;
 			notes: string[];
 			origin: string;
@@ -1486,6 +1569,15 @@ export interface components {
 			instead?: string | null;
 			state: string;
 		};
+		ChangedDecision: {
+			after?: string | null;
+			at: string;
+			before?: string | null;
+			candidates: components["schemas"]["RescoredCandidate"][];
+			name: string;
+			placed?: string | null;
+			task: string;
+		};
 		ChargeKind: "usage" | "correction" | "adjustment" | "rebate" | "tax";
 		ChargeView: {
 			amount_micro: number;
@@ -1679,6 +1771,20 @@ export interface components {
 			price_hour_micro?: number | null;
 			reported_ms?: number | null;
 		};
+		DocumentError: {
+			column?: number | null;
+			field: string;
+			line?: number | null;
+			message: string;
+			nearest?: string | null;
+		};
+		DocumentText: {
+			text: string;
+		};
+		DocumentView: {
+			document: components["schemas"]["TaskSpec"];
+			yaml: string;
+		};
 		Durability: "local" | "quorum";
 		DurationText: number | string;
 		Encoded: {
@@ -1732,6 +1838,9 @@ export interface components {
 			reason?: components["schemas"]["ReasonView"] | null;
 			state: string;
 			summary: string;
+			weights?: {
+				[key: string]: number;
+			} | null;
 		};
 		Extension: {
 			key: string;
@@ -1919,14 +2028,26 @@ export interface components {
 			offset: number;
 			region: string;
 		};
+		LogSizes: {
+			complete: boolean;
+			fence?: string | null;
+			stderr_bytes: number;
+			stdout_bytes: number;
+		};
 		LogStreamEvent: components["schemas"]["LogEvent"] | {
 			fence?: string | null;
 			region: string;
 		} | {
 			offset: number;
 		};
+		LoginLink: {
+			code: string;
+			expires_at: string;
+			url: string;
+		};
 		LoginMethods: {
 			password: boolean;
+			signed_in?: boolean;
 			sso: boolean;
 			sso_url?: string | null;
 		};
@@ -2049,6 +2170,9 @@ export interface components {
 			cpi: string;
 			key?: string | null;
 		};
+		NewLoginLink: {
+			ttl_s?: number | null;
+		};
 		NewPayment: {
 			amount_micro: number;
 			currency?: string | null;
@@ -2132,6 +2256,7 @@ export interface components {
 				backend: string;
 				firmness: string;
 				gangs: boolean;
+				lists_servers?: boolean;
 				name: string;
 				notes: string[];
 				origin: string;
@@ -2547,6 +2672,7 @@ export interface components {
 				member: string;
 				memory_gib_hour_micro: number;
 				name: string;
+				ready_in_s?: number | null;
 				region: string;
 				runs?: number | null;
 				stale: boolean;
@@ -2976,6 +3102,9 @@ export interface components {
 			refusals: components["schemas"]["RefusalView"][];
 			took_ms: number;
 			unasked?: number;
+			weights?: {
+				[key: string]: number;
+			} | null;
 		};
 		PluginDetail: {
 			config_schema?: Record<string, never> | null;
@@ -3092,11 +3221,16 @@ export interface components {
 			member: string;
 			memory_gib_hour_micro: number;
 			name: string;
+			ready_in_s?: number | null;
 			region: string;
 			runs?: number | null;
 			stale: boolean;
 		};
 		Precision: "FP64" | "FP32" | "TF32" | "FP16" | "BF16" | "FP8" | "INT8";
+		PreviewSchedulingPolicy: {
+			limit?: number | null;
+			policy: components["schemas"]["SchedulingPolicy"];
+		};
 		PriceList: {
 			chip_hour_micro?: number;
 			cpu_core_hour_micro?: number;
@@ -3222,6 +3356,9 @@ export interface components {
 			need: number;
 			region: string;
 		};
+		RedeemLoginLink: {
+			code: string;
+		};
 		RefusalView: {
 			clause: string;
 			member: string;
@@ -3233,6 +3370,14 @@ export interface components {
 			change: string;
 			detail: string;
 			reason: string;
+		};
+		RefusedGuest: {
+			at: string;
+			detail: string;
+			origin: string;
+			rule: string;
+			running: boolean;
+			task: string;
 		};
 		RegionName: string;
 		RegionPlace: {
@@ -3290,6 +3435,15 @@ export interface components {
 		};
 		RepeatedOrValid: components["schemas"]["TaskView"] | {
 			valid: boolean;
+		};
+		RescoredCandidate: {
+			region: string;
+			score_after?: number | null;
+			score_before?: number | null;
+			terms: components["schemas"]["TermsView"];
+		};
+		ResetSchedulingPolicy: {
+			revision: number;
 		};
 		ResidencyRecord: {
 			at: string;
@@ -3381,6 +3535,49 @@ export interface components {
 			run: number;
 			signal?: number | null;
 		};
+		SchedulingPolicy: {
+			accept_countries: string[];
+			credit_min: number;
+			holds_per_origin_max: number;
+			input_bytes_max: number;
+			leases_max: number;
+			leases_per_origin_max: number;
+			own_share_permille: number;
+			refuse_regions: string[];
+			runtime_ms_max: number;
+			serve_regions: string[];
+			tie_permille: number;
+			weights: components["schemas"]["SchedulingWeights"];
+		};
+		SchedulingPreview: {
+			changed: components["schemas"]["ChangedDecision"][];
+			decisions_examined: number;
+			guests_examined: number;
+			refused: components["schemas"]["RefusedGuest"][];
+		};
+		SchedulingView: {
+			configured: components["schemas"]["SchedulingPolicy"];
+			overridden: string[];
+			policy: components["schemas"]["SchedulingPolicy"];
+			revision: number;
+			updated_at?: string | null;
+			updated_by?: string | null;
+		};
+		SchedulingWeights: {
+			affinity: number;
+			carbon: number;
+			credit: number;
+			data: number;
+			external: number;
+			failure: number;
+			fragmentation: number;
+			keep: number;
+			latency: number;
+			price: number;
+			running: number;
+			start: number;
+			waiting: number;
+		};
 		Scope: "pool" | "node" | "chips" | "chip";
 		ScratchVolume: {
 			name: string;
@@ -3422,6 +3619,10 @@ export interface components {
 		SetPassword: {
 			current_password?: string | null;
 			password: string;
+		};
+		SetSchedulingPolicy: {
+			policy: components["schemas"]["SchedulingPolicy"];
+			revision: number;
 		};
 		SnapshotView: {
 			index: number;
@@ -3533,6 +3734,12 @@ export interface components {
 		TaskCostView: {
 			totals: components["schemas"]["CostView"][];
 		};
+		TaskCounts: {
+			states: {
+				[key: string]: number;
+			};
+			total: number;
+		};
 		TaskData: {
 			inputs: string[];
 			logs: string[];
@@ -3617,6 +3824,8 @@ export interface components {
 		TermsView: {
 			affinity: number;
 			carbon: number;
+			credit?: number | null;
+			credit_score?: number | null;
 			data: number;
 			external?: number | null;
 			external_missing?: boolean;
@@ -3689,6 +3898,12 @@ export interface components {
 			name: string;
 			principal: string;
 			service: boolean;
+		};
+		Validation: {
+			document?: components["schemas"]["TaskSpec"] | null;
+			errors: components["schemas"]["DocumentError"][];
+			valid: boolean;
+			yaml?: string | null;
 		};
 		Variant: {
 			command?: string[];
@@ -6068,6 +6283,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	sessions_create_link: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewLoginLink"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["LoginLink"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	sessions_methods: {
@@ -8649,6 +8899,134 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	scheduling_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SchedulingView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	scheduling_set: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["SetSchedulingPolicy"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SchedulingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	scheduling_preview: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PreviewSchedulingPolicy"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SchedulingPreview"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	scheduling_reset: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ResetSchedulingPolicy"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SchedulingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	sessions_create: {
 		parameters: {
 			query?: never;
@@ -8700,6 +9078,38 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	sessions_redeem: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RedeemLoginLink"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Session"];
+				};
+			};
+			400: components["responses"]["E400"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			507: components["responses"]["E507"];
 		};
 	};
 	sso_callback: {
@@ -9063,6 +9473,9 @@ export interface operations {
 				project?: string;
 				name?: string;
 				region?: string;
+				q?: string;
+				submitted_after?: string;
+				submitted_before?: string;
 				limit?: number;
 				page_token?: string;
 			};
@@ -9262,6 +9675,35 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_document: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DocumentView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_events: {
 		parameters: {
 			query?: {
@@ -9332,6 +9774,7 @@ export interface operations {
 				stream?: string;
 				run?: number;
 				offset?: number;
+				limit?: number;
 				follow?: boolean;
 			};
 			header?: {
@@ -9350,6 +9793,37 @@ export interface operations {
 				content: {
 					"application/octet-stream": string;
 					"text/event-stream": components["schemas"]["LogStreamEvent"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_log_sizes: {
+		parameters: {
+			query?: {
+				run?: number;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["LogSizes"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -9412,6 +9886,97 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["TicketView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	tasks_counts: {
+		parameters: {
+			query?: {
+				state?: string;
+				principal?: string;
+				project?: string;
+				name?: string;
+				region?: string;
+				q?: string;
+				submitted_after?: string;
+				submitted_before?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskCounts"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_schema: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": Record<string, never>;
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_validate: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DocumentText"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Validation"];
 				};
 			};
 			400: components["responses"]["E400"];
