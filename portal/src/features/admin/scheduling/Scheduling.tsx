@@ -28,8 +28,8 @@ const t = texts({
   ],
   readOnly: ['You can try changes, but may not apply them.', '你可以试算，但没有应用修改的权限。'],
   allZero: [
-    'At least one weight other than the credit score must be above 0.',
-    '除信用评分外，至少须有一项权重大于 0。',
+    'At least one weight must be above 0, besides the external scorer and the credit score.',
+    '除外部评分和信用评分外，至少须有一项权重大于 0。',
   ],
   discard: ['Discard', '放弃修改'],
   apply: ['Apply', '应用'],
@@ -66,7 +66,7 @@ function Editor({ view }: { view: View }): ReactNode {
   const draft = withEdits(base.policy, work?.edits ?? {});
   const edited = differences(base.policy, draft).length > 0;
   const stale = base.revision !== view.revision;
-  const ranks = Object.entries(draft.weights).some(([term, weight]) => term !== 'credit' && weight > 0);
+  const ranks = Object.entries(draft.weights).some(([term, weight]) => term !== 'credit' && term !== 'external' && weight > 0);
   const preview = usePreview(edited && ranks ? draft : undefined, view.revision);
 
   const edit = (edits: Edits): void => {
