@@ -87,13 +87,13 @@ export function Stat({ label, value, note }: { label: string; value: ReactNode; 
   );
 }
 
-/** Labelled values. Those without a value are left out. */
-export function Facts({ items }: { items: (readonly [label: string, value: ReactNode])[] }): ReactNode {
+/** Labelled values. Those without a value are left out, and a long one can have a line of its own. */
+export function Facts({ items }: { items: (readonly [label: string, value: ReactNode, width?: 'line'])[] }): ReactNode {
   const shown = items.filter(([, value]) => value !== null && value !== undefined && value !== false && value !== '');
   return (
     <dl className="facts">
-      {shown.map(([label, value]) => (
-        <div key={label}>
+      {shown.map(([label, value, width]) => (
+        <div key={label} className={width}>
           <dt>{label}</dt>
           <dd>{value}</dd>
         </div>

@@ -5,7 +5,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { choices } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
-import { useAccess } from '@/api/session';
+import { useAccess, type Permission } from '@/api/session';
 import { texts } from '@/i18n';
 import { ALERT_KINDS, alertKind } from '@/i18n/alerts';
 import { common } from '@/i18n/common';
@@ -56,6 +56,21 @@ const deliveries = enumeration({
   delivered: ['Delivered', '已送达', 'success'],
   failed: ['Not delivered', '发送失败', 'danger'],
 });
+
+/** The page on which to deal with an alert, by the first word of its kind. */
+const PAGES: [word: string, path: string, needs: Permission][] = [
+  ['budget', '/billing/budgets', 'cost'],
+  ['invoice', '/billing/invoices?state=overdue', 'cost'],
+  ['statement', '/billing/statements?state=disputed', 'cost'],
+  ['credit', '/supply/credit', 'partners'],
+  ['partner', '/supply/partners', 'partners'],
+];
+
+function Title({ kind }: { kind: string }): ReactNode {
+  const { can } = useAccess();
+  const [, path] = PAGES.find(([word, , needs]) => kind.startsWith(`${word}_`) && can(needs)) ?? [];
+  return <strong>{path ? <Link to={path}>{alertKind(kind)}</Link> : alertKind(kind)}</strong>;
+}
 
 type Alert = Schema['AlertView'];
 
@@ -150,7 +165,7 @@ export default function Alerts(): ReactNode {
               wrap: true,
               cell: ({ kind, summary }) => (
                 <Described note={<span lang="en">{summary}</span>}>
-                  <strong>{alertKind(kind)}</strong>
+                  <Title kind={kind} />
                 </Described>
               ),
             },

@@ -24,7 +24,7 @@ export function Chips({ names }: { names: readonly string[] }): ReactNode {
 /** A name with a quieter line below it. */
 export function Described({ note, children }: { note: ReactNode; children: ReactNode }): ReactNode {
   return (
-    <span className="cell-lines">
+    <span className="two-lines">
       <span>{children}</span>
       {note && <small className="muted">{note}</small>}
     </span>

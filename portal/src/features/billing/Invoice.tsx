@@ -74,11 +74,10 @@ function Party({
     <Panel title={title}>
       <Facts
         items={[
-          [common.name, party?.name],
-          [common.region, region],
-          [t.taxId, party?.tax_id],
-          [t.address, party?.address],
-          [t.account, party?.bank_account],
+          [common.name, party?.name ? `${party.name} (${region})` : region, 'line'],
+          [t.taxId, party?.tax_id, 'line'],
+          [t.address, party?.address, 'line'],
+          [t.account, party?.bank_account, 'line'],
         ]}
       />
     </Panel>
@@ -102,6 +101,11 @@ function Details({ invoice }: { invoice: View }): ReactNode {
     >
       <div className="with-aside">
         <div className="stack">
+          <div className="parties">
+            {' '}
+            <Party title={w.provider} region={invoice.provider} party={terms.issuer} />
+            <Party title={w.buyer} region={invoice.buyer} party={terms.recipient} />
+          </div>
           <Panel flush title={t.services} description={monthName(period)}>
             <Lines label={t.services} lines={lines} />
             <Sums
@@ -127,8 +131,6 @@ function Details({ invoice }: { invoice: View }): ReactNode {
               ]}
             />
           </Panel>
-          <Party title={w.provider} region={invoice.provider} party={terms.issuer} />
-          <Party title={w.buyer} region={invoice.buyer} party={terms.recipient} />
         </div>
       </div>
     </Page>

@@ -90,7 +90,7 @@ function Run({ receipt }: { receipt: View }): ReactNode {
             <Link to={`/resources/pools/${encodeURIComponent(provider)}/${encodeURIComponent(pool)}`}>{pool}</Link>,
           ],
           [w.serverClass, receipt.class],
-          [receiptKind(kind), visible ? <Link to={`/tasks/${encodeURIComponent(task)}`}>{id}</Link> : id],
+          [receiptKind(kind), visible ? <Link to={`/tasks/${encodeURIComponent(task)}`}>{id}</Link> : id, 'line'],
         ]}
       />
     </Panel>

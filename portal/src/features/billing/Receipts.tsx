@@ -22,29 +22,34 @@ const t = texts({
     '每次运行的费用：由服务方计量并签名，购买方核对后会签。',
   ],
   receipt: ['Receipt', '凭证'],
-  task: ['Full id of a task or machine', '任务或主机的完整 ID'],
+  task: ['Full id of a task or receipt', '任务或凭证的完整 ID'],
   until: ['Metered', '计量时间'],
   empty: ['No receipts yet', '暂无计量凭证'],
   emptyHint: ['Each run gets a receipt as soon as it is placed.', '每次运行在调度成功后都会生成一张凭证。'],
 });
+
+const TASK_ID = /^[0-7][0-9A-HJKMNP-TV-Z]{25}$/;
 
 export default function Receipts(): ReactNode {
   const { can } = useAccess();
   const [params] = useQueryParams();
   const paging = usePaging();
   const projects = useProjectNames().filter((name) => can('cost', name));
+  // A receipt's id begins with that of its task.
+  const typed = params.task?.trim().toUpperCase() ?? '';
   const filter = {
-    task: params.task?.trim() || undefined,
+    task: typed.split('-')[0] || undefined,
     project: params.project,
     side: can('cost') ? sides.parse(params.side) : undefined,
     state: receiptStates.parse(params.state),
   };
+  const searchable = !filter.task || TASK_ID.test(filter.task);
   const query = { ...filter, ...paging.query };
   const receipts = api.useQuery(
     'get',
     '/v1/receipts',
     { params: { query } },
-    { placeholderData: keepPreviousData, ...POLL },
+    { enabled: searchable, placeholderData: keepPreviousData, ...POLL },
   );
   return (
     <Page title={t.title} description={t.about}>
@@ -57,7 +62,7 @@ export default function Receipts(): ReactNode {
         </div>
         <DataTable<Schema['ReceiptView']>
           label={t.title}
-          query={receipts}
+          query={searchable ? receipts : { data: { items: [] }, error: null, refetch: receipts.refetch }}
           paging={paging}
           rowKey={(row) => `${row.id} ${row.side}`}
           empty={
@@ -78,15 +83,15 @@ export default function Receipts(): ReactNode {
               ),
             },
             { title: common.state, cell: (row) => receiptStates.status(row.state) },
-            { title: w.amount, align: 'right', cell: (row) => money(row.amount_micro, row.currency) },
-            { title: w.billedTime, align: 'right', cell: (row) => duration(row.billed_ms) },
-            { title: w.buyer, cell: (row) => [row.buyer, row.project].filter(Boolean).join(' / ') },
-            { title: w.provider, cell: (row) => `${row.provider} / ${row.pool}` },
+            { title: w.buyer, secondary: true, cell: (row) => [row.buyer, row.project].filter(Boolean).join(' / ') },
+            { title: w.provider, secondary: true, cell: (row) => `${row.provider} / ${row.pool}` },
             {
               title: t.until,
               secondary: true,
               cell: ({ metered }) => (metered ? <Time value={metered.until} /> : MISSING),
             },
+            { title: w.billedTime, align: 'right', secondary: true, cell: (row) => duration(row.billed_ms) },
+            { title: w.amount, align: 'right', cell: (row) => money(row.amount_micro, row.currency) },
           ]}
         />
       </Panel>

@@ -102,7 +102,7 @@ function Details({ statement }: { statement: View }): ReactNode {
                 [t.zone, terms?.time_zone],
                 [w.issued, terms && dayIn(terms.time_zone, terms.issued_at)],
                 [w.due, terms && statement.buyer !== statement.provider && dayIn(terms.time_zone, terms.due_at)],
-                [t.invoices, state === 'agreed' && totals.length > 0 && invoices],
+                [t.invoices, state === 'agreed' && totals.length > 0 && invoices, 'line'],
               ]}
             />
           </Panel>

@@ -20,7 +20,7 @@ const t = texts({
   overview: ['Overview', '概览'],
   log: ['Log', '日志'],
   test: ['Conformance test', '一致性测试'],
-  notes: ['Problems and limitations', '问题与限制'],
+  notes: ['The adapter is not ready', '适配器未就绪'],
   failure: ['Last failure', '最近一次故障'],
   firmness: ['Its offers', '报价方式'],
   abilities: ['Capabilities', '能力'],
@@ -88,8 +88,8 @@ function Plugin({ plugin }: { plugin: Schema['PluginDetail'] }): ReactNode {
             items={[
               [t.starts, number(plugin.starts)],
               [t.failures, number(plugin.failures)],
-              [t.current, digest(plugin.sha256)],
-              [t.previous, digest(plugin.previous_sha256)],
+              [t.current, digest(plugin.sha256), 'line'],
+              [t.previous, digest(plugin.previous_sha256), 'line'],
             ]}
           />
         </Panel>
@@ -110,13 +110,8 @@ function Overview({ adapter, plugin }: Schema['AdapterDetail']): ReactNode {
           description={<span lang="en">{plugin.reason}</span>}
         />
       )}
-      {adapter.notes.length > 0 && (
-        <Alert
-          type={adapter.ready ? 'info' : 'warning'}
-          showIcon
-          title={t.notes}
-          description={<NodeLines lines={adapter.notes} />}
-        />
+      {!adapter.ready && adapter.notes.length > 0 && (
+        <Alert type="warning" showIcon title={t.notes} description={<NodeLines lines={adapter.notes} />} />
       )}
       <div className="columns">
         <Panel title={common.details}>
@@ -139,7 +134,14 @@ function Overview({ adapter, plugin }: Schema['AdapterDetail']): ReactNode {
           />
         </Panel>
         <Panel title={t.abilities}>
-          <Chips names={abilities.map((name) => ability(name))} />
+          <div className="stack">
+            <Chips names={abilities.map((name) => ability(name))} />
+            {adapter.ready && adapter.notes.length > 0 && (
+              <small className="muted">
+                <NodeLines lines={adapter.notes} />
+              </small>
+            )}
+          </div>
         </Panel>
       </div>
       {plugin && <Plugin plugin={plugin} />}

@@ -13,7 +13,7 @@ import { adapterOrigin, health, w } from './words';
 
 const t = texts({
   about: ["The backends that run the work of this region's pools.", '负责执行本区域各资源池任务的后端。'],
-  notes: ['Notes', '备注'],
+  notes: ['Problems', '问题'],
   empty: ['No adapters', '暂无适配器'],
   emptyHint: [
     "Add one to the node's configuration, or with causeway adapter register.",
@@ -42,19 +42,10 @@ export default function Adapters(): ReactNode {
             { title: w.backend, cell: ({ backend, version }) => `${backend} ${version}` },
             { title: w.origin, secondary: true, cell: ({ origin }) => adapterOrigin(origin) },
             { title: w.pools, wrap: true, secondary: true, cell: ({ pools }) => <Chips names={pools} /> },
-            {
+            adapters.data?.items.some(({ ready }) => !ready) === true && {
               title: t.notes,
               wrap: true,
-              secondary: true,
-              width: '36%',
-              cell: ({ notes }) =>
-                notes.length > 0 ? (
-                  <small className="muted">
-                    <NodeLines lines={notes} />
-                  </small>
-                ) : (
-                  MISSING
-                ),
+              cell: ({ ready, notes }) => (ready ? MISSING : <NodeLines lines={notes} />),
             },
           ]}
         />

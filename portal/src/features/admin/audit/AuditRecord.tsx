@@ -61,7 +61,7 @@ function Details({ entry }: { entry: Entry }): ReactNode {
                 [common.reason, entry.reason],
                 [t.count, entry.count],
                 [t.dropped, entry.left_out],
-                [w.trace, related('trace_id', entry.trace_id)],
+                [w.trace, related('trace_id', entry.trace_id), 'line'],
               ]}
             />
           </Panel>
@@ -83,8 +83,8 @@ function Details({ entry }: { entry: Entry }): ReactNode {
         <Panel title={t.chain}>
           <Facts
             items={[
-              [t.hash, <code>{entry.hash}</code>],
-              [t.previous, <code>{entry.prev}</code>],
+              [t.hash, <code>{entry.hash}</code>, 'line'],
+              [t.previous, <code>{entry.prev}</code>, 'line'],
             ]}
           />
         </Panel>

@@ -56,13 +56,6 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
               <Described note={relay && w.via(relay)}>{connections.status(connection)}</Described>
             ),
         },
-        {
-          title: w.roundTrip,
-          align: 'right',
-          sorter: (a, b) => (a.rtt_ms ?? 0) - (b.rtt_ms ?? 0),
-          cell: ({ rtt_ms }) => duration(rtt_ms),
-        },
-        { title: t.slowest, align: 'right', secondary: true, cell: ({ rtt_p99_ms }) => duration(rtt_p99_ms) },
         { title: w.location, secondary: true, cell: ({ city, country }) => `${country} · ${city}` },
         {
           title: w.role,
@@ -70,6 +63,13 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
           cell: ({ state, role }) => (state === 'expelled' ? MISSING : registryRole(role)),
         },
         { title: w.version, secondary: true, cell: ({ version }) => version ?? MISSING },
+        {
+          title: w.roundTrip,
+          align: 'right',
+          sorter: (a, b) => (a.rtt_ms ?? 0) - (b.rtt_ms ?? 0),
+          cell: ({ rtt_ms }) => duration(rtt_ms),
+        },
+        { title: t.slowest, align: 'right', secondary: true, cell: ({ rtt_p99_ms }) => duration(rtt_p99_ms) },
       ]}
     />
   );

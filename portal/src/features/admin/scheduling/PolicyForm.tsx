@@ -90,7 +90,7 @@ export function PolicyForm({ current, ...props }: Props): ReactNode {
       <Panel title={t.ranking} description={t.rankingAbout}>
         {WEIGHTS.map((key) => (
           <div key={key} className="weight">
-            <span className="cell-lines">
+            <span className="two-lines">
               {label(key)}
               {about(key)}
             </span>

@@ -66,7 +66,9 @@ function Editor({ view }: { view: View }): ReactNode {
   const draft = withEdits(base.policy, work?.edits ?? {});
   const edited = differences(base.policy, draft).length > 0;
   const stale = base.revision !== view.revision;
-  const ranks = Object.entries(draft.weights).some(([term, weight]) => term !== 'credit' && term !== 'external' && weight > 0);
+  const ranks = Object.entries(draft.weights).some(
+    ([term, weight]) => term !== 'credit' && term !== 'external' && weight > 0,
+  );
   const preview = usePreview(edited && ranks ? draft : undefined, view.revision);
 
   const edit = (edits: Edits): void => {
