@@ -62,7 +62,7 @@ const PAGES: [word: string, path: string, needs: Permission][] = [
   ['budget', '/billing/budgets', 'cost'],
   ['invoice', '/billing/invoices?state=overdue', 'cost'],
   ['statement', '/billing/statements?state=disputed', 'cost'],
-  ['credit', '/supply/credit', 'partners'],
+  ['credit', '/supply/credit', 'inspect'],
   ['partner', '/supply/partners', 'partners'],
 ];
 
