@@ -130,6 +130,7 @@ export function antdTheme(colors: Palette, dark: boolean): ThemeConfig {
         headerColor: colors.muted,
         headerSplitColor: 'transparent',
         headerBorderRadius: 0,
+        rowSelectedHoverBg: colors['accent-bg'],
       },
     },
   };

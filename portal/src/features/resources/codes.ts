@@ -18,6 +18,8 @@ export interface Entry {
   valid_to?: string | null;
   successor?: string | null;
   country?: string;
+  latitude_milli?: number;
+  longitude_milli?: number;
   vendor?: string;
   kind?: string;
   memory_bytes?: number | null;

@@ -1,8 +1,27 @@
 import { RocketOutlined } from '@ant-design/icons';
+import { lazy } from 'react';
 import type { Section } from '@/app/section';
 
 export const tasks: Section = {
   label: ['Tasks', '任务'],
   icon: RocketOutlined,
-  pages: [],
+  pages: [
+    {
+      path: '/tasks',
+      label: ['All tasks', '全部任务'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./list/TaskList')),
+    },
+    {
+      path: '/tasks/new',
+      label: ['New task', '新建任务'],
+      allowed: (access) => access.canAnywhere('submit'),
+      component: lazy(() => import('./submit/NewTask')),
+    },
+    {
+      path: '/tasks/:id',
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./detail/TaskPage')),
+    },
+  ],
 };

@@ -1,0 +1,28 @@
+import { Alert } from 'antd';
+import type { ReactNode } from 'react';
+import type { Schema } from '@/api/client';
+import { reasonTitle } from '@/i18n/reasons';
+import { advice } from './advice';
+
+interface ReasonAlertProps {
+  reason: Schema['ReasonView'];
+  failed?: boolean;
+  children?: ReactNode;
+}
+
+/** Why a task failed or waits, and what to do about it. */
+export function ReasonAlert({ reason, failed, children }: ReasonAlertProps): ReactNode {
+  return (
+    <Alert
+      showIcon
+      type={failed ? 'error' : 'warning'}
+      title={<strong title={reason.code}>{reasonTitle(reason.code)}</strong>}
+      description={
+        <div className="error-detail">
+          {reason.detail && <div lang="en">{reason.detail}</div>}
+          {advice(reason.code)} {children}
+        </div>
+      }
+    />
+  );
+}

@@ -1,0 +1,206 @@
+/** The first tab of a task: where it runs, what it used and cost, and what came of it. */
+
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { api, POLL } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { labels, texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { bytes, dateTime, duration, MISSING, money, number } from '@/ui/format';
+import { Facts, Panel, Stat } from '@/ui/Page';
+import { Reason } from '@/ui/Status';
+import { LogTail } from '../logs/LogTail';
+import { Elapsed, hasEnded, PoolLink, taskPath, type Task } from '../task';
+import { Outputs } from './Outputs';
+import { Timeline } from './Timeline';
+
+const t = texts({
+  notPlaced: ['Not placed', '未调度'],
+  wait: ['Wait', '等待时间'],
+  decided: [(time: string) => `Placed in ${time}`, (time: string) => `调度耗时 ${time}`],
+  runTime: ['Duration', '运行时长'],
+  exitCode: [(code: number) => `Exit code ${code}`, (code: number) => `退出码 ${code}`],
+  signal: [(signal: number) => `Signal ${signal}`, (signal: number) => `信号 ${signal}`],
+  cost: ['Cost', '费用'],
+  costSoFar: ['Cost so far', '当前费用'],
+  price: ['Price', '单价'],
+  perHour: [(price: string) => `${price} / h`, (price: string) => `${price} / 小时`],
+  lastLines: ['Last log lines', '最新日志'],
+  submitted: ['Submitted', '提交时间'],
+  started: ['Started', '开始时间'],
+  ended: ['Ended', '结束时间'],
+  origin: ['Origin', '发起区域'],
+  serverClass: ['Server class', '服务器规格'],
+  variant: ['Variant', '备选配置'],
+  custodians: ['Stored in', '托管区域'],
+  holder: ['Managed by', '当前管理方'],
+  inputs: ['Inputs', '输入文件'],
+  usage: ['Usage', '资源用量'],
+  wall: ['Program time', '程序运行时间'],
+  cpu: ['Processor time', 'CPU 时间'],
+  memory: ['Peak memory', '内存峰值'],
+  energy: ['Energy, estimated', '能耗（估算）'],
+  emissions: ['Emissions, estimated', '碳排放（估算）'],
+  intensity: ['Carbon intensity', '碳强度'],
+  assumed: ['Carbon intensity, assumed', '碳强度（假定值）'],
+  runs: ['Runs', '历次运行'],
+  run: [(run: number) => `Run ${run}`, (run: number) => `第 ${run} 次`],
+});
+
+const costState = labels({
+  confirmed: ['Signed by both regions', '双方已确认'],
+  interim: ['Estimate', '估算值'],
+  running: ['Estimate', '估算值'],
+  unconfirmed: ['Not yet confirmed', '尚待确认'],
+  disputed: ['Disputed', '存在争议'],
+});
+
+const inputsKept = labels({
+  copied: ['Replicated', '已复制到托管区域'],
+  unconfirmed: ['Copies not confirmed', '副本尚未确认'],
+  origin_only: ['Only at the origin', '仅存于发起区域'],
+});
+
+function exit({ exit_code, signal }: Pick<Task, 'exit_code' | 'signal'>): string | undefined {
+  if (signal != null) return t.signal(signal);
+  return exit_code == null ? undefined : t.exitCode(exit_code);
+}
+
+function Cost({ task }: { task: Task }): ReactNode {
+  const { data } = api.useQuery(
+    'get',
+    '/v1/tasks/{id}/cost',
+    { params: { path: { id: task.id } } },
+    // Receipts are signed after the task's last event.
+    {
+      refetchInterval: ({ state }) =>
+        hasEnded(task) && state.data?.totals.every((total) => total.state === 'confirmed')
+          ? false
+          : POLL.refetchInterval,
+    },
+  );
+  const totals = data?.totals ?? [];
+  return (
+    <Stat
+      label={hasEnded(task) ? t.cost : t.costSoFar}
+      value={totals.map((total) => money(total.amount_micro, total.currency)).join(' + ') || MISSING}
+      note={[...new Set(totals.map((total) => costState(total.state)))].join(', ')}
+    />
+  );
+}
+
+function Figures({ task }: { task: Task }): ReactNode {
+  const { can, region } = useAccess();
+  const { place } = task;
+  return (
+    <div className="stats">
+      <Stat
+        label={common.region}
+        value={place?.region ?? MISSING}
+        note={place ? <PoolLink {...place} /> : t.notPlaced}
+      />
+      <Stat
+        label={t.wait}
+        value={<Elapsed from={task.submitted_at} to={task.started_at ?? task.ended_at} />}
+        note={task.decided_ms != null && t.decided(duration(task.decided_ms))}
+      />
+      <Stat
+        label={t.runTime}
+        value={task.started_at ? <Elapsed from={task.started_at} to={task.ended_at} /> : MISSING}
+        note={exit(task)}
+      />
+      {task.origin === region && can('cost', task.project) && <Cost task={task} />}
+    </div>
+  );
+}
+
+function About({ task }: { task: Task }): ReactNode {
+  const { place, project = '' } = task;
+  return (
+    <Panel title={common.details}>
+      <Facts
+        items={[
+          [common.project, <Link to={`/tasks?project=${encodeURIComponent(project)}`}>{project}</Link>],
+          [common.user, <Link to={`/tasks?user=${encodeURIComponent(task.principal)}`}>{task.principal}</Link>],
+          [t.submitted, dateTime(task.submitted_at)],
+          [t.started, task.started_at && dateTime(task.started_at)],
+          [t.ended, task.ended_at && dateTime(task.ended_at)],
+          [t.origin, task.origin],
+          [t.serverClass, place?.class],
+          [t.variant, place?.variant || null],
+          [t.price, place && t.perHour(money(place.price_hour_micro, place.currency))],
+          [t.custodians, task.custodians.join(', ')],
+          [t.holder, task.holder !== task.origin && task.holder],
+          [t.inputs, task.inputs_kept !== 'none' && inputsKept(task.inputs_kept)],
+        ]}
+      />
+    </Panel>
+  );
+}
+
+function Usage({ task: { usage, carbon } }: { task: Task }): ReactNode {
+  if (!usage) return null;
+  return (
+    <Panel title={t.usage}>
+      <Facts
+        items={[
+          [t.wall, duration(usage.wall_ms)],
+          [t.cpu, duration(usage.cpu_ms)],
+          [t.memory, bytes(usage.memory_peak_bytes)],
+          [t.energy, carbon && `${number(carbon.energy_mwh / 1000, 3)} Wh`],
+          [t.emissions, carbon && `${number(carbon.co2e_mg / 1000, 3)} g CO₂e`],
+          [carbon?.site_states_it ? t.intensity : t.assumed, carbon && `${number(carbon.site_g_per_kwh)} g/kWh`],
+        ]}
+      />
+    </Panel>
+  );
+}
+
+function Runs({ task }: { task: Task }): ReactNode {
+  const { can } = useAccess();
+  if (task.runs < 2) return null;
+  return (
+    <Panel title={t.runs}>
+      <div className="stack">
+        {task.ended_runs?.map((run) => (
+          <div key={run.fence}>
+            <div className="row">
+              {can('logs', task.project) ? (
+                <Link to={taskPath(task.id, `tab=logs&run=${run.run}`)}>{t.run(run.run)}</Link>
+              ) : (
+                t.run(run.run)
+              )}
+              <span className="muted">{[run.region, exit(run)].filter(Boolean).join(' · ')}</span>
+            </div>
+            {run.reason && <Reason code={run.reason.code} />}
+          </div>
+        ))}
+      </div>
+    </Panel>
+  );
+}
+
+export function Summary({ task }: { task: Task }): ReactNode {
+  const { can } = useAccess();
+  return (
+    <>
+      <Figures task={task} />
+      <div className="with-aside">
+        <div className="stack">
+          <Outputs task={task} />
+          {task.runs > 0 && can('logs', task.project) && (
+            <Panel title={t.lastLines}>
+              <LogTail task={task} />
+            </Panel>
+          )}
+          <Timeline task={task} />
+        </div>
+        <div className="stack">
+          <About task={task} />
+          <Usage task={task} />
+          <Runs task={task} />
+        </div>
+      </div>
+    </>
+  );
+}

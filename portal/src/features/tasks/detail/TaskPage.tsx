@@ -1,0 +1,125 @@
+import { Button } from 'antd';
+import { useState, type ReactNode } from 'react';
+import { Link, useNavigate, useParams } from 'react-router';
+import { api, idempotencyKey } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { CopyButton } from '@/ui/Copy';
+import { DialogButton } from '@/ui/Dialog';
+import { Page } from '@/ui/Page';
+import { Loaded, NotFound } from '@/ui/states';
+import { useQueryParams } from '@/ui/url';
+import { UrlTabs } from '@/ui/UrlTabs';
+import { cancel, mayCancel, mayRerun, rerun } from '../commands';
+import { Logs } from '../logs/Logs';
+import { Placement } from '../placement/Placement';
+import { ReasonAlert } from '../ReasonAlert';
+import { taskPath, TaskStatus, type Task } from '../task';
+import './detail.css';
+import { Residency } from './Residency';
+import { Summary } from './Summary';
+import { TaskDocument } from './TaskDocument';
+
+const t = texts({
+  tasks: ['Tasks', '任务'],
+  summary: ['Summary', '概况'],
+  logs: ['Logs', '日志'],
+  placement: ['Placement', '调度'],
+  document: ['Document', '任务文档'],
+  residency: ['Residency', '数据驻留'],
+  cancel: ['Cancel task', '取消任务'],
+  cancelWhat: [
+    'Its program is stopped, and the time used so far is charged. This cannot be undone.',
+    '程序将被终止，已使用的时间照常计费。此操作无法撤销。',
+  ],
+  cancelled: ['Cancellation requested', '已请求取消'],
+  rerun: ['Rerun', '重新运行'],
+  rerunWhat: [
+    'A new task is submitted in the same project, with the same document and inputs, and is charged at current prices.',
+    '将以相同的文档和输入在原项目中提交一个新任务，并按当前价格计费。',
+  ],
+  submitted: ['Task submitted', '任务已提交'],
+  edit: ['Edit and rerun', '修改后运行'],
+  why: ["See each region's response", '查看各区域的答复'],
+});
+
+function Actions({ task }: { task: Task }): ReactNode {
+  const access = useAccess();
+  const navigate = useNavigate();
+  const [key] = useState(idempotencyKey);
+  const edit = `/tasks/new?${new URLSearchParams({ from: task.id, project: task.project ?? '' })}`;
+  return (
+    <>
+      {mayRerun(access, task) && (
+        <>
+          <Button onClick={() => void navigate(edit)}>{t.edit}</Button>
+          <DialogButton
+            label={t.rerun}
+            title={t.rerun}
+            description={t.rerunWhat}
+            done={t.submitted}
+            onSubmit={async () => navigate(taskPath((await rerun(task, key)).id))}
+          />
+        </>
+      )}
+      {mayCancel(access, task) && (
+        <DialogButton
+          danger
+          label={t.cancel}
+          title={t.cancel}
+          description={t.cancelWhat}
+          done={t.cancelled}
+          onSubmit={() => cancel(task)}
+        />
+      )}
+    </>
+  );
+}
+
+function Details({ task }: { task: Task }): ReactNode {
+  const { can } = useAccess();
+  const [{ tab }] = useQueryParams();
+  const isUnplaced = task.runs === 0 || task.state === 'pending';
+  return (
+    <Page
+      title={task.name}
+      badge={<TaskStatus task={task} />}
+      back={{ to: '/tasks', label: t.tasks }}
+      description={
+        <span className="row">
+          <code>{task.id}</code> <CopyButton text={task.id} />
+        </span>
+      }
+      actions={<Actions task={task} />}
+    >
+      {task.reason && ['failed', 'pending'].includes(task.state) && (
+        <ReasonAlert reason={task.reason} failed={task.state === 'failed'}>
+          {isUnplaced && tab !== 'placement' && (
+            <Link className="underlined" to={taskPath(task.id, 'tab=placement')}>
+              {t.why}
+            </Link>
+          )}
+        </ReasonAlert>
+      )}
+      <UrlTabs
+        tabs={[
+          { key: 'summary', label: t.summary, children: <Summary task={task} /> },
+          can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
+          { key: 'placement', label: t.placement, children: <Placement task={task} /> },
+          { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
+          { key: 'residency', label: t.residency, children: <Residency task={task} /> },
+        ]}
+      />
+    </Page>
+  );
+}
+
+function LoadedTask({ id }: { id: string }): ReactNode {
+  const query = api.useQuery('get', '/v1/tasks/{id}', { params: { path: { id } } });
+  return <Loaded query={query}>{(task) => <Details task={task} />}</Loaded>;
+}
+
+export default function TaskPage(): ReactNode {
+  const { id = '' } = useParams();
+  return /^[0-9a-z]{26}$/i.test(id) ? <LoadedTask key={id} id={id} /> : <NotFound />;
+}

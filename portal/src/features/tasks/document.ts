@@ -1,0 +1,38 @@
+/** A submitted task's document, written as a person would write it. */
+
+import { useQuery } from '@tanstack/react-query';
+import { stringify } from 'yaml';
+import { body, http } from '@/api/client';
+import type { Query } from '@/ui/states';
+
+/** Long values stay on one line. */
+export const YAML_STYLE = { lineWidth: 0, flowCollectionPadding: false } as const;
+
+type Units = Record<string, number>;
+
+const BYTES: Units = { TiB: 2 ** 40, TB: 1e12, GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 2 ** 10 };
+const SECONDS: Units = { d: 86_400, h: 3600, m: 60, s: 1 };
+
+/** In the largest unit that loses nothing. */
+function exact(value: number, units: Units, space: string): string | number {
+  const [unit, size] = Object.entries(units).find(([, candidate]) => value % candidate === 0) ?? [];
+  return size && value > 0 ? `${value / size}${space}${unit}` : value;
+}
+
+function readable(key: string, value: unknown): unknown {
+  if (typeof value === 'number' && ['memory', 'storage', 'size'].includes(key)) return exact(value, BYTES, ' ');
+  if (typeof value === 'number' && ['deadline', 'max_runtime'].includes(key)) return exact(value, SECONDS, '');
+  return key === 'placement' && JSON.stringify(value) === '{}' ? undefined : value;
+}
+
+export function useDocument(id: string): Query<string> {
+  return useQuery({
+    queryKey: ['task-document', { id }],
+    queryFn: async () => {
+      const { document } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }));
+      // The node's parser reads words such as `no` and `on` as booleans, as YAML 1.1 does.
+      return stringify(document, readable, { ...YAML_STYLE, compat: 'yaml-1.1' });
+    },
+    staleTime: Infinity,
+  });
+}

@@ -1,0 +1,185 @@
+/** Writes a task by form or as YAML. `?from=ID` starts from another task's document. */
+
+import { DownOutlined, FolderOpenOutlined } from '@ant-design/icons';
+import { Alert, App, Button, Dropdown, Segmented } from 'antd';
+import { useEffect, useRef, useState, type ReactNode } from 'react';
+import { useNavigate } from 'react-router';
+import { useAccess } from '@/api/session';
+import { pick, texts } from '@/i18n';
+import { Page } from '@/ui/Page';
+import { Loaded, NoPermission } from '@/ui/states';
+import { useQueryParams } from '@/ui/url';
+import { useProjects } from '../choices';
+import { useDocument } from '../document';
+import { taskPath, type Task } from '../task';
+import { DOCUMENT_BYTES_MAX, Draft, readText } from './draft';
+import { EditorContext, isWithin } from './fields';
+import { Inputs, Outputs } from './Files';
+import { Program } from './Program';
+import { Constraints, Resources } from './Requirements';
+import { Review } from './Review';
+import './submit.css';
+import { TEMPLATES } from './templates';
+import { useUploads } from './useUploads';
+import { documentTexts, useValidation, type Problem } from './useValidation';
+import { selectLine, YamlEditor } from './YamlEditor';
+
+const t = texts({
+  title: ['New task', '新建任务'],
+  tasks: ['Tasks', '任务'],
+  editor: ['Editor', '编辑方式'],
+  form: ['Form', '表单'],
+  templates: ['Templates', '模板'],
+  open: ['Open file', '打开文件'],
+  notText: ['This file is not text in UTF-8 or UTF-16.', '该文件不是 UTF-8 或 UTF-16 编码的文本。'],
+  replaced: ['Your earlier document was replaced.', '之前的文档已被替换。'],
+  undo: ['Undo', '撤销'],
+  noForm: ['The form is available once the text is valid YAML.', '文本成为有效的 YAML 之后才能使用表单。'],
+});
+
+/** Unsubmitted texts by user and source. They outlive a change of page or language, but are never stored. */
+const drafts = new Map<string, string>();
+
+function Composer({ initial, projects }: { initial: string; projects: string[] }): ReactNode {
+  const navigate = useNavigate();
+  const { message } = App.useApp();
+  const [params, change] = useQueryParams();
+  const key = `${useAccess().user} ${params.from ?? ''}`;
+  const [draft, setDraft] = useState(() => new Draft(drafts.get(key) ?? initial));
+  const [replaced, setReplaced] = useState<Draft>();
+  const picker = useRef<HTMLInputElement>(null);
+  useEffect(() => void drafts.set(key, draft.text), [key, draft]);
+
+  const project = [params.project, 'default'].find((name) => name && projects.includes(name)) ?? projects[0] ?? '';
+  const validation = useValidation(draft);
+  const uploads = useUploads(project, draft, setDraft);
+  const asYaml = params.mode === 'yaml' || !draft.editable;
+  // Otherwise the form would appear as soon as the text is repaired.
+  useEffect(() => {
+    if (asYaml && params.mode !== 'yaml') change({ mode: 'yaml' });
+  });
+
+  const replace = (text: string): void => {
+    if (draft.text !== initial && !TEMPLATES.some((template) => template.text === draft.text)) setReplaced(draft);
+    setDraft(new Draft(text));
+  };
+  const open = (file: File): void => {
+    // In UTF-16, a document takes up to twice its size.
+    if (file.size > 2 * DOCUMENT_BYTES_MAX) void message.error(documentTexts.tooLarge);
+    else readText(file).then(replace, () => message.error(t.notText));
+  };
+  const locate = (problem: Problem): void => {
+    const fields = [...document.querySelectorAll<HTMLElement>('[data-field]')];
+    const field = !asYaml && fields.find(({ dataset }) => isWithin(problem, dataset.field ?? ''));
+    if (field) return field.querySelector<HTMLElement>('input, textarea')?.focus();
+    change({ mode: 'yaml' });
+    setTimeout(() => selectLine(problem.line ?? 1), asYaml ? 0 : 200);
+  };
+  const chooseProject = (name: string): void => {
+    change({ project: name });
+    uploads.moveTo(name);
+  };
+  const show = (task: Task): void => {
+    drafts.delete(key);
+    void navigate(taskPath(task.id));
+  };
+  const undo = (before: Draft): void => {
+    setDraft(before);
+    setReplaced(undefined);
+  };
+
+  const modes = [
+    { value: 'form', label: t.form, disabled: !draft.editable, title: draft.editable ? undefined : t.noForm },
+    { value: 'yaml', label: 'YAML' },
+  ];
+  const templates = TEMPLATES.map(({ label, text }) => ({
+    key: label[0],
+    label: pick(label),
+    onClick: () => replace(text),
+  }));
+  const actions = (
+    <>
+      <Segmented
+        aria-label={t.editor}
+        options={modes}
+        value={asYaml ? 'yaml' : 'form'}
+        onChange={(mode) => change({ mode: mode === 'yaml' ? mode : null })}
+      />
+      <Dropdown trigger={['click']} autoFocus menu={{ items: templates }}>
+        <Button icon={<DownOutlined aria-hidden />} iconPlacement="end" aria-haspopup="menu">
+          {t.templates}
+        </Button>
+      </Dropdown>
+      <Button icon={<FolderOpenOutlined aria-hidden />} onClick={() => picker.current?.click()}>
+        {t.open}
+      </Button>
+      <input
+        ref={picker}
+        type="file"
+        accept=".yaml,.yml,.json"
+        hidden
+        onChange={({ target }) => {
+          if (target.files?.[0]) open(target.files[0]);
+          target.value = '';
+        }}
+      />
+    </>
+  );
+  return (
+    <Page title={t.title} back={{ to: '/tasks', label: t.tasks }} actions={actions}>
+      {replaced && (
+        <Alert
+          type="info"
+          showIcon
+          title={t.replaced}
+          closable={{ onClose: () => setReplaced(undefined) }}
+          action={
+            <Button size="small" onClick={() => undo(replaced)}>
+              {t.undo}
+            </Button>
+          }
+        />
+      )}
+      <div className="with-aside composer">
+        <EditorContext value={{ draft, problems: validation.problems, edit: setDraft }}>
+          <div className="stack">
+            {asYaml ? <YamlEditor /> : <Program />}
+            {!asYaml && <Resources />}
+            <Inputs uploads={uploads} />
+            {!asYaml && <Outputs />}
+            {!asYaml && <Constraints />}
+          </div>
+        </EditorContext>
+        <Review
+          projects={projects}
+          project={project}
+          onProject={chooseProject}
+          validation={validation}
+          uploading={uploads.open.some(({ error }) => !error)}
+          onLocate={locate}
+          onSubmitted={show}
+        />
+      </div>
+    </Page>
+  );
+}
+
+function Copy({ from, projects }: { from: string; projects: string[] }): ReactNode {
+  return <Loaded query={useDocument(from)}>{(text) => <Composer initial={text} projects={projects} />}</Loaded>;
+}
+
+export default function NewTask(): ReactNode {
+  const [{ from }] = useQueryParams();
+  return (
+    <Loaded query={useProjects('submit')}>
+      {(projects) => {
+        if (projects.length === 0) return <NoPermission />;
+        return from ? (
+          <Copy key={from} from={from} projects={projects} />
+        ) : (
+          <Composer initial={TEMPLATES[0]?.text ?? ''} projects={projects} />
+        );
+      }}
+    </Loaded>
+  );
+}

@@ -1,0 +1,158 @@
+/** A plan's offers and refusals, from which the task is submitted. */
+
+import { useMutation } from '@tanstack/react-query';
+import { Alert, Button, Modal } from 'antd';
+import { useRef, type ReactNode } from 'react';
+import type { Schema } from '@/api/client';
+import { ApiError } from '@/api/error';
+import { texts } from '@/i18n';
+import { bytes, duration, money, number } from '@/ui/format';
+import { Facts } from '@/ui/Page';
+import { ErrorAlert } from '@/ui/states';
+import { submit } from '../commands';
+import { Ranking } from '../placement/Ranking';
+import { Refusals } from '../placement/Refusals';
+import { firmnessLabel } from '../placement/texts';
+import { ReasonAlert } from '../ReasonAlert';
+import { useNow, type Task } from '../task';
+
+const t = texts({
+  title: [(name: string) => `Offers for ${name}`, (name: string) => `${name} 的报价`],
+  back: ['Back to editing', '返回编辑'],
+  runIn: [(region: string) => `Run in ${region}`, (region: string) => `在 ${region} 运行`],
+  queue: ['Submit and wait', '仍然提交并排队'],
+  again: ['Ask again', '重新询价'],
+  held: [(time: string) => `Held for ${time}`, (time: string) => `报价保留 ${time}`],
+  expired: ['These offers have expired.', '这些报价已过期。'],
+  best: ['Best offer', '最优报价'],
+  atMost: ['Costs at most', '最高费用'],
+  start: ['Expected start', '预计启动'],
+  atOnce: ['At once', '立即'],
+  decided: ['Offers collected in', '询价耗时'],
+  startsIn: [(time: string) => `starts in ${time}`, (time: string) => `${time}后启动`],
+  roundTrip: [(time: string) => `round trip ${time}`, (time: string) => `往返 ${time}`],
+  moves: [(size: string) => `${size} to send`, (size: string) => `需传输 ${size}`],
+  variant: [(variant: number) => `variant ${variant}`, (variant: number) => `备选配置 ${variant}`],
+  unasked: [
+    (count: number) => `Regions not asked because enough better ones were: ${count}`,
+    (count: number) => `已有足够的更优候选，另有 ${count} 个区域未询价`,
+  ],
+});
+
+export interface Proposal {
+  plan: Schema['PlanView'];
+  document: Schema['TaskSpec'];
+  project: string;
+  /** By the browser's clock, which may differ from the node's. */
+  receivedAt: number;
+  /** The idempotency key of its submission. */
+  key: string;
+}
+
+/** A run that is repeated for its exit code is charged too. */
+function costAtMost({ retry, budget }: Schema['TaskSpec'], offer: Schema['OfferView']): number {
+  const runs = retry?.on_exit?.length ? (retry.max_attempts ?? 1) : 1;
+  return Math.min(offer.cost_max_micro * runs, budget ? budget.amount_minor * 10_000 : Infinity);
+}
+
+function Offers({ plan, document }: Pick<Proposal, 'plan' | 'document'>): ReactNode {
+  const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
+  const candidates = plan.offers.map((offer) => ({
+    ...offer,
+    answer: offer === best ? 'chosen' : 'offered',
+    notes: [
+      offer.variant > 0 && t.variant(offer.variant),
+      offer.firmness === 'estimate' && firmnessLabel(offer.firmness),
+      offer.start_in_ms >= 1000 && t.startsIn(duration(offer.start_in_ms)),
+      offer.rtt_ms > 0 && t.roundTrip(duration(offer.rtt_ms)),
+      offer.data_bytes > 0 && t.moves(bytes(offer.data_bytes)),
+      offer.carbon_g_per_kwh != null && `${number(offer.carbon_g_per_kwh)} g CO₂/kWh`,
+    ],
+  }));
+  return (
+    <>
+      {!plan.feasible && plan.reason && <ReasonAlert reason={plan.reason} failed={!plan.reason.retryable} />}
+      {best && (
+        <Facts
+          items={[
+            [t.best, <strong>{best.region}</strong>],
+            [t.atMost, <strong>{money(costAtMost(document, best), best.currency)}</strong>],
+            [t.start, best.start_in_ms > 0 ? duration(best.start_in_ms) : t.atOnce],
+            [t.decided, duration(plan.took_ms)],
+          ]}
+        />
+      )}
+      <Ranking candidates={candidates} weights={plan.weights} />
+      <Refusals refusals={plan.refusals} clauses={plan.clauses} />
+      {Boolean(plan.unasked) && <small className="muted">{t.unasked(plan.unasked ?? 0)}</small>}
+    </>
+  );
+}
+
+interface PlanDialogProps {
+  proposal: Proposal;
+  /** The state of the request for a new plan. */
+  asking: { isPending: boolean; error: unknown };
+  onAskAgain: () => void;
+  onSubmitted: (task: Task) => void;
+  onClose: () => void;
+}
+
+export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
+  const { plan, document, project, key } = proposal;
+  const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
+  const run = useMutation({
+    mutationFn: (id: string) => submit(document, project, key, best ? id : undefined),
+    onSuccess: onSubmitted,
+    onError: () => void (sent.current = false),
+  });
+  // The button's loading state begins only with the next render.
+  const sent = useRef(false);
+  const send = (): void => {
+    if (!sent.current) run.mutate(plan.id);
+    sent.current = true;
+  };
+
+  const error = run.variables === plan.id ? run.error : null;
+  const secondsLeft = Math.ceil(plan.held_for_s - (useNow(true) - proposal.receivedAt) / 1000);
+  // If the response was lost, only the same request can tell whether the task exists.
+  const isInDoubt = run.isPending || (error instanceof ApiError && error.code === 'offline');
+  const hasExpired = Boolean(best) && plan.held_for_s > 0 && secondsLeft <= 0 && !isInDoubt;
+  const isVoid =
+    hasExpired || (error instanceof ApiError && ['plan_changed', 'offer_expired'].includes(error.problem.reason ?? ''));
+  const footer = (
+    <div className="row plan-footer">
+      {best && secondsLeft > 0 && !isVoid && <small className="muted">{t.held(duration(secondsLeft * 1000))}</small>}
+      <span className="spacer" />
+      <Button onClick={onClose}>{t.back}</Button>
+      {(isVoid || !best) && !isInDoubt && (
+        <Button type={isVoid ? 'primary' : 'default'} loading={asking.isPending} onClick={onAskAgain}>
+          {t.again}
+        </Button>
+      )}
+      {!isVoid && (best || plan.reason?.retryable) && (
+        <Button type={best ? 'primary' : 'default'} loading={run.isPending || run.isSuccess} onClick={send}>
+          {best ? t.runIn(best.region) : t.queue}
+        </Button>
+      )}
+    </div>
+  );
+  return (
+    <Modal
+      open
+      centered
+      width={920}
+      className="plan-dialog"
+      title={t.title(document.name)}
+      footer={footer}
+      mask={{ closable: false }}
+      onCancel={onClose}
+    >
+      <div className="stack dialog" tabIndex={0}>
+        <ErrorAlert error={asking.error ?? error} />
+        {hasExpired && <Alert type="warning" showIcon title={t.expired} />}
+        <Offers plan={plan} document={document} />
+      </div>
+    </Modal>
+  );
+}

@@ -1,0 +1,136 @@
+/** The form's fields for what a task runs. */
+
+import { DeleteOutlined, PlusOutlined } from '@ant-design/icons';
+import { Button, Input, Segmented } from 'antd';
+import { useState, type ReactNode } from 'react';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Panel } from '@/ui/Page';
+import { Field, Problems, TextField, useEditor, useTyped } from './fields';
+import { joinWords, splitWords } from './words';
+
+const t = texts({
+  title: ['Program', '程序'],
+  image: ['Container image', '容器镜像'],
+  optional: ['Optional', '可选'],
+  kind: ['Kind of command', '命令形式'],
+  script: ['Shell script', 'Shell 脚本'],
+  command: ['Command', '命令'],
+  scriptHint: ['Runs with sh in a directory that holds the input files.', '由 sh 执行，工作目录中只有输入文件。'],
+  commandHint: [
+    'Runs without a shell. Quote arguments that contain spaces; call an input file as ./name.',
+    '不经过 Shell 直接执行。含空格的参数请加引号；调用输入文件请写作 ./文件名。',
+  ],
+  addVariable: ['Add environment variable', '添加环境变量'],
+  variable: ['Variable', '变量名'],
+  value: ['Value', '值'],
+  twice: ['A name appears twice; its last value counts.', '变量名重复，以最后一个值为准。'],
+});
+
+function Command({ asScript }: { asScript: boolean }): ReactNode {
+  const { draft, set } = useEditor();
+  const words = draft.strings(['command']);
+  const [text, setText] = useTyped(asScript ? (words[2] ?? '') : joinWords(words), (typed) =>
+    asScript ? typed : joinWords(splitWords(typed)),
+  );
+  const type = (typed: string): void => {
+    setText(typed);
+    set('command', typed === '' ? undefined : asScript ? ['sh', '-c', typed] : splitWords(typed));
+  };
+  return (
+    <Field field="command" label={asScript ? t.script : t.command} hint={asScript ? t.scriptHint : t.commandHint}>
+      {(control) => (
+        <Input.TextArea
+          {...control}
+          className="code-input"
+          spellCheck={false}
+          autoCapitalize="off"
+          autoSize={{ minRows: 3, maxRows: 16 }}
+          placeholder={asScript ? 'echo hello' : './train --epochs 20'}
+          value={text}
+          onChange={(event) => type(event.target.value)}
+        />
+      )}
+    </Field>
+  );
+}
+
+type Variable = [name: string, value: string];
+
+function Environment(): ReactNode {
+  const { draft, set } = useEditor();
+  const named = (all: Variable[]): Variable[] => [...new Map(all.filter(([name]) => name !== ''))];
+  const [rows, setRows] = useTyped(
+    draft.keys(['env']).map((name): Variable => [`${name}`, draft.string(['env', name])]),
+    named,
+  );
+  const change = (next: Variable[]): void => {
+    setRows(next);
+    set('env', named(next).length > 0 ? new Map(named(next)) : undefined);
+  };
+  return (
+    <div className="field" data-field="env">
+      {rows.map(([name, value], index) => (
+        <div key={index} className="entry">
+          <Input
+            className="code-input"
+            aria-label={t.variable}
+            placeholder={t.variable}
+            value={name}
+            onChange={(event) => change(rows.with(index, [event.target.value.trim(), value]))}
+          />
+          <Input.TextArea
+            className="code-input"
+            aria-label={t.value}
+            placeholder={t.value}
+            autoSize={{ maxRows: 6 }}
+            value={value}
+            onChange={(event) => change(rows.with(index, [name, event.target.value]))}
+          />
+          <Button
+            type="text"
+            icon={<DeleteOutlined aria-hidden />}
+            aria-label={`${common.remove} ${name}`}
+            onClick={() => change(rows.toSpliced(index, 1))}
+          />
+        </div>
+      ))}
+      {named(rows).length < rows.filter(([name]) => name !== '').length && <small className="muted">{t.twice}</small>}
+      <Problems field="env" />
+      <Button className="add-entry" icon={<PlusOutlined aria-hidden />} onClick={() => setRows([...rows, ['', '']])}>
+        {t.addVariable}
+      </Button>
+    </div>
+  );
+}
+
+export function Program(): ReactNode {
+  const { draft, set } = useEditor();
+  const words = draft.strings(['command']);
+  const isScript = words.length === 0 || (words.length === 3 && words[0] === 'sh' && words[1] === '-c');
+  const [prefersScript, setPrefersScript] = useState(isScript);
+  const asScript = prefersScript && isScript;
+  const choose = (script: boolean): void => {
+    setPrefersScript(script);
+    if (script && !isScript) set('command', ['sh', '-c', joinWords(words)]);
+  };
+  const kinds = [
+    { value: true, label: t.script },
+    { value: false, label: t.command },
+  ];
+  return (
+    <Panel
+      title={t.title}
+      actions={<Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />}
+    >
+      <div className="stack">
+        <div className="task-fields">
+          <TextField field="name" label={common.name} />
+          <TextField field="image" label={t.image} placeholder={t.optional} />
+        </div>
+        <Command key={`${asScript}`} asScript={asScript} />
+        <Environment />
+      </div>
+    </Panel>
+  );
+}

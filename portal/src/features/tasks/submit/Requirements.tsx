@@ -1,0 +1,220 @@
+/** The form's fields for what a task needs, and where it may run. */
+
+import { Input, Select } from 'antd';
+import type { ReactNode } from 'react';
+import { usePools } from '@/api/lists';
+import { useNames } from '@/features/resources/codes';
+import { labels, texts } from '@/i18n';
+import { Panel } from '@/ui/Page';
+import { useMembers, useRegions } from '../choices';
+import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
+
+const t = texts({
+  resources: ['Resources', '资源'],
+  perServer: ['For each server.', '每台服务器的申请量。'],
+  cpu: ['Cores', 'CPU 核数'],
+  memory: ['Memory', '内存'],
+  storage: ['Scratch storage', '临时存储'],
+  chip: ['Chip', '加速卡'],
+  noChip: ['None', '不使用'],
+  anyOf: [(kind: string) => `Any ${kind}`, (kind: string) => `任意 ${kind}`],
+  chips: ['Number of chips', '加速卡数量'],
+  ranks: ['Servers', '服务器数量'],
+  placement: ['Placement and limits', '调度与限制'],
+  objective: ['Prefer', '调度目标'],
+  regions: ['Only in these regions', '仅限区域'],
+  excluded: ['Not in these regions', '排除区域'],
+  residency: ['Data residency', '数据驻留范围'],
+  any: ['Any', '不限'],
+  none: ['None', '无'],
+  filter: ['Identifier filter', '算力标识筛选条件'],
+  maxRuntime: ['Time limit of a run', '单次运行时限'],
+  deadline: ['Deadline after submission', '提交后的完成期限'],
+  priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
+  attempts: ['Attempts', '最多尝试次数'],
+  budget: ['Budget', '预算'],
+  currency: ['Currency of the budget', '预算币种'],
+  more: [
+    'Variants, volumes and the other fields are set in YAML. The form keeps them.',
+    '备选配置、存储卷等其他字段请在 YAML 中设置，表单会保留这些字段。',
+  ],
+});
+
+const objectiveLabel = labels({
+  balanced: ['A balance', '综合均衡'],
+  cost: ['The lowest cost', '费用最低'],
+  start: ['The earliest start', '最快启动'],
+  carbon: ['The least carbon', '碳排放最低'],
+});
+
+/** Reads `12.5` as 1250 if `decimals` is 2. Other text stays text, by a space at its end, for the node to refuse. */
+function scale(text: string, decimals: number): number | string {
+  const [, whole, fraction = ''] = /^\s*(\d{1,12})(?:\.(\d*))?\s*$/.exec(text) ?? [];
+  return whole && fraction.length <= decimals ? Number(whole + fraction.padEnd(decimals, '0')) : `${text.trim()} `;
+}
+
+/** A decimal that the document has as an integer of smaller units. */
+function DecimalField(props: {
+  field: string;
+  label: string;
+  placeholder: string;
+  decimals: number;
+  disabled?: boolean;
+  stored: string;
+  onChange: (value: number | string | undefined) => void;
+}): ReactNode {
+  const read = (typed: string): number | string | undefined =>
+    typed.trim() ? scale(typed, props.decimals) : undefined;
+  const show = (stored: string): string => (/^\d+$/.test(stored) ? `${Number(stored) / 10 ** props.decimals}` : stored);
+  const [text, setText] = useTyped(show(props.stored), (typed) => show(`${read(typed) ?? ''}`));
+  const type = (typed: string): void => {
+    setText(typed);
+    props.onChange(read(typed));
+  };
+  return (
+    <Field field={props.field} label={props.label}>
+      {(control) => (
+        <Input
+          {...control}
+          inputMode="decimal"
+          autoComplete="off"
+          disabled={props.disabled}
+          placeholder={props.placeholder}
+          value={text}
+          onChange={(event) => type(event.target.value)}
+        />
+      )}
+    </Field>
+  );
+}
+
+function Chips(): ReactNode {
+  const { draft, edit, set } = useEditor();
+  const chipName = useNames('chips');
+  const classes = usePools().data?.flatMap((pool) => pool.classes) ?? [];
+  const [model = '', kind = '', count = '', milli = ''] = ['model', 'kind', 'count', 'milli'].map((key) =>
+    draft.string(['resources', 'chips', key]),
+  );
+  const offered = (own: string, all: (string | null | undefined)[]): string[] =>
+    [...new Set([own, ...all])].filter((code): code is string => Boolean(code)).sort();
+  const options = [
+    ...offered(
+      kind,
+      classes.map((one) => one.chip_kind),
+    ).map((code) => ({ value: `kind ${code}`, label: t.anyOf(code) })),
+    ...offered(
+      model,
+      classes.map((one) => one.chip_model),
+    ).map((code) => ({ value: `model ${code}`, label: chipName(code) })),
+  ];
+  const choose = (choice?: string): void => {
+    const [key = '', code] = choice?.split(' ') ?? [];
+    const amount = milli ? { milli: Number(milli) || 1000 } : { count: Number(count) || 1 };
+    set('resources.chips', choice ? { [key]: code, ...amount } : undefined);
+  };
+  const resize = (thousandths: number | string | undefined): void => {
+    const isWhole = typeof thousandths === 'number' && thousandths % 1000 === 0;
+    edit((before) =>
+      before
+        .with(['resources', 'chips', 'count'], isWhole ? thousandths / 1000 : undefined)
+        .with(['resources', 'chips', 'milli'], isWhole ? undefined : thousandths),
+    );
+  };
+  return (
+    <>
+      <Field field="resources.chips.model" label={t.chip}>
+        {(control) => (
+          <Select<string>
+            {...control}
+            allowClear
+            popupMatchSelectWidth={false}
+            placeholder={t.noChip}
+            options={options}
+            value={model ? `model ${model}` : kind ? `kind ${kind}` : undefined}
+            onChange={choose}
+          />
+        )}
+      </Field>
+      <DecimalField
+        field={milli ? 'resources.chips.milli' : 'resources.chips.count'}
+        label={t.chips}
+        placeholder=""
+        decimals={3}
+        disabled={!model && !kind}
+        stored={milli || (/^\d+$/.test(count) ? `${count}000` : count)}
+        onChange={resize}
+      />
+    </>
+  );
+}
+
+export function Resources(): ReactNode {
+  return (
+    <Panel title={t.resources} description={t.perServer}>
+      <div className="task-fields">
+        <TextField numeric field="resources.cpu" label={t.cpu} placeholder="1" />
+        <TextField numeric field="resources.memory" label={t.memory} placeholder="256 MiB" />
+        <TextField numeric field="resources.storage" label={t.storage} placeholder="1 GiB" />
+        <Chips />
+        <TextField numeric field="ranks" label={t.ranks} placeholder="1" />
+      </div>
+    </Panel>
+  );
+}
+
+function Budget(): ReactNode {
+  const { draft, set } = useEditor();
+  const currencies = [...new Set(usePools().data?.map((pool) => pool.currency))].filter((code) => code !== 'XXX');
+  const [stored, currency] = [draft.string(['budget', 'amount_minor']), draft.string(['budget', 'currency'])];
+  const change = (amount: number | string | undefined): void =>
+    set(
+      'budget',
+      amount === undefined ? undefined : { amount_minor: amount, currency: currency || (currencies[0] ?? '') },
+    );
+  return (
+    <>
+      <DecimalField
+        field="budget.amount_minor"
+        label={t.budget}
+        placeholder={t.none}
+        decimals={2}
+        stored={stored}
+        onChange={change}
+      />
+      {stored && (
+        <SelectField
+          field="budget.currency"
+          label={t.currency}
+          options={currencies.map((value) => ({ value, label: value }))}
+        />
+      )}
+    </>
+  );
+}
+
+export function Constraints(): ReactNode {
+  const regions = useRegions();
+  const countries = [...new Set(useMembers().data?.map((member) => member.country))].sort();
+  const objectives = ['balanced', 'cost', 'start', 'carbon'].map((value) => ({ value, label: objectiveLabel(value) }));
+  return (
+    <Panel title={t.placement} description={t.more}>
+      <div className="task-fields">
+        <SelectField
+          field="objective"
+          label={t.objective}
+          placeholder={objectiveLabel('balanced')}
+          options={objectives}
+        />
+        <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
+        <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
+        <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
+        <TextField field="placement.filter" label={t.filter} placeholder={t.none} />
+        <TextField numeric field="priority" label={t.priority} placeholder="50" />
+        <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder="1h" />
+        <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
+        <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
+        <Budget />
+      </div>
+    </Panel>
+  );
+}

@@ -1,0 +1,102 @@
+/** The project, the result of validation, and the way to the offers. */
+
+import { CheckCircleFilled } from '@ant-design/icons';
+import { useMutation } from '@tanstack/react-query';
+import { Button, Select } from 'antd';
+import { useId, useState, type ReactNode } from 'react';
+import { body, http, idempotencyKey, type Schema } from '@/api/client';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Panel } from '@/ui/Page';
+import { ErrorAlert } from '@/ui/states';
+import type { Task } from '../task';
+import { PlanDialog, type Proposal } from './PlanDialog';
+import type { Problem, Validation } from './useValidation';
+
+const t = texts({
+  title: ['Submit', '提交'],
+  valid: ['The document is valid.', '任务文档有效。'],
+  checking: ['Checking…', '正在校验…'],
+  line: [(line: number) => `Line ${line}`, (line: number) => `第 ${line} 行`],
+  offers: ['Get offers', '获取报价'],
+  nothingYet: ['You see the offers and their prices before anything runs.', '确认报价和价格之后，任务才会运行。'],
+});
+
+interface ReviewProps {
+  projects: string[];
+  project: string;
+  onProject: (project: string) => void;
+  validation: Validation;
+  uploading: boolean;
+  onLocate: (problem: Problem) => void;
+  onSubmitted: (task: Task) => void;
+}
+
+export function Review({
+  projects,
+  project,
+  onProject,
+  validation,
+  uploading,
+  onLocate,
+  onSubmitted,
+}: ReviewProps): ReactNode {
+  const id = useId();
+  const { problems, document } = validation;
+  const [proposal, setProposal] = useState<Proposal>();
+  const asking = useMutation({
+    mutationFn: async (spec: Schema['TaskSpec']): Promise<Proposal> => {
+      const plan = await body(http.POST('/v1/plans', { headers: { 'X-Project': project }, body: spec }));
+      return { plan, document: spec, project, receivedAt: Date.now(), key: idempotencyKey() };
+    },
+    onSuccess: setProposal,
+  });
+  const ask = (): void => {
+    if (document && !asking.isPending) asking.mutate(document);
+  };
+  return (
+    <Panel title={t.title}>
+      <div className="stack">
+        <div className="field">
+          <label htmlFor={id}>{common.project}</label>
+          <Select
+            id={id}
+            showSearch
+            disabled={uploading}
+            value={project}
+            options={projects.map((value) => ({ value }))}
+            onChange={onProject}
+          />
+        </div>
+        <div className="problems" role="status">
+          {problems.map((problem, index) => (
+            <button key={index} type="button" className="tone-danger" onClick={() => onLocate(problem)}>
+              <strong>{[problem.line && t.line(problem.line), problem.field].filter(Boolean).join(' · ')}</strong>
+              {problem.message}
+            </button>
+          ))}
+          {problems.length === 0 && validation.pending && <span className="muted">{t.checking}</span>}
+          {document && (
+            <span>
+              <CheckCircleFilled className="valid-mark" aria-hidden /> {t.valid}
+            </span>
+          )}
+        </div>
+        <ErrorAlert error={validation.error ?? (!proposal && asking.variables === document && asking.error)} />
+        <Button type="primary" size="large" disabled={!document || uploading} loading={asking.isPending} onClick={ask}>
+          {t.offers}
+        </Button>
+        <small className="muted">{t.nothingYet}</small>
+      </div>
+      {proposal && (
+        <PlanDialog
+          proposal={proposal}
+          asking={asking}
+          onAskAgain={ask}
+          onSubmitted={onSubmitted}
+          onClose={() => setProposal(undefined)}
+        />
+      )}
+    </Panel>
+  );
+}

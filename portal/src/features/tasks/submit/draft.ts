@@ -1,0 +1,94 @@
+/**
+ * The document being written. Its text is the only state: the form edits it in place, so comments and the fields that
+ * the form lacks survive.
+ */
+
+import { isCollection, isMap, isNode, isScalar, LineCounter, parseDocument, type Document } from 'yaml';
+import { YAML_STYLE } from '../document';
+
+export type Path = (string | number)[];
+
+/** The node's limit. */
+export const DOCUMENT_BYTES_MAX = 128 << 10;
+
+/** `resources.chips.model` or `inputs[0].path`. */
+export function pathOf(field: string): Path {
+  return [...field.matchAll(/\[(\d+)\]|[^.[\]]+/g)].map(([key, index]) => (index ? Number(index) : key));
+}
+
+function parse(text: string, lineCounter?: LineCounter): Document {
+  // Quotes words such as `no`, which some parsers read as booleans.
+  return parseDocument(text, { lineCounter, compat: 'yaml-1.1' });
+}
+
+export class Draft {
+  readonly text: string;
+  /** Whether the text is a YAML mapping, so that the form can edit it. */
+  readonly editable: boolean;
+  readonly #lines = new LineCounter();
+  readonly #document: Document;
+
+  constructor(text: string) {
+    this.text = text;
+    // The node refuses a longer text, and parsing it could freeze the page.
+    const fits = text.length <= DOCUMENT_BYTES_MAX;
+    this.#document = parse(fits ? text : '', this.#lines);
+    const { errors, contents } = this.#document;
+    this.editable = fits && errors.length === 0 && (contents === null || isMap(contents));
+  }
+
+  /** A scalar as it is written, or `''`. */
+  string(path: Path): string {
+    const node = this.#document.getIn(path, true);
+    return isScalar(node) && node.value !== null ? (node.source ?? `${node.value}`) : '';
+  }
+
+  /** The keys of a mapping, or the indexes of a list. */
+  keys(path: Path): Path {
+    const node = this.#document.getIn(path, true);
+    if (isMap(node)) return node.items.map(({ key }) => (isScalar(key) ? `${key.value}` : ''));
+    return isCollection(node) ? [...node.items.keys()] : [];
+  }
+
+  strings(path: Path): string[] {
+    return this.keys(path).map((key) => this.string([...path, key]));
+  }
+
+  /** The line of a field, or else of the nearest field around it that is written. */
+  lineOf(path: Path): number | undefined {
+    if (path.length === 0) return undefined;
+    const parent = this.#document.getIn(path.slice(0, -1), true);
+    const pair = isMap(parent) && parent.items.find(({ key }) => isScalar(key) && key.value === path.at(-1));
+    const node = pair ? pair.key : this.#document.getIn(path, true);
+    return isNode(node) && node.range ? this.#lines.linePos(node.range[0]).line : this.lineOf(path.slice(0, -1));
+  }
+
+  /** Sets a field. `undefined` removes it, and the collections that this leaves empty. */
+  with(path: Path, value: unknown): Draft {
+    const document = parse(this.text);
+    if (value === undefined) {
+      for (let at = path; at.length > 0 && document.hasIn(at); at = at.slice(0, -1)) {
+        const node = document.getIn(at, true);
+        if (at !== path && isCollection(node) && node.items.length > 0) break;
+        document.deleteIn(at);
+      }
+    } else {
+      for (let length = 1; length < path.length; length += 1) {
+        const parent = path.slice(0, length);
+        if (document.hasIn(parent) && !isCollection(document.getIn(parent, true))) document.deleteIn(parent);
+      }
+      const [before, node] = [document.getIn(path, true), document.createNode(value)];
+      if (isNode(before)) Object.assign(node, { comment: before.comment, commentBefore: before.commentBefore });
+      document.setIn(path, node);
+    }
+    return new Draft(document.toString(YAML_STYLE));
+  }
+}
+
+/** Decodes a file as UTF-8, or as UTF-16 if it has that byte order mark. Throws if it is not text. */
+export async function readText(file: File): Promise<string> {
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  const mark = bytes.slice(0, 2).join();
+  const encoding = mark === '255,254' ? 'utf-16le' : mark === '254,255' ? 'utf-16be' : 'utf-8';
+  return new TextDecoder(encoding, { fatal: true }).decode(bytes).replace(/\r\n?/g, '\n');
+}

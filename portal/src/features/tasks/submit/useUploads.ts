@@ -1,0 +1,103 @@
+/** Uploads input files, and enters them in the document. */
+
+import { useEffect, useRef, useState } from 'react';
+import { identity, type Schema } from '@/api/client';
+import { ApiError } from '@/api/error';
+import type { Draft } from './draft';
+
+type Stored = Pick<Schema['ArtifactView'], 'digest' | 'size_bytes'>;
+
+export interface Upload {
+  file: File;
+  sent: number;
+  error?: unknown;
+  stop: AbortController;
+}
+
+/** `fetch` does not report an upload's progress. */
+function post(file: File, project: string, signal: AbortSignal, onProgress: (sent: number) => void): Promise<Stored> {
+  return new Promise((resolve, reject) => {
+    const request = new XMLHttpRequest();
+    request.open('POST', '/v1/artifacts');
+    request.responseType = 'json';
+    request.setRequestHeader('Content-Type', 'application/octet-stream');
+    request.setRequestHeader('X-Project', project);
+    request.setRequestHeader('X-CSRF-Token', identity.get()?.csrf_token ?? '');
+    request.upload.onprogress = ({ loaded }) => onProgress(loaded);
+    request.onloadend = () => {
+      const { status, response } = request as { status: number; response: unknown };
+      if (status >= 200 && status < 300) resolve(response as Stored);
+      else reject(new ApiError(status, response ?? (status === 413 ? { code: 'too_large' } : {})));
+    };
+    signal.addEventListener('abort', () => request.abort());
+    request.send(file);
+  });
+}
+
+/** Completes the input that names this file, or else adds one. */
+function enter(draft: Draft, name: string, { digest, size_bytes }: Stored): Draft {
+  const inputs = draft.keys(['inputs']);
+  const value = (at: string | number, key: string): string => draft.string(['inputs', at, key]);
+  const index =
+    inputs.find((at) => value(at, 'from').split(/[/\\]/).at(-1) === name) ??
+    inputs.find((at) => value(at, 'path') === name);
+  if (index === undefined) return draft.with(['inputs', inputs.length], { path: name, digest, size_bytes });
+  return draft
+    .with(['inputs', index, 'digest'], digest)
+    .with(['inputs', index, 'size_bytes'], size_bytes)
+    .with(['inputs', index, 'from'], undefined);
+}
+
+export interface Uploads {
+  /** Those in flight, and those that failed. */
+  open: Upload[];
+  add: (files: File[]) => void;
+  dismiss: (upload: Upload) => void;
+  /** A project can use only the files that were uploaded to it, so they are sent again. */
+  moveTo: (project: string) => void;
+}
+
+export function useUploads(project: string, draft: Draft, setDraft: (draft: Draft) => void): Uploads {
+  const [open, setOpen] = useState<Upload[]>([]);
+  const stored = useRef(new Map<string, File>());
+  const running = useRef(new Set<AbortController>());
+  useEffect(() => {
+    const all = running.current;
+    return () => all.forEach((stop) => stop.abort());
+  }, []);
+
+  // Stored files wait here while the text is not valid YAML.
+  const [arrived, setArrived] = useState<[name: string, stored: Stored][]>([]);
+  if (arrived.length > 0 && draft.editable) {
+    setDraft(arrived.reduce((before, [name, file]) => enter(before, name, file), draft));
+    setArrived([]);
+  }
+
+  const dismiss = ({ stop }: Pick<Upload, 'stop'>): void => {
+    stop.abort();
+    running.current.delete(stop);
+    setOpen((all) => all.filter((upload) => upload.stop !== stop));
+  };
+  const start = async (file: File, to: string, isNew: boolean): Promise<void> => {
+    const stop = new AbortController();
+    const update = (change: Partial<Upload>): void =>
+      setOpen((all) => all.map((upload) => (upload.stop === stop ? { ...upload, ...change } : upload)));
+    running.current.add(stop);
+    setOpen((all) => [...all, { file, sent: 0, stop }]);
+    try {
+      const result = await post(file, to, stop.signal, (sent) => update({ sent }));
+      stored.current.set(result.digest, file);
+      if (isNew) setArrived((all) => [...all, [file.name, result]]);
+      dismiss({ stop });
+    } catch (error) {
+      update({ error });
+    }
+  };
+  return {
+    open,
+    dismiss,
+    add: (files) => files.forEach((file) => void start(file, project, true)),
+    moveTo: (to) =>
+      stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, to, false)),
+  };
+}

@@ -1,0 +1,57 @@
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
+import { useEffect, useState } from 'react';
+import { body, http, type Schema } from '@/api/client';
+import { texts } from '@/i18n';
+import { DOCUMENT_BYTES_MAX, pathOf, type Draft } from './draft';
+
+export const documentTexts = texts({
+  tooLarge: [
+    'A task document is limited to 128 KiB. Pass file contents as inputs.',
+    '任务文档不能超过 128 KiB，文件内容请作为输入文件上传。',
+  ],
+  notUploaded: ['Upload this input file.', '请上传该输入文件。'],
+});
+
+const TYPING_MS = 300;
+
+export interface Problem {
+  field: string;
+  message: string;
+  line?: number;
+}
+
+export interface Validation {
+  problems: Problem[];
+  /** Set if the current text is valid. */
+  document?: Schema['TaskSpec'];
+  /** Whether the result is still that of an earlier text. */
+  pending: boolean;
+  error: unknown;
+}
+
+/** Has the node check the document after each pause in typing. */
+export function useValidation(draft: Draft): Validation {
+  const [text, setText] = useState(draft.text);
+  useEffect(() => {
+    const timer = setTimeout(() => setText(draft.text), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [draft.text]);
+  const fits = text.length <= DOCUMENT_BYTES_MAX;
+  const { data, error, isPlaceholderData } = useQuery({
+    queryKey: ['task-validation', { text }],
+    queryFn: () => body(http.POST('/v1/tasks:validate', { body: { text } })),
+    placeholderData: keepPreviousData,
+    enabled: fits,
+    gcTime: 0,
+  });
+  if (!fits) return { problems: [{ field: '', message: documentTexts.tooLarge }], pending: false, error: null };
+
+  const pending = text !== draft.text || isPlaceholderData || (!data && !error);
+  const problems = (data?.errors ?? []).map(({ field, message, line }) => ({
+    field,
+    message:
+      /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field)) ? documentTexts.notUploaded : message,
+    line: line ?? draft.lineOf(pathOf(field)),
+  }));
+  return { problems, document: (!pending && data?.valid && data.document) || undefined, pending, error };
+}

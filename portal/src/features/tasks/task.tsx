@@ -1,0 +1,77 @@
+/** What every page needs to show a task. The overview imports this, so it must stay light. */
+
+import { useEffect, useState, type ReactNode } from 'react';
+import { Link } from 'react-router';
+import type { Schema } from '@/api/client';
+import { poolPath } from '@/features/resources/usage';
+import { labels } from '@/i18n';
+import { duration } from '@/ui/format';
+import { Status, type Tone } from '@/ui/Status';
+
+export type Task = Schema['TaskView'];
+
+export const stateLabel = labels({
+  pending: ['Waiting', '等待中'],
+  placing: ['Placing', '调度中'],
+  staging: ['Staging', '准备中'],
+  running: ['Running', '运行中'],
+  finishing: ['Finishing', '收尾中'],
+  succeeded: ['Succeeded', '成功'],
+  failed: ['Failed', '失败'],
+  cancelled: ['Cancelled', '已取消'],
+  cancelling: ['Cancelling', '取消中'],
+});
+
+const TONES: Partial<Record<string, Tone>> = {
+  pending: 'warning',
+  succeeded: 'success',
+  failed: 'danger',
+  cancelled: 'neutral',
+  cancelling: 'neutral',
+};
+
+/** Values of the list's `state` filter. */
+export const ACTIVE = 'placing,staging,running,finishing';
+const ENDED = 'succeeded,failed,cancelled';
+
+export function hasEnded(task: Task): boolean {
+  return ENDED.split(',').includes(task.state);
+}
+
+/** The number of tasks that a `state` filter selects. */
+export function countOf(counts: Schema['TaskCounts'], filter: string): number {
+  if (!filter) return counts.total;
+  const states = filter.replace('open', `pending,${ACTIVE}`).replace('ended', ENDED).split(',');
+  return Object.entries(counts.states).reduce((sum, [state, count]) => sum + (states.includes(state) ? count : 0), 0);
+}
+
+export function taskPath(id: string, search = ''): string {
+  return `/tasks/${encodeURIComponent(id)}${search && `?${search}`}`;
+}
+
+export function TaskStatus({ task }: { task: Task }): ReactNode {
+  const state = task.cancel_requested && !hasEnded(task) ? 'cancelling' : task.state;
+  return <Status tone={TONES[state] ?? 'accent'}>{stateLabel(state)}</Status>;
+}
+
+export function PoolLink({ region, pool }: { region: string; pool: string }): ReactNode {
+  return <Link to={poolPath(region, pool)}>{pool}</Link>;
+}
+
+/** The current time, updated every second while `ticking`. */
+export function useNow(ticking: boolean): number {
+  const [, setTick] = useState(0);
+  useEffect(() => {
+    if (!ticking) return undefined;
+    const timer = setInterval(() => setTick((tick) => tick + 1), 1000);
+    return () => clearInterval(timer);
+  }, [ticking]);
+  return Date.now();
+}
+
+/** The time between two moments. Without `to`, it counts up. */
+export function Elapsed({ from, to }: { from: string; to?: string | null }): ReactNode {
+  const now = useNow(!to);
+  const ms = to ? Date.parse(to) - Date.parse(from) : Math.round((now - Date.parse(from)) / 1000) * 1000;
+  return duration(Math.max(0, ms));
+}
