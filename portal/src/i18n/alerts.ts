@@ -15,6 +15,8 @@ export const ALERT_KINDS: Record<string, Pair> = {
   mail_delayed: ['Mail is delayed', '邮件发送延迟'],
   mail_dropped: ['Mail was dropped', '邮件已被丢弃'],
   new_network: ['Access from a new network', '来自新网络的访问'],
+  order_escalated: ['A work order was escalated', '工单已升级'],
+  order_overdue: ['A work order is overdue', '工单已超时'],
   partner_expired: ["A partner's qualification has expired", '合作伙伴资质已过期'],
   partner_expiring: ["A partner's qualification expires soon", '合作伙伴资质即将过期'],
   password_guessing: ['Password guessing', '疑似猜测密码'],

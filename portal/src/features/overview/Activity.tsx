@@ -34,7 +34,7 @@ export function RecentTasks(): ReactNode {
           items.length === 0
             ? empty
             : items.map((task) => (
-                <Link key={task.id} to={taskPath(task.id)} className="activity recent-task">
+                <Link key={task.id} to={taskPath(task.id)} className="feed-item recent-task">
                   <span>
                     <TaskStatus task={task} />
                   </span>
@@ -65,7 +65,7 @@ export function OpenAlerts(): ReactNode {
             <Notice tone="success" icon={<CheckOutlined />} title={t.noAlerts} />
           ) : (
             items.map((alert) => (
-              <Link key={alert.id} to="/admin/alerts" className="activity open-alert">
+              <Link key={alert.id} to="/admin/alerts" className="feed-item open-alert">
                 <strong>{alertKind(alert.kind)}</strong>
                 <small className="muted">
                   <Time value={alert.last_at} />

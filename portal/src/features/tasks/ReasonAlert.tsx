@@ -2,7 +2,7 @@ import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { reasonTitle } from '@/i18n/reasons';
-import { advice } from './advice';
+import { advice, detailOf } from './advice';
 
 interface ReasonAlertProps {
   reason: Schema['ReasonView'];
@@ -19,7 +19,7 @@ export function ReasonAlert({ reason, failed, children }: ReasonAlertProps): Rea
       title={<strong title={reason.code}>{reasonTitle(reason.code)}</strong>}
       description={
         <div className="error-detail">
-          {reason.detail && <div lang="en">{reason.detail}</div>}
+          <div lang="en">{detailOf(reason)}</div>
           {advice(reason.code)} {children}
         </div>
       }

@@ -10,6 +10,7 @@ import { dateTime, duration } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Reason, type Tone } from '@/ui/Status';
+import { detailOf } from '../advice';
 import { stateLabel, type Task } from '../task';
 
 const t = texts({
@@ -76,7 +77,7 @@ function Step({ event, previous }: { event: Event; previous?: Event }): ReactNod
           <strong>{isEnd ? stateLabel(event.state) : kindLabel(event.kind)}</strong>{' '}
           <span className="muted">{user ?? [event.region, event.pool].filter(Boolean).join(' / ')}</span>
         </span>
-        {reason && <Reason code={reason.code} detail={detail.includes(reason.detail) ? null : reason.detail} />}
+        {reason && <Reason code={reason.code} detail={detail.includes(reason.detail) ? null : detailOf(reason)} />}
         {detail && (
           <small className="muted" lang="en">
             {detail}

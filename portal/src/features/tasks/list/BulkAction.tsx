@@ -83,7 +83,9 @@ export function BulkDialog({ verb, tasks: all, onDone, onClose }: BulkDialogProp
       {failures.length > 0 && <Alert type="error" showIcon title={t.failed(failures.length)} />}
       {failures.map(({ task, error }) => (
         <div key={task.id}>
-          <Link to={taskPath(task.id)}>{task.name}</Link> · {errorTitle(error)}
+          <p>
+            <Link to={taskPath(task.id)}>{task.name}</Link> · {errorTitle(error)}
+          </p>
           <div className="muted">
             <ErrorDetail error={error} />
           </div>

@@ -28,6 +28,7 @@ export function ReasonDrawer({ id, onClose }: { id: string; onClose: () => void 
   return (
     <Drawer
       open
+      className="reason-drawer"
       size="min(720px, 100vw)"
       title={title ?? t.task}
       extra={<Link to={taskPath(id)}>{t.open}</Link>}

@@ -15,6 +15,7 @@ import { Page, Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
+import { detailOf } from '../advice';
 import { mayCancel, mayRerun } from '../commands';
 import { Elapsed, taskPath, TaskStatus, type Task } from '../task';
 import { useProjects, useRegions } from '../choices';
@@ -73,7 +74,7 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
               type="button"
               className="truncate"
               aria-haspopup="dialog"
-              title={task.reason.detail}
+              title={detailOf(task.reason)}
               onClick={() => explain(task)}
             >
               {reasonTitle(task.reason.code)}

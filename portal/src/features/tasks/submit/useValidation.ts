@@ -50,7 +50,9 @@ export function useValidation(draft: Draft): Validation {
   const problems = (data?.errors ?? []).map(({ field, message, line }) => ({
     field,
     message:
-      /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field)) ? documentTexts.notUploaded : message,
+      /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field))
+        ? documentTexts.notUploaded
+        : message.replace(/^line \d+: /, ''),
     line: line ?? draft.lineOf(pathOf(field)),
   }));
   return { problems, document: (!pending && data?.valid && data.document) || undefined, pending, error };
