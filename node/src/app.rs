@@ -7,6 +7,7 @@
 
 mod billing;
 pub(crate) mod dictionary;
+mod disputes;
 mod epochs;
 pub mod gossip;
 mod logging;
@@ -295,6 +296,9 @@ impl Node {
         tasks.spawn(parts::prune_uploads(project_artifacts.clone(), stop.clone()));
         let alerts = node_alerts::Alerts::open(&config, records.clone(), &metrics).context("reading alerts")?;
         tasks.spawn(alerts.clone().run(Arc::clone(plugins.vault()), stop.clone()));
+        let disputes = disputes::open(&placement, &records, &registry_client, &dictionary, &mesh, &alerts)?;
+        late.registry.serve_supply(Arc::new(disputes.clone()));
+        tasks.spawn(disputes.clone().run(stop.clone()));
         let intake = node_intake::Intake::open(node_intake::IntakeParts {
             region: config.region.name.to_string(),
             records: records.clone(),
@@ -312,6 +316,7 @@ impl Node {
             dictionary: dictionary.clone(),
             authority: access.authority(),
             alerts: alerts.clone(),
+            intake: intake.clone(),
             metrics: &metrics,
         };
         late.billing.set(billing.start(dependencies, &mut extensions).await);
@@ -324,17 +329,15 @@ impl Node {
         let quotas = quotas.await.context("reading the quotas")?;
         tasks.spawn(quotas.clone().maintain(stop.clone()));
         machine_metrics::watch(&metrics, disk.clone());
+        let identifiers = IdentifierService::new(registry_client.clone(), dictionary.clone(), Some(Arc::new(seen)));
+        let known_disputes = disputes.clone();
         let services = Services {
             artifacts: Some(placement.artifacts.clone()),
             pools: Some(placement.pools.clone()),
             adapters: Some(placement.adapters.clone()),
             operations: Some(placement.operations.clone()),
             tasks: Some(placement.tasks.clone()),
-            identifiers: Some(Arc::new(IdentifierService::new(
-                registry_client.clone(),
-                dictionary.clone(),
-                Some(Arc::new(seen)),
-            ))),
+            identifiers: Some(Arc::new(identifiers.with_disputes(move |record| known_disputes.of(record)))),
             dictionary: Some(Arc::new(Dictionaries { service: dictionary, registry: registry_client.clone() })),
             registry: Some(Arc::new(RegistryService(registry_client))),
             members: Some(member_service.clone()),
@@ -357,6 +360,7 @@ impl Node {
         extensions.insert(checkpoints);
         extensions.insert(alerts);
         extensions.insert(intake);
+        extensions.insert(disputes);
         extensions.insert(Arc::clone(&plugins));
         extensions.insert(guard);
         extensions.insert(member_service);

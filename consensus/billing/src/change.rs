@@ -3,6 +3,7 @@
 use crate::receipt::Receipt;
 use crate::run::Run;
 use crate::store::{self, ReadError};
+use consensus_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -11,6 +12,8 @@ use smol_str::SmolStr;
 pub struct Change {
     /// The project that pays; `None` for a sale.
     pub project: Option<SmolStr>,
+    /// For a sale, a time during the run. Receipts give none, because a correction is dated when it is made.
+    pub metered_at: Option<Timestamp>,
     /// The receipt that is replaced, if any.
     pub before: Option<Receipt>,
     /// The receipt that replaces it. `None` if the run turned out to be another provider's.
@@ -21,7 +24,13 @@ impl Change {
     pub(crate) fn of(before: Option<&Receipt>, run: &Run) -> Option<Self> {
         let after = run.receipts().agreed();
         let project = if let Run::Purchase(purchase) = run { Some(&purchase.project) } else { None };
-        (before != after).then(|| Self { project: project.cloned(), before: before.cloned(), after: after.cloned() })
+        let metered_at = if let Run::Sale(sale) = run { Some(sale.meter.read_at) } else { None };
+        (before != after).then(|| Self {
+            project: project.cloned(),
+            metered_at,
+            before: before.cloned(),
+            after: after.cloned(),
+        })
     }
 
     /// Encodes changes as one row.

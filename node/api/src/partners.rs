@@ -101,6 +101,9 @@ pub struct PartnerView {
     pub staff: BTreeSet<String>,
     /// The backends on which its staff may define pools.
     pub backends: BTreeSet<String>,
+    /// Whether the definitions that its staff send wait for a review.
+    #[serde(default)]
+    pub review_required: bool,
     /// Its qualification documents.
     pub documents: Vec<PartnerDocument>,
     /// Grows with each change.
@@ -145,6 +148,8 @@ pub struct PartnerChange {
     pub staff: Option<BTreeSet<String>>,
     /// All backends.
     pub backends: Option<BTreeSet<String>>,
+    /// Whether the definitions that its staff send wait for a review.
+    pub review_required: Option<bool>,
 }
 
 /// What a reviewer does.

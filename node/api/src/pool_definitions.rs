@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/pool-definitions`.
 
+use crate::collection::ClassValue;
 use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -57,7 +58,7 @@ impl From<PoolSpec> for PoolDefinition {
     }
 }
 
-/// Where a definition came from.
+/// Where a definition or a value came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolSource {
@@ -65,6 +66,12 @@ pub enum PoolSource {
     Api,
     /// A spreadsheet.
     Import,
+    /// A manual submission that a reviewer approved.
+    Manual,
+    /// The form.
+    Form,
+    /// The inventory of the pool's plugin. Only values have this source.
+    Discovery,
     /// The configuration file; change it there.
     Config,
     /// The registration of a plugin; register the plugin again to change it.
@@ -106,6 +113,9 @@ pub struct PoolDefinitionView {
     pub defined_at: Option<String>,
     /// Why the pool gets no new work although it is active.
     pub blocked: Option<String>,
+    /// Each value of its server classes, with its sources. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<ClassValue>,
     /// In the response to a change: what limits its effect. For one manual pool: its lead time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -145,11 +155,14 @@ pub struct ImportedPool {
     pub changes: Vec<String>,
 }
 
-/// The result of an import.
+/// The result of an import or a form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImportResult {
     /// Whether nothing was stored.
     pub dry_run: bool,
+    /// The number of the submission, if the changes wait for a review.
+    #[serde(default)]
+    pub submission: Option<u64>,
     /// The number of rows that describe servers.
     pub rows: usize,
     /// The file's pools, by name.

@@ -67,6 +67,32 @@ pub struct ClassView {
     pub largest_fit: QuantityView,
 }
 
+/// How a pool is connected to its node. Peers receive it by position: only append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AccessMode {
+    /// The node drives the platform's API, or runs tasks itself.
+    DeepIntegration,
+    /// A plugin inside the platform dials out to the node.
+    CloudNative,
+    /// People fulfil work orders.
+    StaticFlow,
+}
+
+impl AccessMode {
+    /// All modes.
+    pub const ALL: [Self; 3] = [Self::DeepIntegration, Self::CloudNative, Self::StaticFlow];
+
+    /// Its name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::DeepIntegration => "deep_integration",
+            Self::CloudNative => "cloud_native",
+            Self::StaticFlow => "static_flow",
+        }
+    }
+}
+
 /// A pool of this or another region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolView {
@@ -78,6 +104,9 @@ pub struct PoolView {
     pub name: String,
     /// The pool's adapter. Known only for this region's pools.
     pub backend: Option<String>,
+    /// How it is connected. Null if its region does not say, as with release 0.1.0.
+    #[serde(default)]
+    pub access_mode: Option<AccessMode>,
     /// `GC`, `IC`, `SC`, `EC`, `HC`.
     pub class: String,
     /// How firm offers are: `held`, `reserved` or `estimate`.

@@ -32,7 +32,8 @@ pub struct ReportQuery {
     pub to: Option<String>,
     /// Whether to merge all periods into one.
     pub total: Option<bool>,
-    /// What to group by, separated by commas: region, city, enterprise, pool, class, chip, project, buyer.
+    /// What to group by, separated by commas: region, city, enterprise, pool, class, chip, access_mode, project, buyer,
+    /// partner.
     pub by: Option<String>,
     /// Only this providing region.
     pub region: Option<String>,
@@ -46,6 +47,10 @@ pub struct ReportQuery {
     pub class: Option<String>,
     /// Only servers with this accelerator model.
     pub chip: Option<String>,
+    /// Only this access mode: deep_integration, cloud_native or static_flow.
+    pub access_mode: Option<String>,
+    /// On the provider's side: only the pools of this partner.
+    pub partner: Option<String>,
     /// Only this project.
     pub project: Option<String>,
     /// For usage and cost: what this region bought (the default), or provided.
@@ -171,6 +176,63 @@ pub struct CostRow {
     #[schema(value_type = BTreeMap<String, String>)]
     pub group: Group,
     /// The amount, in millionths. Refunds are negative.
+    #[schema(value_type = i64)]
+    pub amount_micro: i128,
+    /// ISO 4217 currency code.
+    pub currency: String,
+}
+
+/// The months of a partner's statements.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct PartnerStatementQuery {
+    /// The first month, as in `2026-03`. Default: 12 months are shown.
+    pub from: Option<String>,
+    /// The last month. Default: the current one.
+    pub to: Option<String>,
+    /// Months in the page, 1 to 1000. Default 50. An export has all.
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    pub limit: Option<usize>,
+    /// `next_page_token` of the previous page.
+    pub page_token: Option<String>,
+}
+
+/// What a partner's pools earned in one month, according to the receipts that buyer and sponsor signed.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct PartnerStatement {
+    /// The partner.
+    pub partner: String,
+    /// The month, in the time zone of billing.
+    pub period: PeriodView,
+    /// One line for each pool and currency.
+    pub lines: Vec<PartnerStatementLine>,
+    /// The sum of the lines in each currency.
+    pub totals: Vec<PartnerStatementTotal>,
+}
+
+/// What one pool earned in one currency.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct PartnerStatementLine {
+    /// The pool.
+    pub pool: String,
+    /// Runs that ended.
+    pub runs: i64,
+    /// Allocated cores times the time charged, in millionths.
+    pub core_hours_micro: i64,
+    /// Allocated accelerators times the time charged, in millionths.
+    pub chip_hours_micro: i64,
+    /// The amount before tax and volume rebates, in millionths. Refunds are negative.
+    #[schema(value_type = i64)]
+    pub amount_micro: i128,
+    /// ISO 4217 currency code.
+    pub currency: String,
+}
+
+/// What all of a partner's pools earned in one currency.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct PartnerStatementTotal {
+    /// The amount, in millionths.
     #[schema(value_type = i64)]
     pub amount_micro: i128,
     /// ISO 4217 currency code.

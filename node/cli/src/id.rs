@@ -29,6 +29,26 @@ pub(crate) const COLUMNS: &[Column] = &[
     column("IDENTIFIER", "cpi", Kind::Text),
 ];
 
+pub(crate) const DISPUTES: &[Column] = &[
+    column("KEY", "key", Kind::Text),
+    column("KIND", "kind", Kind::Text),
+    column("RAISED BY", "raised_by", Kind::Text),
+    column("AGE", "raised_at", Kind::Age),
+    column("UPHELD", "upheld", Kind::Text),
+    column("REASON", "reason", Kind::Text),
+];
+
+pub(crate) const DISPUTE_EVENTS: &[Column] = &[
+    column("SEQ", "sequence", Kind::Text),
+    column("AGE", "at", Kind::Age),
+    column("EVENT", "event", Kind::Text),
+    column("KEY", "key", Kind::Text),
+    column("OWNER", "owner_region", Kind::Text),
+    column("POOL", "pool", Kind::Text),
+    wide("KIND", "kind", Kind::Text),
+    column("REASON", "reason", Kind::Text),
+];
+
 pub(crate) const HISTORY: &[Column] = &[
     column("REV", "revision", Kind::Text),
     column("CHANGE", "change", Kind::Text),
@@ -157,7 +177,16 @@ pub enum IdCommand {
         #[command(flatten)]
         read: ReadArgs,
     },
-    /// Shows the registry entry of an identifier.
+    /// Lists the open disputes of identifiers.
+    Disputes {
+        /// List instead when this region raised and cleared its disputes, newest first.
+        #[arg(long)]
+        events: bool,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Shows the registry entry of an identifier, and its disputes.
+    #[command(visible_alias = "show")]
     Get {
         /// The stable key.
         key: String,
@@ -328,7 +357,16 @@ pub async fn run(command: IdCommand, context: &Context) -> Result<Exit, CliError
             let pending = pending.then(|| "true".to_owned());
             let query = vec![("at", at), ("pending", pending), ("consistency", read.consistency)];
             let answer = client.get_as::<IdentifierView>(&format!("/v1/identifiers/{}", encode(&key)), query).await?;
-            output.one(&answer.json, COLUMNS, "key")?;
+            output.one(&with_status(output, answer.json.clone()), COLUMNS, "key")?;
+            if matches!(output.format, Format::Table | Format::Wide)
+                && output.columns.is_empty()
+                && !answer.disputes.is_empty()
+            {
+                crate::output::print(&format!(
+                    "\n{}",
+                    output.list_text(&answer.json["disputes"], &DISPUTES[1..], "kind")?
+                ))?;
+            }
             if let Some(refused) = &answer.refused {
                 output.say(format!("your pending {} was refused: {}", refused.change, refused.detail));
             }
@@ -338,7 +376,9 @@ pub async fn run(command: IdCommand, context: &Context) -> Result<Exit, CliError
             let wanted = filter.clone();
             query.extend([("prefix", prefix), ("filter", filter), ("state", state), ("consistency", read.consistency)]);
             let page = client.list_as::<IdentifierView>("/v1/identifiers", query, list.all).await?;
-            output.list(&page.json, COLUMNS, "key")?;
+            let mut shown = page.json.clone();
+            shown["items"] = page.rows().map(|(_, row)| with_status(output, row.clone())).collect();
+            output.list(&shown, COLUMNS, "key")?;
             let is_whole = list.page_token.is_none() && page.next_page_token.is_none();
             if let Some(filter) = wanted
                 && is_whole
@@ -351,6 +391,13 @@ pub async fn run(command: IdCommand, context: &Context) -> Result<Exit, CliError
                     output.say(unmatched(&filter, sums.items.first().map_or(0, |all| all.identifiers)));
                 }
             }
+        }
+        IdCommand::Disputes { events: false, list } => {
+            output.list(&client.list("/v1/identifier-disputes", list.query(), list.all).await?, DISPUTES, "key")?;
+        }
+        IdCommand::Disputes { events: true, list } => {
+            let page = client.list("/v1/identifier-dispute-events", list.query(), list.all).await?;
+            output.list(&page, DISPUTE_EVENTS, "sequence")?;
         }
         IdCommand::History { key, list } => {
             let path = format!("/v1/identifiers/{}/history", encode(&key));
@@ -367,6 +414,14 @@ pub async fn run(command: IdCommand, context: &Context) -> Result<Exit, CliError
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Tables show `disputed` as an identifier's state.
+fn with_status(output: &crate::Output, mut identifier: Value) -> Value {
+    if identifier["disputed"] == true && matches!(output.format, Format::Table | Format::Wide) {
+        identifier["state"] = "disputed".into();
+    }
+    identifier
 }
 
 /// The hint for a filtered search with no results.

@@ -25,6 +25,7 @@ pub mod output;
 mod own_certificate;
 pub mod partner;
 pub mod pool;
+pub mod pool_collection;
 pub mod pool_definition;
 pub mod portal;
 pub mod quota;

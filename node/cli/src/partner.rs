@@ -1,8 +1,8 @@
-//! `partner`: suppliers without a node, their documents and their review.
+//! `partner`: suppliers without a node, their documents, their review and their statements.
 
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Format, Kind, column, print, wide};
+use crate::output::{Column, Format, Kind, column, items, print, wide};
 use crate::{Context, Extra, ListArgs, confirm, read_bytes};
 use clap::{Args, Subcommand};
 use futures::TryStreamExt as _;
@@ -24,6 +24,7 @@ pub(crate) const COLUMNS: &[Column] = &[
     column("QUALIFIED UNTIL", "qualified_until", Kind::Text),
     wide("STAFF", "staff", Kind::Text),
     wide("BACKENDS", "backends", Kind::Text),
+    wide("REVIEW REQUIRED", "review_required", Kind::Text),
     column("REVISION", "revision", Kind::Text),
 ];
 
@@ -50,6 +51,16 @@ const HISTORY: &[Column] = &[
     column("REASON", "reason", Kind::Text),
 ];
 
+const STATEMENT: &[Column] = &[
+    column("MONTH", "month", Kind::Text),
+    column("POOL", "pool", Kind::Text),
+    column("RUNS", "runs", Kind::Text),
+    column("CORE-H", "core_hours", Kind::Text),
+    column("CHIP-H", "chip_hours", Kind::Text),
+    column("AMOUNT", "amount", Kind::Text),
+    column("CURRENCY", "currency", Kind::Text),
+];
+
 /// The `partner` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum PartnerCommand {
@@ -69,6 +80,9 @@ pub enum PartnerCommand {
     Change {
         #[command(flatten)]
         details: Details,
+        /// Whether the definitions that its staff send wait for a review.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        review_required: Option<bool>,
         /// Fail unless the partner is at this revision.
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
@@ -111,6 +125,12 @@ pub enum PartnerCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Shows what a partner's pools earned in each month.
+    #[command(
+        visible_alias = "statements",
+        after_help = "Example:\n  causeway partner statement acme --month 2026-03 --csv"
+    )]
+    Statement(StatementArgs),
     /// Marks an application as being reviewed.
     Review(Decision),
     /// Accepts all of a partner's documents, and approves its application or renewal.
@@ -151,6 +171,25 @@ pub struct Details {
     /// The backends on which its staff may define pools.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     backends: Option<Vec<String>>,
+}
+
+/// The options of `partner statement`.
+#[derive(Debug, Args)]
+pub struct StatementArgs {
+    /// The partner.
+    partner: String,
+    /// Only this month.
+    #[arg(long, value_name = "YYYY-MM", conflicts_with_all = ["from", "to"])]
+    month: Option<String>,
+    /// The first month. Default: 12 months are shown.
+    #[arg(long, value_name = "YYYY-MM")]
+    from: Option<String>,
+    /// The last month. Default: the current one.
+    #[arg(long, value_name = "YYYY-MM")]
+    to: Option<String>,
+    /// Write CSV.
+    #[arg(long)]
+    csv: bool,
 }
 
 /// A reviewer's decision.
@@ -199,6 +238,7 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
             output.list(&client.list("/v1/partners", list.query(), list.all).await?, COLUMNS, "name")?;
             return Ok(Exit::Ok);
         }
+        PartnerCommand::Statement(arguments) => return statement(arguments, context).await.map(|()| Exit::Ok),
         PartnerCommand::Show { partner } => {
             lists = &[("contacts", CONTACTS), ("documents", DOCUMENTS), ("history", HISTORY)];
             client.get(&path(&partner), Vec::new()).await?
@@ -218,14 +258,14 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
             let application = PartnerApplication { name, legal_name, enterprise, contacts, staff, backends };
             client.post("/v1/partners", json!(application)).await?
         }
-        PartnerCommand::Change { details, revision } => {
+        PartnerCommand::Change { details, review_required, revision } => {
             let Details { partner, legal_name, enterprise, contact, staff, backends } = details;
             let revision = match revision {
                 Some(revision) => revision,
                 None => client.get_as::<PartnerView>(&path(&partner), Vec::new()).await?.revision,
             };
             let (contacts, staff, backends) = ((!contact.is_empty()).then_some(contact), names(staff), names(backends));
-            let change = PartnerChange { revision, legal_name, enterprise, contacts, staff, backends };
+            let change = PartnerChange { revision, legal_name, enterprise, contacts, staff, backends, review_required };
             client.call(Method::PATCH, &path(&partner), Extra::json(&change)).await?
         }
         PartnerCommand::Upload { partner, file, kind, valid_from, valid_until } => {
@@ -263,4 +303,30 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
         }
     }
     Ok(Exit::Ok)
+}
+
+async fn statement(arguments: StatementArgs, context: &Context) -> Result<(), CliError> {
+    let StatementArgs { partner, month, from, to, csv } = arguments;
+    let (client, output) = (context.client()?, &context.output);
+    let (path, query) =
+        (format!("{}/statements", path(&partner)), vec![("from", from.or(month.clone())), ("to", to.or(month))]);
+    if csv {
+        let (_, pieces) = client.bytes(&format!("{path}:export"), query).await?;
+        let content = pieces.try_collect::<Vec<_>>().await?.concat();
+        return print(&crate::terminal::lines(&String::from_utf8_lossy(&content)));
+    }
+    let page = client.list(&path, query, true).await?;
+    if !matches!(output.format, Format::Table | Format::Wide) {
+        return output.list(&page, STATEMENT, "period.name");
+    }
+    let mut rows = Vec::new();
+    for statement in items(&page) {
+        for line in items(&statement["lines"]).iter().chain(items(&statement["totals"])) {
+            let mut row = crate::billing::with_decimals(output, line.clone());
+            row["month"] = statement["period"]["name"].clone();
+            row["pool"] = line.get("pool").cloned().unwrap_or_else(|| "(total)".into());
+            rows.push(row);
+        }
+    }
+    output.list(&rows.into(), STATEMENT, "month")
 }

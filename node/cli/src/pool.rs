@@ -3,6 +3,7 @@
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
+use crate::pool_collection::{self, CollectionCommand};
 use crate::pool_definition::{self, DefinitionCommand};
 use crate::{Context, ListArgs, confirm};
 use clap::Subcommand;
@@ -33,6 +34,7 @@ pub(super) const COLUMNS: &[Column] = &[
     wide("GIB/H", "memory_price", Kind::Text),
     wide("CO2 G/KWH", "pool.carbon_g_per_kwh", Kind::Text),
     wide("FIRMNESS", "pool.firmness", Kind::Text),
+    column("ACCESS", "pool.access_mode", Kind::Text),
     wide("BACKEND", "pool.backend", Kind::Text),
     wide("AGE MS", "pool.age_ms", Kind::Text),
     column("STATE", "condition", Kind::Text),
@@ -141,6 +143,8 @@ pub enum PoolCommand {
     },
     #[command(flatten)]
     Definition(DefinitionCommand),
+    #[command(flatten)]
+    Collection(CollectionCommand),
 }
 
 /// Runs a subcommand.
@@ -152,6 +156,7 @@ pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliErr
     let output = &context.output;
     match command {
         PoolCommand::Definition(_) => unreachable!("handled above, because `import --template` needs no node"),
+        PoolCommand::Collection(command) => return pool_collection::run(command, context).await,
         PoolCommand::List { own, list } => {
             let mut query = list.query();
             query.push(("own", own.then(|| "true".to_owned())));
@@ -160,6 +165,9 @@ pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliErr
                 Format::Table | Format::Wide => {
                     output.list(&by_class(&page.items, page.next_page_token.as_deref()), COLUMNS, "name")?
                 }
+                Format::Name => crate::output::print(
+                    &page.items.iter().map(|pool| qualified_name(pool) + "\n").collect::<String>(),
+                )?,
                 _ => output.list(&page.json, COLUMNS, "name")?,
             }
         }
@@ -172,7 +180,7 @@ pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliErr
                     output.say("");
                     output.list(&json!(answer.runs), RUNS, "task")?;
                 }
-                _ => crate::output::print(&output.document(&answer.json)?)?,
+                _ => output.one(&answer.json, COLUMNS, "pool.name")?,
             }
         }
         PoolCommand::Cordon { pool } => act(context, &client, &pool, "cordon", &EmptyBody {}).await?,
@@ -208,6 +216,11 @@ pub async fn run(command: PoolCommand, context: &Context) -> Result<Exit, CliErr
         }
     }
     Ok(Exit::Ok)
+}
+
+/// The name that the other verbs take for a pool of this region, and `REGION/POOL` for any other.
+fn qualified_name(pool: &PoolView) -> String {
+    if pool.backend.is_some() { pool.name.clone() } else { format!("{}/{}", pool.region, pool.name) }
 }
 
 async fn act(

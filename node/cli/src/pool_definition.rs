@@ -1,12 +1,16 @@
-//! The `pool` verbs that define pools at run time: add, change, deactivate, retire and import.
+//! The `pool` verbs that define pools at run time: add, change, submit, deactivate, retire and import.
 
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Format, Kind, column, print, wide};
+use crate::output::{Column, Format, Kind, Output, column, print, wide};
+use crate::pool_collection::{VALUES, show_submission, value_rows};
 use crate::{Client, Context, Extra, ListArgs, Reply, confirm, read_bytes};
 use clap::{Args, Subcommand};
 use cpi::resource::{ComputeClass, Firmness, Quantity, ServerClass};
-use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinition, PoolDefinitionView, PoolTransition};
+use node_api::collection::NewSubmission;
+use node_api::pool_definitions::{
+    DefinePool, ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolTransition,
+};
 use node_import::{Match, Models, values};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -58,7 +62,7 @@ pub enum DefinitionCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Shows the definition of one of this region's pools.
+    /// Shows the definition of one of this region's pools, and the source of each value.
     Describe {
         /// The pool.
         pool: String,
@@ -82,6 +86,20 @@ pub enum DefinitionCommand {
         /// Fail unless the pool is at this revision.
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
+    },
+    /// Submits a new pool or a change for review.
+    #[command(after_help = "Example:\n  causeway pool submit a100 --servers 6 --note \"a second rack\"")]
+    Submit {
+        /// The pool.
+        pool: String,
+        #[command(flatten)]
+        fields: Box<Fields>,
+        /// Fail unless the pool is at this revision.
+        #[arg(long, value_name = "N")]
+        revision: Option<u64>,
+        /// A remark for the reviewer.
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
     },
     /// Stops new work in a pool or server class. Runs continue, and identifiers stay registered.
     Deactivate(Selection),
@@ -127,6 +145,9 @@ pub struct ImportArgs {
     /// Check the file and show the changes, but make none.
     #[arg(long)]
     dry_run: bool,
+    /// Hold the changes for a review.
+    #[arg(long)]
+    review: bool,
     /// The backend of pools for which the file names none.
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
@@ -222,6 +243,30 @@ impl Fields {
         price.chip_hour_micro = self.chip_price.unwrap_or(price.chip_hour_micro);
     }
 
+    /// The request that changes the pool `old`, or adds one.
+    async fn request(
+        &self,
+        old: Option<Value>,
+        revision: Option<u64>,
+        context: &Context,
+        client: &Client,
+    ) -> Result<DefinePool, CliError> {
+        let old: Option<PoolDefinitionView> =
+            old.map(serde_json::from_value).transpose().map_err(anyhow::Error::new)?;
+        let revision = revision.or(old.as_ref().map(|old| old.revision));
+        let mut definition = if let Some(PoolDefinitionView { mut definition, .. }) = old {
+            self.apply_class(&mut definition.classes, context, client).await?;
+            definition
+        } else {
+            let backend = self.backend.clone().ok_or_else(|| CliError::usage("a new pool needs --backend"))?;
+            let mut classes = Vec::new();
+            self.apply_class(&mut classes, context, client).await?;
+            PoolDefinition::new(backend, classes)
+        };
+        self.apply(&mut definition);
+        Ok(DefinePool { definition, revision })
+    }
+
     /// Changes or adds the server class that the options describe, if they describe one.
     async fn apply_class(
         &self,
@@ -296,21 +341,23 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
             return Ok(Exit::Ok);
         }
         DefinitionCommand::Import(arguments) => return import(arguments, context, client).await,
-        DefinitionCommand::Describe { pool } => client.get(&path(&pool), Vec::new()).await?,
+        DefinitionCommand::Describe { pool } => {
+            return show(context, client.get(&path(&pool), Vec::new()).await?, true).map(|()| Exit::Ok);
+        }
         DefinitionCommand::Add { pool, fields } => {
-            let backend = fields.backend.clone().ok_or_else(|| CliError::usage("a new pool needs --backend"))?;
-            let mut classes = Vec::new();
-            fields.apply_class(&mut classes, context, client).await?;
-            let mut definition = PoolDefinition::new(backend, classes);
-            fields.apply(&mut definition);
-            define(&pool, DefinePool { definition, revision: None }).await?
+            define(&pool, fields.request(None, None, context, client).await?).await?
         }
         DefinitionCommand::Change { pool, fields, revision } => {
             let old = client.get(&path(&pool), Vec::new()).await?;
-            let mut old: PoolDefinitionView = serde_json::from_value(old).map_err(anyhow::Error::new)?;
-            fields.apply_class(&mut old.definition.classes, context, client).await?;
-            fields.apply(&mut old.definition);
-            define(&pool, DefinePool { definition: old.definition, revision: revision.or(Some(old.revision)) }).await?
+            define(&pool, fields.request(Some(old), revision, context, client).await?).await?
+        }
+        DefinitionCommand::Submit { pool, fields, revision, note } => {
+            let old = match client.get(&path(&pool), Vec::new()).await {
+                Err(error) if error.exit() == Exit::NotFound => None,
+                old => Some(old?).filter(|old| old["state"] != "retired"),
+            };
+            let DefinePool { definition, revision } = fields.request(old, revision, context, client).await?;
+            client.post("/v1/pool-submissions", json!(NewSubmission { pool, definition, revision, note })).await?
         }
         DefinitionCommand::Deactivate(selection) => transition("deactivate", selection).await?,
         DefinitionCommand::Activate(selection) => transition("activate", selection).await?,
@@ -320,10 +367,11 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
             transition("retire", selection).await?
         }
     };
-    show(context, pool).map(|()| Exit::Ok)
+    let shown = if pool["submitted_by"].is_null() { show(context, pool, false) } else { show_submission(output, pool) };
+    shown.map(|()| Exit::Ok)
 }
 
-fn show(context: &Context, pool: Value) -> Result<(), CliError> {
+pub(crate) fn show(context: &Context, pool: Value, with_sources: bool) -> Result<(), CliError> {
     let (pool, output) = (Reply::<PoolDefinitionView>::parse(pool)?, &context.output);
     let every: Vec<Column> = COLUMNS.iter().chain(PRICES).map(|column| Column { wide: false, ..*column }).collect();
     let mut shown = pool.json.clone();
@@ -331,38 +379,54 @@ fn show(context: &Context, pool: Value) -> Result<(), CliError> {
     output.one(&shown, &every, "name")?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
         print(&format!("\n{}", output.list_text(&pool.json["definition"]["classes"], CLASSES, "name")?))?;
+        if with_sources && !pool.values.is_empty() {
+            print(&format!("\n{}", output.list_text(&value_rows(&pool.json["values"]), &VALUES[1..], "field")?))?;
+        }
     }
     pool.notes.iter().for_each(|note| output.say(format!("note: {note}")));
     Ok(())
 }
 
 async fn import(arguments: ImportArgs, context: &Context, client: &Client) -> Result<Exit, CliError> {
-    let ImportArgs { file, dry_run, backend, partner, currency, sheet, .. } = arguments;
+    let ImportArgs { file, dry_run, review, backend, partner, currency, sheet, .. } = arguments;
     let (file, output) = (file.unwrap_or_default(), &context.output);
     let content = read_bytes(&file, node_import::FILE_BYTES_MAX as u64)?;
     let query = vec![
         ("dry_run", Some(dry_run.to_string())),
+        ("review", Some(review.to_string())),
         ("backend", backend),
         ("partner", partner),
         ("currency", currency),
         ("sheet", sheet),
         ("file_name", crate::file_name(&file)),
     ];
-    let result: Reply<ImportResult> =
-        Reply::parse(client.post_bytes("/v1/pool-definitions:import", query, content).await?)?;
+    show_result(output, client.post_bytes("/v1/pool-definitions:import", query, content).await?).map(|()| Exit::Ok)
+}
+
+/// Prints the differences of the pools that change.
+pub(crate) fn show_changes(pools: &[ImportedPool]) -> Result<(), CliError> {
+    let changed = pools.iter().filter(|pool| pool.action != "none");
+    let lines = changed.map(|pool| format!("{} {}\n  {}\n", pool.action, pool.pool, pool.changes.join("\n  ")));
+    print(&lines.collect::<String>())
+}
+
+/// Prints the result of an import or a form.
+pub(crate) fn show_result(output: &Output, result: Value) -> Result<(), CliError> {
+    let result = Reply::<ImportResult>::parse(result)?;
     let changed = result.pools.iter().filter(|pool| pool.action != "none");
     match output.format {
-        Format::Table | Format::Wide => {
-            let lines = changed.map(|pool| format!("{} {}\n  {}\n", pool.action, pool.pool, pool.changes.join("\n  ")));
-            print(&lines.collect::<String>())?;
-        }
+        Format::Table | Format::Wide => show_changes(&result.pools)?,
         Format::Name => print(&changed.map(|pool| format!("{}\n", pool.pool)).collect::<String>())?,
         _ => print(&output.document(&result.json)?)?,
     }
     result.notes.iter().for_each(|note| output.say(format!("note: {note}")));
     let [added, changed, same] =
         ["add", "change", "none"].map(|action| result.pools.iter().filter(|pool| pool.action == action).count());
-    let ending = if dry_run { " (dry run: nothing was stored)" } else { "" };
+    let ending = match result.submission {
+        Some(id) => format!(" (submission {id} waits for a review: nothing has changed yet)"),
+        None if result.dry_run => " (dry run: nothing was stored)".to_owned(),
+        None => String::new(),
+    };
     output.say(format!("rows: {}; pools: {added} added, {changed} changed, {same} unchanged{ending}", result.rows));
-    Ok(Exit::Ok)
+    Ok(())
 }

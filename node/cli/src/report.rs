@@ -2,6 +2,7 @@
 
 use crate::output::{Column, Kind, column, items, print, value_at, wide};
 use crate::{CliError, Context, Exit, Format};
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
 use consensus_billing::money::decimal;
 use serde_json::{Value, json};
@@ -17,6 +18,8 @@ const DIMENSIONS: &[Column] = &[
     column("CHIP", "group.chip", Kind::Text),
     column("PROJECT", "group.project", Kind::Text),
     column("BUYER", "group.buyer", Kind::Text),
+    column("ACCESS MODE", "group.access_mode", Kind::Text),
+    column("PARTNER", "group.partner", Kind::Text),
 ];
 
 const CAPACITY: &[Column] = &[
@@ -81,9 +84,9 @@ pub enum ReportCommand {
 /// The options of all reports.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// What to group by, separated by commas. Region, city and enterprise are the provider's.
+    /// What to group by, separated by commas. Region, city and enterprise are the provider's; partner needs --side provider.
     #[arg(long, value_delimiter = ',', value_name = "DIMENSIONS",
-        value_parser = ["region", "city", "enterprise", "pool", "class", "chip", "project", "buyer"])]
+        value_parser = dimensions())]
     by: Vec<String>,
     /// The length of a period, in the time zone of billing.
     #[arg(long, default_value = "day", value_parser = ["hour", "day", "month"])]
@@ -98,7 +101,7 @@ pub struct ReportArgs {
     /// Merge all periods into one.
     #[arg(long)]
     total: bool,
-    /// Only this region, city, enterprise, pool, class or chip, as in class=IC. May be repeated.
+    /// Only this region, city, enterprise, pool, class, chip, access-mode or partner, as in class=IC. May be repeated.
     #[arg(long, value_name = "DIMENSION=VALUE", value_parser = filter)]
     only: Vec<(&'static str, String)>,
     /// Write CSV with all columns.
@@ -116,10 +119,18 @@ pub struct ReceiptArgs {
     report: ReportArgs,
 }
 
+fn dimensions() -> PossibleValuesParser {
+    let plain = ["region", "city", "enterprise", "pool", "class", "chip", "project", "buyer", "partner"];
+    let access_mode = PossibleValue::new("access-mode").alias("access_mode");
+    PossibleValuesParser::new(plain.map(PossibleValue::new).into_iter().chain([access_mode]))
+}
+
 fn filter(text: &str) -> Result<(&'static str, String), &'static str> {
-    let names = ["region", "city", "enterprise", "pool", "class", "chip"];
-    let parse = |name: &'static str| Some((name, text.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
-    names.into_iter().find_map(parse).ok_or("expected region, city, enterprise, pool, class or chip, `=` and a value")
+    let names = ["region", "city", "enterprise", "pool", "class", "chip", "access_mode", "partner"];
+    let expected = "expected region, city, enterprise, pool, class, chip, access-mode or partner, `=` and a value";
+    let (name, value) = text.split_once('=').ok_or(expected)?;
+    let name = names.into_iter().find(|known| *known == name.replace('-', "_")).ok_or(expected)?;
+    Ok((name, if name == "access_mode" { value.replace('-', "_") } else { value.to_owned() }))
 }
 
 /// Runs a subcommand.
@@ -148,7 +159,8 @@ pub async fn run(command: ReportCommand, context: &Context) -> Result<Exit, CliE
     if is_filtered && items(&page).is_empty() {
         context.output.say("note: no row matches the filter; --by lists the values that occur");
     }
-    let grouped = |name: &String| DIMENSIONS.iter().find(|column| column.title.eq_ignore_ascii_case(name));
+    let grouped =
+        |name: &String| DIMENSIONS.iter().find(|column| column.path == format!("group.{}", name.replace('-', "_")));
     let columns: Vec<Column> =
         [&PERIOD].into_iter().chain(args.by.iter().filter_map(grouped)).chain(figures).copied().collect();
     if args.csv {

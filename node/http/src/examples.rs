@@ -117,6 +117,17 @@ pub fn request(operation: &str) -> Option<Value> {
         }}),
         "pools_activate" | "pools_deactivate" | "pools_retire" => json!({}),
         "pools_import" => json!("pool,backend,servers,cores,memory\nsmall,local,1,8,32G\n"),
+        "pools_submit_form" => json!({
+            "pool": "form", "backend": "local", "currency": "CNY", "core_price": "0.12",
+            "classes": [{ "servers": "2", "cores": "2*4", "memory": "32G" }],
+        }),
+        "pools_submit" => {
+            json!({ "pool": "reviewed", "definition": request("pools_define")?["definition"], "note": "a new rack" })
+        }
+        "pools_approve_submission" | "pools_withdraw_submission" => json!({}),
+        "pools_reject_submission" => json!({ "reason": "the contract covers only two servers" }),
+        "pools_set_precedence" => json!({ "sources": ["manual", "discovery"] }),
+        "pools_forget" => json!({ "source": "import" }),
         "partners_apply" => json!({
             "name": "acme", "legal_name": "Acme Computing", "enterprise": "C91210231MA00CP027A",
             "contacts": [{ "name": "Sales", "email": "sales@example.com" }],

@@ -90,6 +90,8 @@ pub(crate) fn find_header(rows: &Rows) -> Option<usize> {
 pub(crate) struct Header<'a> {
     pub(crate) row: usize,
     pub(crate) cells: &'a [String],
+    /// Whether the rows are the server classes of a form, counted from 1.
+    pub(crate) is_form: bool,
     /// The position and unit of each column.
     pub(crate) columns: BTreeMap<Column, (usize, String)>,
 }
@@ -99,7 +101,7 @@ impl<'a> Header<'a> {
     pub(crate) fn of(rows: &'a Rows, notes: &mut Vec<String>) -> Result<Self, Problem> {
         let expected = "expected at least the columns pool, servers, cores and memory";
         let row = find_header(rows).ok_or_else(|| Problem::of_file(format!("has no header row: {expected}")))?;
-        let mut header = Self { row, cells: &rows[&row], columns: BTreeMap::new() };
+        let mut header = Self { row, cells: &rows[&row], is_form: false, columns: BTreeMap::new() };
         let mut unknown = Vec::new();
         for (index, cell) in header.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
             match recognize(cell) {
@@ -138,9 +140,24 @@ impl<'a> Header<'a> {
         Ok(header)
     }
 
+    /// The header of a form with these fields.
+    pub(crate) fn of_form(cells: &'a [String]) -> Self {
+        let columns = cells.iter().enumerate().filter_map(|(index, cell)| {
+            let column = recognize(cell)?.0;
+            let unit = if matches!(column, Column::Memory | Column::Storage) { "gb" } else { "" };
+            Some((column, (index, unit.to_owned())))
+        });
+        Self { row: 0, cells, is_form: true, columns: columns.collect() }
+    }
+
     pub(crate) fn problem(&self, row: usize, column: Column, message: impl Into<String>) -> Problem {
         let Some((index, _)) = self.columns.get(&column) else { return Problem::of_row(row, message) };
-        let place = format!("row {row}, column {} ({})", letter(*index), self.cells[*index]);
+        let name = &self.cells[*index];
+        let place = match self.is_form {
+            true if crate::form::POOL_FIELDS.contains(&name.as_str()) => name.clone(),
+            true => format!("classes.{}.{name}", row - 1),
+            false => format!("row {row}, column {} ({name})", letter(*index)),
+        };
         Problem { place, message: message.into() }
     }
 }

@@ -4,6 +4,7 @@
 //! parsers in [`values`] and [`Models`]. Whether a pool is valid on a node is left to the caller.
 
 mod columns;
+pub mod form;
 mod grid;
 mod models;
 mod rows;

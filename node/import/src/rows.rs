@@ -13,6 +13,15 @@ const TOTALS: &[&str] = &["total", "totals", "subtotal", "grand total", "sum", "
 pub(crate) fn read(rows: &Rows, models: &Models) -> Result<Import, Vec<Problem>> {
     let mut notes = Vec::new();
     let header = Header::of(rows, &mut notes).map_err(|problem| vec![problem])?;
+    read_below(header, rows, models, notes)
+}
+
+pub(crate) fn read_below(
+    header: Header<'_>,
+    rows: &Rows,
+    models: &Models,
+    notes: Vec<String>,
+) -> Result<Import, Vec<Problem>> {
     let body = rows.range(header.row + 1..);
     if body.clone().count() > ROWS_MAX {
         return Err(vec![too_many_rows()]);
@@ -22,7 +31,7 @@ pub(crate) fn read(rows: &Rows, models: &Models) -> Result<Import, Vec<Problem>>
     let mut count = 0;
     for (row, cells) in body {
         (reader.row, reader.cells) = (*row, cells);
-        if reader.is_data() {
+        if reader.header.is_form || reader.is_data() {
             reader.read_row();
             count += 1;
         }

@@ -119,6 +119,7 @@ impl Intake {
         let Draft { mut state, mut batch, _writing } = draft;
         let IntakeParts { plugins, records, negotiation, .. } = &*self.parts;
         state.find_invalid(plugins);
+        state.note_owners(&self.state());
         state.put_changes(&self.state(), &mut batch);
         let (before, after) = (plugins.stored(), state.stored_pools(today()));
         if *before != after {

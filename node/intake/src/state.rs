@@ -1,15 +1,17 @@
 //! The stored pools and partners, and what follows from them for the backends. Rows are JSON, keyed by name.
 
 use crate::partners::Partner;
+use crate::pools::{Provenance, Submission};
 use consensus_store::{RecordBatch, Records, StoreError, Table};
 use jiff::civil::Date;
+use node_api::collection::ClassField;
 use node_api::partners::PartnerState;
-use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle};
-use node_storage::tables::{PARTNERS, POOL_DEFINITIONS};
+use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle, PoolSource};
+use node_storage::tables::{PARTNERS, POOL_COLLECTION, POOL_DEFINITIONS};
 use node_supply::plugins::{Plugins, StoredPools, StoredPoolsError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Why the stored pools cannot be restored.
@@ -44,44 +46,95 @@ pub(crate) fn now() -> String {
     format!("{:.0}", jiff::Timestamp::now())
 }
 
+pub(crate) fn now_ms() -> u64 {
+    jiff::Timestamp::now().as_millisecond().max(0).cast_unsigned()
+}
+
 type Rows<T> = BTreeMap<String, Arc<T>>;
 
-/// Clones share their rows. Rows are never removed: a pool is retired, and a partner is ended.
+/// Tables, each with the prefix of its keys.
+const PROVENANCE: (Table, &str) = (POOL_COLLECTION, "pool/");
+const SUBMISSIONS: (Table, &str) = (POOL_COLLECTION, "submission/");
+const PRECEDENCE_KEY: &[u8] = b"precedence";
+
+/// Clones share their rows. Pools and partners are never removed: a pool is retired, and a partner is ended.
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) pools: Rows<PoolDefinitionView>,
     pub(crate) partners: Rows<Partner>,
+    /// By pool.
+    pub(crate) provenance: Rows<Provenance>,
+    pub(crate) submissions: Rows<Submission>,
+    /// The sources that win conflicts, strongest first.
+    pub(crate) precedence: Vec<PoolSource>,
     /// Pools that the configuration no longer allows, each with the reason.
     invalid: BTreeMap<String, String>,
 }
 
-fn load<T: DeserializeOwned>(records: &Records, table: Table) -> Result<Rows<T>, RestoreError> {
-    let rows = records.scan(table, &[], None, usize::MAX)?.into_iter().map(|(key, row)| {
-        let name = String::from_utf8_lossy(&key).into_owned();
+fn load<T: DeserializeOwned>(records: &Records, (table, prefix): (Table, &str)) -> Result<Rows<T>, RestoreError> {
+    let until = [prefix.as_bytes(), &[u8::MAX]].concat();
+    let rows = records.scan(table, prefix.as_bytes(), Some(&until), usize::MAX)?.into_iter().map(|(key, row)| {
+        let name = String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
         let row = serde_json::from_slice(&row).map_err(|_| RestoreError::Row(name.clone()))?;
         Ok((name, Arc::new(row)))
     });
     rows.collect()
 }
 
-fn put_changed<T: Serialize>(batch: &mut RecordBatch, table: Table, before: &Rows<T>, after: &Rows<T>) {
+fn put_changed<T: Serialize>(
+    batch: &mut RecordBatch,
+    (table, prefix): (Table, &str),
+    before: &Rows<T>,
+    after: &Rows<T>,
+) {
+    let key = |name: &str| format!("{prefix}{name}").into_bytes();
+    before.keys().filter(|name| !after.contains_key(*name)).for_each(|name| batch.delete(table, &key(name)));
     for (name, row) in after.iter().filter(|(name, row)| !before.get(*name).is_some_and(|old| Arc::ptr_eq(old, row))) {
-        batch.put(table, name.as_bytes(), &serde_json::to_vec(row).expect("a row has only plain fields"));
+        batch.put(table, &key(name), &serde_json::to_vec(row).expect("a row has only plain fields"));
     }
 }
 
 impl State {
     pub(crate) fn load(records: &Records, plugins: &Plugins) -> Result<Self, RestoreError> {
-        let (pools, partners) = (load(records, POOL_DEFINITIONS)?, load(records, PARTNERS)?);
-        let mut state = Self { pools, partners, invalid: BTreeMap::new() };
+        let (pools, partners) = (load(records, (POOL_DEFINITIONS, ""))?, load(records, (PARTNERS, ""))?);
+        let (provenance, submissions) = (load(records, PROVENANCE)?, load(records, SUBMISSIONS)?);
+        let precedence = match records.get(POOL_COLLECTION, PRECEDENCE_KEY)? {
+            Some(row) => serde_json::from_slice(&row).map_err(|_| RestoreError::Row("precedence".to_owned()))?,
+            None => vec![PoolSource::Discovery],
+        };
+        let mut state = Self { pools, partners, provenance, submissions, precedence, invalid: BTreeMap::new() };
         state.find_invalid(plugins);
         Ok(state)
     }
 
     /// Adds the rows that differ from `before` to `batch`.
     pub(crate) fn put_changes(&self, before: &Self, batch: &mut RecordBatch) {
-        put_changed(batch, POOL_DEFINITIONS, &before.pools, &self.pools);
-        put_changed(batch, PARTNERS, &before.partners, &self.partners);
+        put_changed(batch, (POOL_DEFINITIONS, ""), &before.pools, &self.pools);
+        put_changed(batch, (PARTNERS, ""), &before.partners, &self.partners);
+        put_changed(batch, PROVENANCE, &before.provenance, &self.provenance);
+        put_changed(batch, SUBMISSIONS, &before.submissions, &self.submissions);
+        if self.precedence != before.precedence {
+            batch.put(POOL_COLLECTION, PRECEDENCE_KEY, serde_json::json!(self.precedence).to_string().as_bytes());
+        }
+    }
+
+    /// Records the owner of each pool for which it differs from `before`. A retired pool has none.
+    pub(crate) fn note_owners(&mut self, before: &Self) {
+        let owner = |state: &Self, pool: &str| state.current_pool(pool)?.definition.partner.clone();
+        let owners = self.pools.keys().map(|pool| (pool, owner(self, pool)));
+        let changed = owners.filter(|(pool, new)| *new != owner(before, pool)).map(|(pool, new)| (pool.clone(), new));
+        for (pool, new) in changed.collect::<Vec<_>>() {
+            Arc::make_mut(self.provenance.entry(pool).or_default()).set_owner(now_ms(), new.as_deref());
+        }
+    }
+
+    /// The values of a pool, by class, that take precedence over discovered ones.
+    fn prevailing(&self, pool: &PoolDefinitionView) -> BTreeSet<(String, ClassField)> {
+        let is_contested = self.precedence.first() != Some(&PoolSource::Discovery);
+        let Some(known) = self.provenance.get(&pool.name).filter(|_| is_contested) else { return BTreeSet::new() };
+        let values = pool.definition.classes.iter().flat_map(|class| ClassField::ALL.map(|field| (&class.name, field)));
+        let prevailing = values.filter(|(class, field)| known.prevails(class, *field, &self.precedence));
+        prevailing.map(|(class, field)| (class.clone(), field)).collect()
     }
 
     /// The pools that are not retired.
@@ -117,6 +170,7 @@ impl State {
         for pool in self.current_pools().filter(|pool| !self.invalid.contains_key(&pool.name)) {
             let name = || pool.name.clone();
             stored.pools.insert(name(), pool.definition.to_spec(&pool.name));
+            stored.prevailing.insert(name(), self.prevailing(pool));
             if pool.state == PoolLifeCycle::Inactive || self.blocked(pool, today).is_some() {
                 stored.restrictions.closed_pools.insert(name());
             }
@@ -126,6 +180,7 @@ impl State {
             if let Some(partner) = pool.definition.partner.as_ref().and_then(|name| self.partners.get(name)) {
                 stored.partners.insert(name(), partner.view.name.clone());
                 stored.enterprises.insert(name(), partner.view.enterprise.clone());
+                stored.ended.extend((partner.view.state == PartnerState::Ended).then(name));
             }
         }
         for (name, partner) in &self.partners {

@@ -29,6 +29,8 @@ pub enum RegistryTopic {
     Audit = 6,
     /// Where a member accepts tickets, whether a ticket is still valid, and cancellations with a ticket.
     Tickets = 8,
+    /// A member's disputes of identifiers, and the facts about its pools that digests lack.
+    Supply = 12,
 }
 
 impl RegistryTopic {
@@ -50,6 +52,7 @@ impl RegistryTopic {
             5 => Self::Keys,
             6 => Self::Audit,
             8 => Self::Tickets,
+            12 => Self::Supply,
             _ => return None,
         };
         Some((topic, frame.slice(1..)))
@@ -110,6 +113,7 @@ impl RaftTransport for MeshTransport {
 pub struct RegistryFrames {
     registry: OnceLock<RegistryHandle>,
     repair: OnceLock<Arc<dyn FrameHandler>>,
+    supply: OnceLock<Arc<dyn FrameHandler>>,
     admission: OnceLock<Arc<dyn FrameHandler>>,
     votes: OnceLock<Arc<dyn FrameHandler>>,
     epoch: OnceLock<Arc<dyn FrameHandler>>,
@@ -127,6 +131,11 @@ impl RegistryFrames {
     /// Sets the handler for pending-statement repair. The topic byte is stripped.
     pub fn serve_repair(&self, handler: Arc<dyn FrameHandler>) {
         let _ = self.repair.set(handler);
+    }
+
+    /// Sets the handler for supply notices. The topic byte is stripped.
+    pub fn serve_supply(&self, handler: Arc<dyn FrameHandler>) {
+        let _ = self.supply.set(handler);
     }
 
     /// Sets the handler for admission frames. The topic byte is stripped.
@@ -170,6 +179,7 @@ impl RegistryFrames {
         match topic {
             RegistryTopic::Raft => None,
             RegistryTopic::Repair => self.repair.get(),
+            RegistryTopic::Supply => self.supply.get(),
             RegistryTopic::Admission => self.admission.get(),
             RegistryTopic::Votes => self.votes.get(),
             RegistryTopic::Epoch => self.epoch.get(),

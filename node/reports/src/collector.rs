@@ -25,6 +25,9 @@ const MEASURES: [(Unit, Figure); 3] = [
     (Unit::TflopsHoursFp64, Figure::TflopsHours),
 ];
 
+/// Returns the partner that owned one of this region's pools at a Unix time in milliseconds.
+type OwnerLookup<'a> = dyn Fn(&str, u64) -> Option<String> + 'a;
+
 /// The only writer of the rollups. Its methods block.
 pub(crate) struct Collector {
     rollups: Rollups,
@@ -103,14 +106,14 @@ impl Collector {
     }
 
     /// If the node `is_starting`, receipts of server classes that it does not know stay queued until their digest arrives.
-    pub fn count_receipts(&self, is_starting: bool) -> Result<(), Error> {
+    pub fn count_receipts(&self, is_starting: bool, owner_at: &OwnerLookup<'_>) -> Result<(), Error> {
         self.drain((QUEUED_RECEIPTS, PAGE.1), |_, row, additions| {
             let is_unknown = |change: &Change| {
                 change.after.as_ref().is_some_and(|it| !self.sites.knows(it.provider, &it.terms.pool, &it.terms.class))
             };
             match Change::decode(row) {
                 Ok(changes) if is_starting && changes.iter().any(is_unknown) => return Ok(false),
-                Ok(changes) => changes.iter().for_each(|change| self.count_change(change, additions)),
+                Ok(changes) => changes.iter().for_each(|change| self.count_change(change, owner_at, additions)),
                 Err(error) => tracing::error!(%error, "skipped damaged receipts; reports will differ from the ledger"),
             }
             Ok(true)
@@ -120,7 +123,8 @@ impl Collector {
     /// Adds the difference between two receipts of a run. It is dated by the later one, but within the month that the
     /// receipt charges it in, so that a month's cost is that of its statements. After an early close that month has not
     /// begun, and the difference is dated now.
-    fn count_change(&self, Change { project, before, after }: &Change, additions: &mut Additions) {
+    fn count_change(&self, change: &Change, owner_at: &OwnerLookup<'_>, additions: &mut Additions) {
+        let Change { project, metered_at, before, after } = change;
         let Some(latest) = after.as_ref().or(before.as_ref()) else { return };
         // For each figure: its known part, and the time for which it is missing.
         let mut differences: BTreeMap<(Period, Labels), BTreeMap<Figure, (i128, i128)>> = BTreeMap::new();
@@ -131,6 +135,7 @@ impl Collector {
                 Some(project) => labels.project = project.clone(),
                 None => labels.buyer = self.sites.region(receipt.buyer).region,
             }
+            labels.partner = metered_at.and_then(|at| owner_at(&receipt.terms.pool, at.0)).unwrap_or_default().into();
             let mut previous = None;
             for mark in receipt.marks() {
                 let figures = differences.entry((mark.period, labels.clone())).or_default();

@@ -5,6 +5,7 @@ use crate::rollup::{Figure, Labels, Rollups, Series, Sums};
 use node_api::access::Permission;
 use node_api::billing::ReceiptSide;
 use node_api::page::{Page, PageRequest};
+use node_api::pools::AccessMode;
 use node_api::problem::{ApiError, Code};
 use node_api::reports::{Group, Interval, PeriodView, ReportQuery};
 use node_http::caller::Caller;
@@ -17,13 +18,15 @@ const ROWS_MAX: usize = 100_000;
 
 type Label = fn(&Labels) -> &SmolStr;
 
-const DIMENSIONS: [(&str, Label); 8] = [
+const DIMENSIONS: [(&str, Label); 10] = [
     ("region", |labels| &labels.region),
     ("city", |labels| &labels.city),
     ("enterprise", |labels| &labels.enterprise),
     ("pool", |labels| &labels.pool),
     ("class", |labels| &labels.class),
     ("chip", |labels| &labels.chip),
+    ("access_mode", |labels| &labels.access_mode),
+    ("partner", |labels| &labels.partner),
     ("project", |labels| &labels.project),
     ("buyer", |labels| &labels.buyer),
 ];
@@ -71,44 +74,52 @@ impl Selection {
         rollups: &Rollups,
         now_s: u64,
     ) -> Result<Self, ApiError> {
-        let (series, permission, own_dimension) = match (report, query.side) {
-            (Report::Capacity, None) => (Series::Capacity, None, ""),
-            (Report::Tasks, None) => (Series::Tasks, Some(Permission::View), "project"),
+        let (series, permission, own_dimensions): (_, _, &[&str]) = match (report, query.side) {
+            (Report::Capacity, None) => (Series::Capacity, None, &[]),
+            (Report::Tasks, None) => (Series::Tasks, Some(Permission::View), &["project"]),
             (Report::Capacity | Report::Tasks, Some(_)) => {
                 return Err(ApiError::parameter("side", "only the reports of usage and cost have sides"));
             }
-            (_, None | Some(ReceiptSide::Buyer)) => (Series::Bought, Some(Permission::Cost), "project"),
+            (_, None | Some(ReceiptSide::Buyer)) => (Series::Bought, Some(Permission::Cost), &["project"]),
             (_, Some(ReceiptSide::Provider)) => {
                 caller.require(Permission::Cost, None)?;
-                (Series::Sold, None, "buyer")
+                (Series::Sold, None, &["buyer", "partner"])
             }
         };
         let dimension = |parameter: &str, name: &str| {
             let offered = || {
-                DIMENSIONS
-                    .into_iter()
-                    .filter(|(name, _)| *name == own_dimension || !["project", "buyer"].contains(name))
+                DIMENSIONS.into_iter().filter(|(name, _)| {
+                    own_dimensions.contains(name) || !["project", "buyer", "partner"].contains(name)
+                })
             };
             offered().find(|(offered, _)| *offered == name).ok_or_else(|| {
                 let names = offered().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
-                ApiError::parameter(parameter, format!("this report has no dimension {name:?}: expected {names}"))
+                let side =
+                    if name == "partner" { "; partners are on the provider's side of usage and cost" } else { "" };
+                ApiError::parameter(parameter, format!("this report has no dimension {name:?}: expected {names}{side}"))
             })
         };
         let mut by: Vec<(&str, Label)> = Vec::new();
         for name in query.by.iter().flat_map(|names| names.split(',')).map(str::trim).filter(|name| !name.is_empty()) {
+            let name = if name == "access-mode" { "access_mode" } else { name };
             if by.iter().all(|(chosen, _)| *chosen != name) {
                 by.push(dimension("by", name)?);
             }
         }
-        let ReportQuery { region, city, enterprise, pool, class, chip, project, .. } = &query;
+        let ReportQuery { region, city, enterprise, pool, class, chip, access_mode, partner, project, .. } = &query;
         let mut filters = Vec::new();
-        for ((name, _), value) in DIMENSIONS.into_iter().zip([region, city, enterprise, pool, class, chip, project]) {
+        for ((name, _), value) in
+            DIMENSIONS.into_iter().zip([region, city, enterprise, pool, class, chip, access_mode, partner, project])
+        {
             if let Some(value) = value {
                 filters.push((dimension(name, name)?.1, value.clone()));
             }
         }
         if class.as_ref().is_some_and(|class| !["GC", "IC", "SC", "EC", "HC"].contains(&class.as_str())) {
             return Err(ApiError::parameter("class", "expected GC, IC, SC, EC or HC"));
+        }
+        if access_mode.as_ref().is_some_and(|name| AccessMode::ALL.iter().all(|mode| mode.name() != name)) {
+            return Err(ApiError::parameter("access_mode", "expected deep_integration, cloud_native or static_flow"));
         }
         if let (Some(permission), Some(project)) = (permission, project) {
             caller.require(permission, Some(project))?;
@@ -175,7 +186,7 @@ impl Selection {
 }
 
 /// The first and the last period of a report.
-fn periods(
+pub(crate) fn periods(
     query: &ReportQuery,
     interval: Interval,
     rollups: &Rollups,

@@ -45,6 +45,9 @@ pub(crate) struct Labels {
     pub project: SmolStr,
     pub buyer: SmolStr,
     pub currency: SmolStr,
+    pub access_mode: SmolStr,
+    /// The partner that owned the pool; only in sales.
+    pub partner: SmolStr,
 }
 
 /// A sum in a row. Stored by position: only append.

@@ -3,18 +3,29 @@
 use crate::query::Report;
 use crate::rows;
 use crate::service::Reports;
-use node_api::page::Page;
+use crate::statements::to_csv;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use node_api::page::{Page, PageRequest};
 use node_api::problem::ApiError;
-use node_api::reports::{CapacityRow, CostRow, ReportQuery, TasksRow, UsageRow};
+use node_api::reports::{
+    CapacityRow, CostRow, PartnerStatement, PartnerStatementQuery, ReportQuery, TasksRow, UsageRow,
+};
 use node_http::caller::Caller;
-use node_http::extract::{Json, Query, Service};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The routes of this feature.
 pub fn router() -> OpenApiRouter<AppState> {
-    OpenApiRouter::new().routes(routes!(capacity)).routes(routes!(tasks)).routes(routes!(usage)).routes(routes!(cost))
+    OpenApiRouter::new()
+        .routes(routes!(capacity))
+        .routes(routes!(tasks))
+        .routes(routes!(usage))
+        .routes(routes!(cost))
+        .routes(routes!(statements))
+        .routes(routes!(export_statements))
 }
 
 /// Reports the capacity, allocation, pooling rate and utilisation of all regions over time.
@@ -59,4 +70,36 @@ async fn cost(
     Query(query): Query<ReportQuery>,
 ) -> Result<Json<Page<CostRow>>, ApiError> {
     reports.report(Report::Cost, query, caller, rows::cost).await.map(Json)
+}
+
+/// Lists what a partner's pools earned in each month, oldest first. For its staff, or with `cost` for the whole region.
+#[utoipa::path(get, path = "/v1/partners/{partner}/statements", tag = "partners",
+    params(("partner" = String, Path, description = "The partner's name"), PartnerStatementQuery),
+    responses((status = 200, description = "A page", body = Page<PartnerStatement>)))]
+async fn statements(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Path(partner): Path<String>,
+    Query(query): Query<PartnerStatementQuery>,
+) -> Result<Json<Page<PartnerStatement>>, ApiError> {
+    let list = format!("statements of {partner} {:?} {:?}", query.from, query.to);
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), &list)?;
+    let all = reports.statements(&caller, partner, query).await?;
+    Ok(Json(page.cut(all, |statement| statement.period.name.clone())))
+}
+
+/// Exports the lines of a partner's statements as CSV.
+#[utoipa::path(get, path = "/v1/partners/{partner}/statements:export", tag = "partners",
+    params(("partner" = String, Path, description = "The partner's name"), PartnerStatementQuery),
+    responses((status = 200, description = "One row for each month, pool and currency", content((String = "text/csv")))))]
+async fn export_statements(
+    Service(reports): Service<Reports>,
+    caller: Caller,
+    Path(partner): Path<String>,
+    Query(query): Query<PartnerStatementQuery>,
+) -> Result<Response, ApiError> {
+    let all = reports.statements(&caller, partner, query).await?;
+    let disposition = "attachment; filename=\"statements.csv\"";
+    let headers = [(header::CONTENT_TYPE, "text/csv; charset=utf-8"), (header::CONTENT_DISPOSITION, disposition)];
+    Ok((headers, to_csv(&all)).into_response())
 }

@@ -7,7 +7,7 @@ use node_api::reports::{CapacityRow, CostRow, TasksRow, UsageRow};
 use std::collections::BTreeMap;
 
 /// The quotient, rounded towards zero and limited to 64 bits.
-fn quotient(dividend: i128, divisor: i128) -> i64 {
+pub(crate) fn quotient(dividend: i128, divisor: i128) -> i64 {
     dividend.checked_div(divisor).unwrap_or_default().clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 

@@ -13,8 +13,10 @@ use node_api::page::Page;
 use node_api::problem::ApiError;
 use node_api::reports::ReportQuery;
 use node_http::caller::Caller;
+use node_intake::Intake;
 use node_registry::dictionary::DictionaryService;
 use node_registry::interface::Registry;
+use node_supply::pools::PoolService;
 use node_tasks::negotiation::{NegotiationHandle, PoolState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,6 +44,10 @@ pub struct ReportParts {
     pub registry: Arc<dyn Registry>,
     /// Has the chips' figures.
     pub dictionary: DictionaryService,
+    /// Has the pools' access modes and inactive classes.
+    pub pools: Arc<PoolService>,
+    /// Has the partners, and the pools' past owners.
+    pub intake: Intake,
 }
 
 #[derive(Default)]
@@ -55,8 +61,8 @@ struct State {
 /// The service behind the report routes. Cheap to clone.
 #[derive(Clone)]
 pub struct Reports {
-    parts: Arc<ReportParts>,
-    rollups: Rollups,
+    pub(crate) parts: Arc<ReportParts>,
+    pub(crate) rollups: Rollups,
     started_at: Instant,
     state: Arc<Mutex<State>>,
 }
@@ -84,7 +90,7 @@ impl Reports {
         }
     }
 
-    async fn refresh(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    pub(crate) async fn refresh(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         // The guard moves to the blocking thread, so that a cancelled request cannot let two passes overlap.
         let mut state = Arc::clone(&self.state).lock_owned().await;
         if state.passed_at.is_some_and(|at| at.elapsed() < LAG_MAX) {
@@ -107,10 +113,11 @@ impl Reports {
             let registry = self.parts.registry.reader();
             let enterprise_of =
                 |key: &StableKey| Some(Cpi::parse(&registry.identifier(key)?.text).ok()?.enterprise().into());
-            collector.sites.update(now_ms, &registry.members(), &pools, enterprise_of);
+            collector.sites.update(now_ms, &registry.members(), &pools, &self.parts.pools.facts(), enterprise_of);
             collector.sample(now_ms, since.as_millis() as u64, &self.parts.dictionary.current())?;
         }
-        collector.count_receipts(self.started_at.elapsed() < DIGESTS_WITHIN)?;
+        let owner_at = |pool: &str, at_ms| self.parts.intake.owner_at(pool, at_ms);
+        collector.count_receipts(self.started_at.elapsed() < DIGESTS_WITHIN, &owner_at)?;
         collector.count_tasks(self.parts.negotiation.board())
     }
 

@@ -5,10 +5,12 @@ use consensus_core::registry::{MemberRecord, Standing};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::Quantity;
+use node_supply::pools::RegionFacts;
 use node_tasks::negotiation::PoolState;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// How long a region's capacity counts as connected after its last valid digest.
 const CONNECTED_MS: u64 = 7 * 86_400_000;
@@ -18,8 +20,10 @@ const CONNECTED_MS: u64 = 7 * 86_400_000;
 struct Site {
     labels: Labels,
     total: Quantity,
-    /// `None` while the pool accepts no tasks.
+    /// `None` while it accepts no tasks.
     free: Option<Quantity>,
+    /// Whether it is closed for good. It then only describes the runs that remain.
+    is_ended: bool,
     carbon_g_per_kwh: Option<u32>,
     /// The Unix time of its last digest, in milliseconds.
     seen_at: u64,
@@ -34,12 +38,13 @@ pub(crate) struct Sites {
 }
 
 impl Sites {
-    /// Applies the current digests. `enterprise_of` looks an identifier up.
+    /// Applies the current digests, and the `facts` that they lack. `enterprise_of` looks an identifier up.
     pub fn update(
         &mut self,
         now_ms: u64,
         members: &[MemberRecord],
         pools: &[PoolState],
+        facts: &BTreeMap<MemberId, Arc<RegionFacts>>,
         enterprise_of: impl Fn(&StableKey) -> Option<SmolStr>,
     ) {
         for member in members {
@@ -49,6 +54,12 @@ impl Sites {
         }
         let standings: BTreeMap<_, _> = members.iter().map(|member| (member.member, member.standing)).collect();
         let reporting: BTreeSet<MemberId> = pools.iter().map(|pool| pool.member).collect();
+        // After a restart, a region's digest may arrive before its facts.
+        let modes = self
+            .classes
+            .iter()
+            .map(|((member, pool, _), site)| ((*member, pool.clone()), site.labels.access_mode.clone()));
+        let last_modes: BTreeMap<_, _> = modes.collect();
         self.classes.retain(|(member, ..), _| !reporting.contains(member));
         self.classes.values_mut().for_each(|site| site.free = None);
         for PoolState { member, digest, draining, stale, age_ms, .. } in pools {
@@ -57,12 +68,17 @@ impl Sites {
             let mut labels =
                 Labels { pool: digest.name.clone(), class: digest.class.code().into(), ..self.region(*member) };
             labels.enterprise = digest.identifiers.iter().find_map(&enterprise_of).unwrap_or(labels.enterprise);
+            let facts = facts.get(member).and_then(|facts| facts.get(digest.name.as_str()));
+            let last_mode = || last_modes.get(&(*member, digest.name.clone())).cloned().unwrap_or_default();
+            labels.access_mode = facts.map_or_else(last_mode, |facts| facts.access_mode.name().into());
             for class in &digest.classes {
+                let is_closed = facts.is_some_and(|facts| facts.closed_classes.contains(class.name.as_str()));
                 let chip = class.chip.as_ref().map(|chip| SmolStr::new(&chip.model)).unwrap_or_default();
                 let site = Site {
                     labels: Labels { chip, ..labels.clone() },
                     total: class.total(),
-                    free: is_pooled.then_some(class.free),
+                    free: (is_pooled && !is_closed).then_some(class.free),
+                    is_ended: facts.is_some_and(|facts| facts.is_ended),
                     carbon_g_per_kwh: digest.carbon_g_per_kwh,
                     seen_at: now_ms.saturating_sub(*age_ms),
                 };
@@ -97,7 +113,7 @@ impl Sites {
     pub fn sample(&self, now_ms: u64, ms: u64, dictionary: &Dictionary, additions: &mut Additions) {
         additions.at(Series::Sampled, now_ms, Labels::default()).add(Figure::SampledMs, ms.into());
         let over_time = |amount: u64| i128::from(amount) * i128::from(ms);
-        for Site { labels, total, free, .. } in self.classes.values() {
+        for Site { labels, total, free, .. } in self.classes.values().filter(|site| !site.is_ended) {
             let sums = additions.at(Series::Capacity, now_ms, labels.clone());
             sums.add(Figure::Cores, over_time(total.cpu_milli));
             sums.add(Figure::Chips, over_time(total.chip_milli));

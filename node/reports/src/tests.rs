@@ -71,12 +71,17 @@ fn receipt(cpu: &str, kind: Kind, hours: u64, until: &str, period: &str) -> Rece
 
 /// Queues a change, and counts the queue twice, each time as after a restart.
 fn agree(rollups: &Rollups, before: Option<&Receipt>, after: &Receipt) {
-    let change = Change { project: Some("vision".into()), before: before.cloned(), after: Some(after.clone()) };
+    let change = Change {
+        project: Some("vision".into()),
+        metered_at: None,
+        before: before.cloned(),
+        after: Some(after.clone()),
+    };
     let mut batch = RecordBatch::default();
     batch.put(REPORT_QUEUE, &[QUEUED_RECEIPTS, 0], &Change::encode(&[change]));
     rollups.records.write_blocking(batch).unwrap();
     for _ in 0..2 {
-        Collector::open(rollups.clone()).unwrap().count_receipts(false).unwrap();
+        Collector::open(rollups.clone()).unwrap().count_receipts(false, &|_, _| None).unwrap();
     }
 }
 

@@ -43,6 +43,7 @@ pub(super) struct Dependencies<'a> {
     pub dictionary: DictionaryService,
     pub authority: Arc<dyn Authority>,
     pub alerts: Alerts,
+    pub intake: node_intake::Intake,
     pub metrics: &'a Metrics,
 }
 
@@ -71,7 +72,7 @@ impl PendingBilling {
     /// Starts the services and installs them for the routes. Returns the handler of billing's messages.
     pub(super) async fn start(self, with: Dependencies<'_>, extensions: &mut Extensions) -> Arc<dyn FrameHandler> {
         let Self { config, identity, records, mesh, inbox, tariffs, budgets, stop, tasks } = self;
-        let Dependencies { placement, registry, dictionary, authority, alerts, metrics } = with;
+        let Dependencies { placement, registry, dictionary, authority, alerts, intake, metrics } = with;
         let negotiation = &placement.negotiation;
         extensions.insert(TariffService::new(tariffs, &config, negotiation, &placement.members, &inbox));
         let parts = BillingParts {
@@ -89,8 +90,9 @@ impl PendingBilling {
         };
         let (accounts, driver) = node_billing::start(parts, stop.clone());
         tasks.spawn(driver);
-        let (time_zone, handle) = (config.billing.zone(), negotiation.clone());
-        let reports = Reports::new(ReportParts { records, time_zone, negotiation: handle, registry, dictionary });
+        let (time_zone, handle, pools) = (config.billing.zone(), negotiation.clone(), Arc::clone(&placement.pools));
+        let reports =
+            Reports::new(ReportParts { records, time_zone, negotiation: handle, registry, dictionary, pools, intake });
         tasks.spawn(reports.clone().run(stop.clone()));
         let budgets = Budgets::open(budgets, &accounts, negotiation, authority, &alerts).await;
         tasks.spawn(budgets.clone().run(stop.clone()));

@@ -302,7 +302,7 @@ impl Placement {
         });
         Ok(Self {
             tasks: Arc::new(Tasks::start(Arc::new(service), stop.clone())),
-            pools: Arc::new(PoolService::new(*me, negotiation.clone(), members.clone())),
+            pools: Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins)),
             adapters: Arc::new(Adapters::new(Arc::clone(&plugins), negotiation.clone())),
             artifacts: Arc::new(Artifacts {
                 store,

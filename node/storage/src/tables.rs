@@ -80,6 +80,10 @@ tables! {
     PARTNERS = b'd';
     /// The content of partners' qualification documents.
     PARTNER_DOCUMENTS = b'e';
+    /// The sources of pools' values and their precedence, pools' past owners, and submissions for review.
+    POOL_COLLECTION = b'J';
+    /// The disputes of identifiers that this region raised, and their events.
+    IDENTIFIER_DISPUTES = b'U';
 
     // node-mail
     /// Mail that the relay has not accepted yet.

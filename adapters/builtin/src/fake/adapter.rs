@@ -49,6 +49,7 @@ struct Inner {
 #[derive(Clone)]
 pub struct FakeAdapter {
     inner: Arc<Inner>,
+    inventory_file: Option<PathBuf>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,7 +77,13 @@ impl FakeAdapter {
                 events,
                 files_dir,
             }),
+            inventory_file: None,
         }
+    }
+
+    /// Takes the pools' server classes from a JSON file whenever the inventory is read, if the file exists.
+    pub(super) fn reporting(self, inventory_file: Option<PathBuf>) -> Self {
+        Self { inventory_file, ..self }
     }
 
     /// Replaces the pools. Runs and machines are not affected.
@@ -288,7 +295,14 @@ impl Adapter for FakeAdapter {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         self.up().await?;
-        Ok(self.machines().pools().to_vec())
+        let mut pools = self.machines().pools().to_vec();
+        if let Some(content) = self.inventory_file.as_ref().and_then(|file| std::fs::read(file).ok()) {
+            let mut classes: BTreeMap<String, _> = serde_json::from_slice(&content)
+                .map_err(|error| AdapterError::passing(ReasonCode::AdapterDown, format!("inventory_file: {error}")))?;
+            pools.iter_mut().for_each(|pool| pool.classes = classes.remove(&pool.name).unwrap_or_default());
+            self.set_pools(pools.clone());
+        }
+        Ok(pools)
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {

@@ -35,6 +35,8 @@ struct Config {
     script: FakeScript,
     /// Folder for scripts' output files.
     files_dir: Option<PathBuf>,
+    /// A JSON file with the server classes to report in place of the declared ones, by pool. It is read on every call.
+    inventory_file: Option<PathBuf>,
     /// Makes every call fail.
     down: bool,
     /// Name of a credential that is required to open the backend.
@@ -63,6 +65,7 @@ impl Backend for FakeBackend {
             "properties": {
                 "script": { "type": "object", "description": "The script for runs that have none of their own." },
                 "files_dir": { "type": "string", "description": "Folder for scripts' output files." },
+                "inventory_file": { "type": "string", "description": "JSON file with the server classes to report, by pool." },
                 "down": { "type": "boolean", "default": false, "description": "Makes every call fail." },
                 "credential": { "type": "string", "description": "Name of a credential required to open the backend." }
             }
@@ -78,7 +81,7 @@ impl Backend for FakeBackend {
             let why = format!("config.credential: the call did not carry {name:?}");
             return Err(AdapterError::fatal(ReasonCode::NotPermitted, why));
         }
-        let adapter = FakeAdapter::with_files(pools, config.files_dir);
+        let adapter = FakeAdapter::with_files(pools, config.files_dir).reporting(config.inventory_file);
         adapter.script_all(config.script);
         adapter.set_down(config.down);
         Ok(Arc::new(adapter))

@@ -49,6 +49,12 @@ pub struct IdentifierView {
     /// A pending change of this member that the registry refused. Shown for a week, at the member's own node only.
     #[serde(default)]
     pub refused: Option<RefusedClaimView>,
+    /// Whether one of `disputes` is upheld. A disputed identifier stays `active`.
+    #[serde(default)]
+    pub disputed: bool,
+    /// The open disputes that this node knows of. Omitted if there are none, and in reads of the past.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disputes: Vec<crate::disputes::IdentifierDispute>,
 }
 
 /// A claim that was acknowledged as pending and later refused.

@@ -108,6 +108,10 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<PoolRow>(pool::COLUMNS, &["servers", "price", "core_price", "memory_price", "condition"]);
     check::<pools::RunView>(pool::RUNS, &[]);
     check::<node_api::pool_definitions::PoolDefinitionView>(crate::pool_definition::COLUMNS, &[]);
+    check::<node_api::collection::SubmissionView>(crate::pool_collection::SUBMISSIONS, &[]);
+    check::<node_api::collection::ClassValue>(crate::pool_collection::VALUES, &[]);
+    check::<node_api::disputes::IdentifierDispute>(id::DISPUTES, &[]);
+    check::<node_api::disputes::IdentifierDisputeEvent>(id::DISPUTE_EVENTS, &[]);
     check::<node_api::partners::PartnerView>(crate::partner::COLUMNS, &[]);
     check::<node_api::partners::PartnerDocument>(crate::partner::DOCUMENTS, &[]);
     check::<operations::OperationView>(resource::COLUMNS, &[]);

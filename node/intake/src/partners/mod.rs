@@ -2,7 +2,7 @@
 
 mod service;
 
-pub(crate) use service::DocumentQuery;
+pub(crate) use service::{DocumentQuery, check_text};
 
 use crate::service::conflict;
 use jiff::civil::Date;

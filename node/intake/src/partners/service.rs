@@ -47,7 +47,7 @@ fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     require(is_valid, field, "1 to 64 lower-case letters, digits and hyphens")
 }
 
-fn check_text(field: &str, text: &str) -> Result<(), ApiError> {
+pub(crate) fn check_text(field: &str, text: &str) -> Result<(), ApiError> {
     let is_valid = !text.trim().is_empty() && text.chars().count() <= 200 && !text.contains(char::is_control);
     require(is_valid, field, "1 to 200 characters on one line")
 }
@@ -126,6 +126,20 @@ impl Intake {
         Ok(find(&self.state(), caller, name)?.view_on(today()))
     }
 
+    /// Fails unless `caller` works for the partner, or may see what the whole region earns.
+    pub fn check_statement_reader(&self, caller: &Caller, name: &str) -> Result<(), ApiError> {
+        let state = self.state();
+        if caller.rights().region.has(Permission::Cost) && state.partners.contains_key(name) {
+            return Ok(());
+        }
+        if is_staff(caller, find(&state, caller, name)?) { Ok(()) } else { caller.require(Permission::Cost, None) }
+    }
+
+    /// The partner that owned one of this region's pools at the Unix time `at_ms`.
+    pub fn owner_at(&self, pool: &str, at_ms: u64) -> Option<String> {
+        self.state().provenance.get(pool)?.owner_at(at_ms).map(str::to_owned)
+    }
+
     /// Stores the next revision of a partner, with an entry in its history.
     async fn save(
         &self,
@@ -179,10 +193,15 @@ impl Intake {
         name: &str,
         change: PartnerChange,
     ) -> Result<PartnerView, ApiError> {
-        let PartnerChange { revision, legal_name, enterprise, contacts, staff, backends } = change;
+        let PartnerChange { revision, legal_name, enterprise, contacts, staff, backends, review_required } = change;
         let draft = self.draft().await;
         let old = editable(&draft.state, caller, name, Some(revision))?;
-        if legal_name.is_some() || enterprise.is_some() || staff.is_some() || backends.is_some() {
+        if legal_name.is_some()
+            || enterprise.is_some()
+            || staff.is_some()
+            || backends.is_some()
+            || review_required.is_some()
+        {
             caller.require(Permission::Partners, None)?;
         }
         let mut view = old.view.clone();
@@ -191,6 +210,7 @@ impl Intake {
         view.contacts = contacts.unwrap_or(view.contacts);
         view.staff = staff.unwrap_or(view.staff);
         view.backends = backends.unwrap_or(view.backends);
+        view.review_required = review_required.unwrap_or(view.review_required);
         if view == old.view {
             return Ok(old.view_on(today()));
         }

@@ -4,7 +4,7 @@ use crate::Intake;
 use crate::service::conflict;
 use crate::state::State;
 use cpi::dictionary::Dictionary;
-use cpi::resource::{ChipKind, PoolSpec};
+use cpi::resource::{ChipKind, PoolSpec, ServerClass};
 use node_api::access::Permission;
 use node_api::partners::PartnerState;
 use node_api::pool_definitions::{PoolDefinition, PoolDefinitionView, PoolSource};
@@ -22,10 +22,15 @@ pub(super) fn is_stored(pool: &PoolDefinitionView) -> Result<(), ApiError> {
     let place = match pool.source {
         PoolSource::Config => "the configuration file",
         PoolSource::Plugin => "the registration of its plugin",
-        PoolSource::Api | PoolSource::Import => return Ok(()),
+        _ => return Ok(()),
     };
     let hint = "Change it there, or use `causeway pool cordon` to stop new work.";
     Err(conflict(format!("pool {} is defined in {place}", pool.name)).hint(hint))
+}
+
+/// The partner that `caller` works for, unless it may manage all pools.
+pub(super) fn own_partner(state: &State, caller: &Caller) -> Option<String> {
+    state.employer(caller.user()).filter(|_| !caller.rights().region.has(Permission::Pools)).map(str::to_owned)
 }
 
 /// Checks that `caller` may change `pool`. If the change `offers` capacity, the backend must be allowed too.
@@ -89,16 +94,24 @@ pub(super) fn totals(state: &State) -> Result<(), ApiError> {
 }
 
 /// Fails if there are any problems.
-pub(super) fn refuse(mut problems: Vec<FieldError>) -> Result<(), ApiError> {
+pub(super) fn refuse(problems: Vec<FieldError>) -> Result<(), ApiError> {
+    if problems.is_empty() { Ok(()) } else { Err(invalid(problems)) }
+}
+
+/// The error for a file or a form that cannot be read.
+pub(super) fn unreadable(problems: Vec<node_import::Problem>) -> ApiError {
+    invalid(problems.into_iter().map(|one| FieldError::new(one.place, one.message)).collect())
+}
+
+fn invalid(mut problems: Vec<FieldError>) -> ApiError {
     problems.truncate(node_import::PROBLEMS_MAX);
     let detail = match &problems[..] {
-        [] => return Ok(()),
         [only] => format!("{}: {}", only.field, only.message),
         all if all.len() == node_import::PROBLEMS_MAX => format!("stopped after {} problems", all.len()),
         all => format!("found {} problems", all.len()),
     };
     let error = ApiError::new(Code::Invalid, detail).hint("Nothing was changed. Correct the input and try again.");
-    Err(ApiError { field_errors: problems, ..error })
+    ApiError { field_errors: problems, ..error }
 }
 
 fn model_problem(dictionary: &Dictionary, model: &str, kind: ChipKind) -> Option<String> {
@@ -147,8 +160,8 @@ impl Intake {
     }
 
     /// A note if a class can get no identifier with the active dictionary.
-    pub(super) fn dictionary_note(&self, pools: &[PoolSpec]) -> Option<String> {
-        let is_unstated = pools.iter().flat_map(|pool| &pool.classes).any(|class| class.cpu_model.is_empty());
+    pub(super) fn dictionary_note<'a>(&self, mut classes: impl Iterator<Item = &'a ServerClass>) -> Option<String> {
+        let is_unstated = classes.any(|class| class.cpu_model.is_empty());
         let generic = cpi::dictionary::generic_model(ChipKind::Cpu);
         (is_unstated && self.parts.dictionary.current().chips.get(&generic).is_none())
             .then(|| "a server class without a CPU model gets its identifier after `causeway dict upgrade`".to_owned())

@@ -1,12 +1,13 @@
 //! Imports a spreadsheet: each pool in it gets exactly the file's server classes, and other pools stay as they are.
 
-use super::{check, new_pool, put, visibility};
+use super::proposal::{Handling, Proposal};
+use super::provenance::Origin;
+use super::{check, visibility};
 use crate::Intake;
 use bytes::Bytes;
 use cpi::resource::ServerClass;
 use cpi::units::ByteSize;
-use node_api::access::Permission;
-use node_api::pool_definitions::{ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolSource};
+use node_api::pool_definitions::{ImportResult, PoolDefinition, PoolSource};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::caller::Caller;
 use node_import::{Import, Pool};
@@ -21,6 +22,9 @@ pub(crate) struct ImportQuery {
     /// Only check the file and return the changes.
     #[serde(default)]
     dry_run: bool,
+    /// Hold the changes for a review, even if that is not required.
+    #[serde(default)]
+    review: bool,
     /// The backend of pools for which the file names none.
     backend: Option<String>,
     /// The partner of pools for which the file names none. Default for staff: their own.
@@ -31,6 +35,14 @@ pub(crate) struct ImportQuery {
     sheet: Option<String>,
     /// The file's name, which is stored with the definitions.
     file_name: Option<String>,
+}
+
+/// The settings of pools for which a file or a form names none.
+#[derive(Default)]
+pub(super) struct Defaults {
+    pub(super) backend: Option<String>,
+    pub(super) partner: Option<String>,
+    pub(super) currency: Option<String>,
 }
 
 impl Intake {
@@ -44,20 +56,19 @@ impl Intake {
             return Err(ApiError::parameter("file_name", "expected at most 255 bytes of text"));
         }
         let Import { pools, rows, mut notes } = self.read_file(file, query.sheet.take()).await?;
-        let (mut draft, configured) = (self.draft().await, self.configured_pools());
+        let (draft, configured) = (self.draft().await, self.configured_pools());
         let before = self.state();
-        if !caller.rights().region.has(Permission::Pools) && query.partner.is_none() {
-            query.partner = before.employer(caller.user()).map(str::to_owned);
-        }
+        let partner = query.partner.or_else(|| check::own_partner(&before, caller));
+        let defaults = Defaults { backend: query.backend, partner, currency: query.currency };
         let first_rows: BTreeMap<String, usize> = pools.iter().map(|pool| (pool.name.clone(), pool.row)).collect();
         let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
-        let (mut specs, mut results, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut specs, mut definitions, mut problems) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut free = 0;
         let is_visible = visibility(&before, caller);
         for pool in pools {
             let name = pool.name.clone();
             let old = before.current_pool(&name).map(|old| &old.definition).filter(|old| is_visible(old));
-            let Some(new) = definition(pool, old, &query) else {
+            let Some(new) = definition(pool, old, &defaults) else {
                 problems
                     .push(FieldError::new(place(&name), "has no backend: add the column `backend`, or use --backend"));
                 continue;
@@ -73,26 +84,18 @@ impl Intake {
             if old.is_none() && price.cpu_core_hour_micro | price.memory_gib_hour_micro | price.chip_hour_micro == 0 {
                 free += 1;
             }
-            let action = old.map_or("add", |old| if *old == new { "none" } else { "change" }).to_owned();
-            results.push(ImportedPool { pool: name.clone(), action, changes: differences(old, &new) });
-            let pool = PoolDefinitionView { file: query.file_name.clone(), ..new_pool(&name, new, PoolSource::Import) };
-            put(&mut draft.state, caller, pool);
+            definitions.insert(name, new);
         }
         let invalid = self.problems(&specs).into_iter();
         problems.extend(invalid.map(|one| FieldError::new(place(&one.pool), one.message)));
         check::refuse(problems)?;
-        check::totals(&draft.state)?;
-        self.check_runs(&draft.state).await?;
         notes.extend(
             (free > 0).then(|| format!("new pools without a price, which every region may use for free: {free}")),
         );
-        notes.extend(self.dictionary_note(&specs));
-        notes.extend(self.parts.plugins.gateway_note(&specs));
-        if !query.dry_run {
-            self.commit(draft).await?;
-            notes.extend(self.digest_note().await);
-        }
-        Ok(ImportResult { dry_run: query.dry_run, rows, pools: results, notes })
+        let origin = Origin { file: query.file_name, ..Origin::new(PoolSource::Import, caller) };
+        let handling = Handling { dry_run: query.dry_run, review: query.review, note: None };
+        let result = self.propose(draft, caller, Proposal { origin, pools: definitions }, handling).await?;
+        Ok(ImportResult { rows, notes: [notes, result.notes].concat(), ..result })
     }
 
     async fn read_file(&self, file: Bytes, sheet: Option<String>) -> Result<Import, ApiError> {
@@ -103,28 +106,25 @@ impl Intake {
         });
         // The workbook library may panic on a damaged file.
         let read = read.await.map_err(|_| ApiError::field(FieldError::new("file", "is damaged: save it as CSV")))?;
-        read.or_else(|problems| {
-            let problems = problems.into_iter().map(|one| FieldError::new(one.place, one.message));
-            check::refuse(problems.collect()).map(|()| Import::default())
-        })
+        read.map_err(check::unreadable)
     }
 }
 
-/// Takes each setting from the file, or else from the options, or else from the `old` definition. `None` if none of them
+/// Takes each setting from the file, or else from `defaults`, or else from the `old` definition. `None` if none of them
 /// names a backend.
-fn definition(pool: Pool, old: Option<&PoolDefinition>, query: &ImportQuery) -> Option<PoolDefinition> {
+pub(super) fn definition(pool: Pool, old: Option<&PoolDefinition>, defaults: &Defaults) -> Option<PoolDefinition> {
     let Pool { settings, classes, .. } = pool;
-    let backend = settings.backend.or(query.backend.clone()).or(old.map(|old| old.backend.clone()))?;
+    let backend = settings.backend.or(defaults.backend.clone()).or(old.map(|old| old.backend.clone()))?;
     let mut new = match old {
         Some(old) => PoolDefinition { backend, classes, ..old.clone() },
         None => PoolDefinition::new(backend, classes),
     };
-    new.partner = settings.partner.or(query.partner.clone()).or(new.partner);
+    new.partner = settings.partner.or(defaults.partner.clone()).or(new.partner);
     new.class = settings.class.unwrap_or(new.class);
     new.firmness = settings.firmness.unwrap_or(new.firmness);
     new.carbon_g_per_kwh = settings.carbon_g_per_kwh.or(new.carbon_g_per_kwh);
     let price = &mut new.price;
-    if let Some(currency) = settings.currency.or(query.currency.clone()) {
+    if let Some(currency) = settings.currency.or(defaults.currency.clone()) {
         price.currency = currency;
     }
     price.cpu_core_hour_micro = settings.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro);
@@ -162,7 +162,7 @@ fn hardware(class: &ServerClass) -> String {
     format!("{} x ({})", class.servers, parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
 
-fn differences(old: Option<&PoolDefinition>, new: &PoolDefinition) -> Vec<String> {
+pub(super) fn differences(old: Option<&PoolDefinition>, new: &PoolDefinition) -> Vec<String> {
     let mut old = old.map(describe).unwrap_or_default();
     let changed = describe(new).into_iter().filter_map(|(label, new)| match old.remove(&label) {
         None => Some(format!("{label}: {new}")),

@@ -1,21 +1,32 @@
 //! Lists, defines, deactivates and retires pools.
 
 mod check;
+mod form;
 mod import;
+mod proposal;
+mod provenance;
+mod review;
+mod values;
 
+pub(crate) use form::FormQuery;
 pub(crate) use import::ImportQuery;
+pub(crate) use provenance::Provenance;
+pub(crate) use review::Submission;
 
 use crate::Intake;
 use crate::service::{check_revision, conflict};
-use crate::state::{State, now, today};
+use crate::state::{State, today};
 use consensus_core::negotiation::Digest;
 use cpi::resource::PoolSpec;
 use node_api::access::Permission;
+use node_api::collection::SubmissionView;
 use node_api::pool_definitions::{
     DefinePool, PoolDefinition, PoolDefinitionView, PoolLifeCycle, PoolSource, PoolTransition,
 };
 use node_api::problem::{ApiError, FieldError};
 use node_http::caller::Caller;
+use proposal::{Handling, Proposal};
+use provenance::Origin;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -44,23 +55,19 @@ fn new_pool(name: &str, definition: PoolDefinition, source: PoolSource) -> PoolD
         defined_by: None,
         defined_at: None,
         blocked: None,
+        values: Vec::new(),
         notes: Vec::new(),
     }
 }
 
-/// Stores a definition with its origin. An existing pool keeps its state, and an equal definition changes nothing.
-fn put(state: &mut State, caller: &Caller, mut pool: PoolDefinitionView) {
-    if let Some(old) = state.current_pool(&pool.name) {
-        if old.definition == pool.definition {
-            return;
-        }
-        let is_kept = |name: &&String| pool.definition.classes.iter().any(|class| class.name == **name);
-        (pool.state, pool.inactive_classes) =
-            (old.state, old.inactive_classes.iter().filter(is_kept).cloned().collect());
-    }
-    pool.revision = state.pools.get(&pool.name).map_or(0, |old| old.revision) + 1;
-    (pool.defined_by, pool.defined_at) = (Some(caller.user().to_owned()), Some(now()));
-    state.pools.insert(pool.name.clone(), Arc::new(pool));
+fn next_revision(state: &State, pool: &str) -> u64 {
+    state.pools.get(pool).map_or(0, |old| old.revision) + 1
+}
+
+/// What became of a definition.
+pub(crate) enum Defined {
+    Applied(PoolDefinitionView),
+    Held(SubmissionView),
 }
 
 impl Intake {
@@ -91,18 +98,19 @@ impl Intake {
         Ok(PoolDefinitionView { notes: self.parts.plugins.lead_time_note(name).into_iter().collect(), ..pool })
     }
 
-    pub(crate) async fn define(
+    /// Sorts the classes of a definition, and checks that it is valid and that `caller` may replace `revision` with it.
+    fn check_definition(
         &self,
+        state: &State,
         caller: &Caller,
         name: &str,
-        request: DefinePool,
-    ) -> Result<PoolDefinitionView, ApiError> {
-        let DefinePool { mut definition, revision } = request;
+        definition: &mut PoolDefinition,
+        revision: Option<u64>,
+    ) -> Result<(), ApiError> {
         definition.classes.sort_by(|a, b| a.name.cmp(&b.name));
-        let mut draft = self.draft().await;
-        check::may_define(&draft.state, &self.configured_pools(), caller, name, &definition)?;
-        match (draft.state.current_pool(name), revision) {
-            (Some(old), _) if old.definition == definition => {}
+        check::may_define(state, &self.configured_pools(), caller, name, definition)?;
+        match (state.current_pool(name), revision) {
+            (Some(old), _) if old.definition == *definition => {}
             (Some(old), Some(_)) => check_revision(&format!("pool {name}"), old.revision, revision)?,
             (Some(_), None) => {
                 let hint = "Use `causeway pool change`, or send the pool's `revision`.";
@@ -111,16 +119,23 @@ impl Intake {
             (None, Some(_)) => return Err(conflict(format!("pool {name} is retired or does not exist"))),
             (None, None) => {}
         }
-        let specs = [definition.to_spec(name)];
-        let problems = self.problems(&specs).into_iter().map(|one| FieldError::new(one.field, one.message));
-        check::refuse(problems.collect())?;
-        put(&mut draft.state, caller, new_pool(name, definition, PoolSource::Api));
-        check::totals(&draft.state)?;
-        self.check_runs(&draft.state).await?;
-        let state = self.commit(draft).await?;
-        let notes = [self.dictionary_note(&specs), self.parts.plugins.gateway_note(&specs), self.digest_note().await];
-        let notes = notes.into_iter().flatten().collect();
-        Ok(PoolDefinitionView { notes, ..view(&state, &state.pools[name]) })
+        let problems = self.problems(&[definition.to_spec(name)]).into_iter();
+        check::refuse(problems.map(|one| FieldError::new(one.field, one.message)).collect())
+    }
+
+    pub(crate) async fn define(&self, caller: &Caller, name: &str, request: DefinePool) -> Result<Defined, ApiError> {
+        let DefinePool { mut definition, revision } = request;
+        let draft = self.draft().await;
+        definition.partner = definition.partner.or_else(|| check::own_partner(&draft.state, caller));
+        self.check_definition(&draft.state, caller, name, &mut definition, revision)?;
+        let (origin, pools) = (Origin::new(PoolSource::Api, caller), [(name.to_owned(), definition)].into());
+        let result = self.propose(draft, caller, Proposal { origin, pools }, Handling::default()).await?;
+        if let Some(id) = result.submission {
+            return self.submission(caller, &id.to_string()).map(Defined::Held);
+        }
+        let state = self.state();
+        let pool = self.with_values(view(&state, &state.pools[name]));
+        Ok(Defined::Applied(PoolDefinitionView { notes: result.notes, ..pool }))
     }
 
     /// Moves a pool, or one of its server classes, to `target`.
@@ -157,13 +172,13 @@ impl Intake {
             }
         }
         if pool == old {
-            return Ok(old);
+            return Ok(self.with_values(old));
         }
         if pool.definition == old.definition {
-            let pool = PoolDefinitionView { revision: old.revision + 1, blocked: None, ..pool };
+            let pool = PoolDefinitionView { revision: old.revision + 1, blocked: None, notes: Vec::new(), ..pool };
             draft.state.pools.insert(name.to_owned(), Arc::new(pool));
         } else {
-            put(&mut draft.state, caller, new_pool(name, pool.definition, PoolSource::Api));
+            proposal::store(&mut draft.state, &Origin::new(PoolSource::Api, caller), name, pool.definition);
         }
         self.check_runs(&draft.state).await?;
         let state = self.commit(draft).await?;
@@ -171,7 +186,7 @@ impl Intake {
             // A later pool of this name must not inherit a cordon.
             self.parts.negotiation.cordon(name, false).await?;
         }
-        Ok(view(&state, &state.pools[name]))
+        Ok(self.with_values(view(&state, &state.pools[name])))
     }
 
     /// A note if the capacity digest is too small for all of this region's server classes.

@@ -1,5 +1,7 @@
-//! HTTP routes of pool definitions and partners.
+//! HTTP routes of pool definitions, their collection, partners and disputes.
 
+mod collection;
+mod disputes;
 mod partners;
 mod pools;
 
@@ -22,6 +24,17 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(pools::deactivate))
         .routes(routes!(pools::retire))
         .routes(routes!(pools::import))
+        .routes(routes!(collection::form_schema, collection::submit_form))
+        .routes(routes!(collection::submissions, collection::submit))
+        .routes(routes!(collection::submission))
+        .routes(routes!(collection::approve_submission))
+        .routes(routes!(collection::reject_submission))
+        .routes(routes!(collection::withdraw_submission))
+        .routes(routes!(collection::conflicts))
+        .routes(routes!(collection::precedence, collection::set_precedence))
+        .routes(routes!(collection::forget))
+        .routes(routes!(disputes::disputes))
+        .routes(routes!(disputes::dispute_events))
         .routes(routes!(partners::list, partners::apply))
         .routes(routes!(partners::get, partners::change))
         .routes(routes!(partners::decide))

@@ -2,8 +2,11 @@
 
 use super::Late;
 use crate::Intake;
-use crate::pools::ImportQuery;
+use crate::pools::{Defined, ImportQuery};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use node_api::collection::SubmissionView;
 use node_api::page::{Page, PageRequest};
 use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinitionView, PoolLifeCycle, PoolTransition};
 use node_api::problem::ApiError;
@@ -48,25 +51,29 @@ pub(super) async fn definitions(
     Ok(Json(page.cut(all, order)))
 }
 
-/// Returns the definition of one of this region's pools.
+/// Returns the definition of one of this region's pools, and the sources of its values.
 #[utoipa::path(get, path = "/v1/pool-definitions/{pool}", tag = "pools",
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
 pub(super) async fn definition(Service(intake): Service<Intake>, caller: Caller, Path(pool): Path<String>) -> Answer {
-    intake.pool(&caller, &pool).map(Json)
+    intake.pool(&caller, &pool).map(|pool| Json(intake.with_values(pool)))
 }
 
 /// Adds a pool or replaces its definition. Needs `pools` too, except for a partner's staff; `local` needs `adapters`.
 #[utoipa::path(put, path = "/v1/pool-definitions/{pool}", tag = "pools", request_body = DefinePool,
     params(("pool" = String, Path, description = "The pool's name")),
-    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+    responses((status = 200, description = "The pool", body = PoolDefinitionView),
+        (status = 202, description = "The submission, if the caller's definitions need a review", body = SubmissionView)))]
 pub(super) async fn define(
     intake: Late,
     caller: Caller,
     Path(pool): Path<String>,
     Json(request): Json<DefinePool>,
-) -> Answer {
-    intake?.0.define(&caller, &pool, request).await.map(Json)
+) -> Result<Response, ApiError> {
+    Ok(match intake?.0.define(&caller, &pool, request).await? {
+        Defined::Applied(pool) => Json(pool).into_response(),
+        Defined::Held(submission) => (StatusCode::ACCEPTED, Json(submission)).into_response(),
+    })
 }
 
 /// Lets a pool or one of its server classes accept new work again.
@@ -111,13 +118,18 @@ pub(super) async fn retire(
 /// Imports pools from a CSV or xlsx file: all rows or none. `field_errors` names the row and column of each problem.
 #[utoipa::path(post, path = "/v1/pool-definitions:import", tag = "pools", params(ImportQuery),
     request_body(content = String, content_type = "application/octet-stream"),
-    responses((status = 200, description = "The changes", body = ImportResult)))]
+    responses((status = 200, description = "The changes", body = ImportResult),
+        (status = 202, description = "The changes, which wait for a review", body = ImportResult)))]
 pub(super) async fn import(
     intake: Late,
     caller: Caller,
     Query(query): Query<ImportQuery>,
     file: Bytes,
-) -> Result<Json<ImportResult>, ApiError> {
+) -> Result<(StatusCode, Json<ImportResult>), ApiError> {
     node_http::audited::note("digest", cpi::ids::ContentDigest::of(&file).to_string());
-    intake?.0.import(&caller, query, file).await.map(Json)
+    intake?.0.import(&caller, query, file).await.map(accepted_if_held)
+}
+
+pub(super) fn accepted_if_held(result: ImportResult) -> (StatusCode, Json<ImportResult>) {
+    (if result.submission.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(result))
 }

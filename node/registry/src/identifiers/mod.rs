@@ -16,6 +16,7 @@ use cpi::identifier::{Cpi, Relayed};
 use cpi::ids::StableKey;
 use cpi::resolve::{Status, describe_keyed};
 pub use error::IdentifierError;
+use node_api::disputes::IdentifierDispute;
 pub use node_api::identifiers::RegistrationAck;
 use node_api::identifiers::{IdentifierView, ResolvedView, RevisionView, StatisticsRow};
 use node_api::time::rfc3339;
@@ -46,12 +47,16 @@ pub trait StatusSource: Send + Sync {
     fn status_of(&self, key: &StableKey) -> Option<Status>;
 }
 
+/// Returns the open disputes of an identifier.
+type DisputeLookup = dyn Fn(&IdentifierRecord) -> Vec<IdentifierDispute> + Send + Sync;
+
 /// Reads and writes identifiers.
 #[derive(Clone)]
 pub struct IdentifierService {
     pub(crate) registry: Arc<dyn Registry>,
     pub(crate) dictionary: DictionaryService,
     status: Option<Arc<dyn StatusSource>>,
+    disputes: Option<Arc<DisputeLookup>>,
 }
 
 impl IdentifierService {
@@ -61,7 +66,23 @@ impl IdentifierService {
         dictionary: DictionaryService,
         status: Option<Arc<dyn StatusSource>>,
     ) -> Self {
-        Self { registry, dictionary, status }
+        Self { registry, dictionary, status, disputes: None }
+    }
+
+    /// Makes reads of the present show the disputes that `lookup` returns.
+    #[must_use]
+    pub fn with_disputes(
+        self,
+        lookup: impl Fn(&IdentifierRecord) -> Vec<IdentifierDispute> + Send + Sync + 'static,
+    ) -> Self {
+        Self { disputes: Some(Arc::new(lookup)), ..self }
+    }
+
+    /// The view of a record that was read as of `at_ms`, or now.
+    fn view_at(&self, reader: &RegistryReader, record: &IdentifierRecord, at_ms: Option<u64>) -> IdentifierView {
+        let lookup = self.disputes.as_ref().filter(|_| at_ms.is_none());
+        let disputes = lookup.map(|lookup| lookup(record)).unwrap_or_default();
+        IdentifierView { disputed: disputes.iter().any(|dispute| dispute.upheld), disputes, ..view(reader, record) }
     }
 
     /// The underlying registry.
@@ -74,9 +95,10 @@ impl IdentifierService {
         let reader = self.registry.reader();
         let refused = at_ms.is_none().then(|| self.registry.refused_of(&key)).flatten();
         match (record(&reader, key, at_ms), refused) {
-            (Ok(record), refused) => {
-                Ok(IdentifierView { refused: refused.as_ref().map(refused_view), ..view(&reader, &record) })
-            }
+            (Ok(record), refused) => Ok(IdentifierView {
+                refused: refused.as_ref().map(refused_view),
+                ..self.view_at(&reader, &record, at_ms)
+            }),
             (Err(_), Some(refused)) if self.registry.pending_of(&key).is_empty() => {
                 Ok(self.only_refused(&reader, key, &refused))
             }
@@ -98,6 +120,8 @@ impl IdentifierService {
             successor: None,
             pending: None,
             refused: Some(refused_view(refused)),
+            disputed: false,
+            disputes: Vec::new(),
         }
     }
 
@@ -145,7 +169,7 @@ impl IdentifierService {
             }
             Relayed::Newer(_) => None,
         };
-        Ok(ResolvedView { identifier: view(&reader, &record), description })
+        Ok(ResolvedView { identifier: self.view_at(&reader, &record, at_ms), description })
     }
 
     /// Derives the key of `text`. If the text cannot be decoded, looks up the key registered for exactly this text.
@@ -172,7 +196,7 @@ impl IdentifierService {
         let reader = self.registry.reader();
         let page = reader.search(&query, &self.dictionary.current());
         let wanted = |record: &&IdentifierRecord| !find.only_retired || record.state != IdentifierState::Registered;
-        let items = page.items.iter().filter(wanted).map(|record| view(&reader, record)).collect();
+        let items = page.items.iter().filter(wanted).map(|record| self.view_at(&reader, record, None)).collect();
         Ok((items, page.next))
     }
 

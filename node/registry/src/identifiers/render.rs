@@ -24,6 +24,8 @@ pub fn view(reader: &RegistryReader, record: &IdentifierRecord) -> IdentifierVie
         successor: successor.map(|key| key.to_string()),
         pending: None,
         refused: None,
+        disputed: false,
+        disputes: Vec::new(),
     }
 }
 
@@ -42,6 +44,8 @@ pub fn pending_view(reader: &RegistryReader, claim: &PendingView) -> IdentifierV
         successor: None,
         pending: Some(PendingClaimView { change: claim.change.name().to_owned(), since: rfc3339(claim.since) }),
         refused: None,
+        disputed: false,
+        disputes: Vec::new(),
     }
 }
 

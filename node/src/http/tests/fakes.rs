@@ -75,6 +75,8 @@ impl IdentifierPort for FakeIdentifiers {
                 successor: None,
                 pending: Some(pending),
                 refused: None,
+                disputed: false,
+                disputes: Vec::new(),
             })
         })
     }
@@ -124,6 +126,8 @@ impl IdentifierPort for FakeIdentifiers {
             successor: None,
             pending: None,
             refused: None,
+            disputed: false,
+            disputes: Vec::new(),
         };
         all.insert(key, view.clone());
         Ok(Written { view, committed: true })

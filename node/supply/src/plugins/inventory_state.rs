@@ -2,9 +2,10 @@
 
 use super::inventories::Inventories;
 use consensus_core::negotiation::{OwnPool, Restrictions};
-use cpi::resource::{Firmness, PoolSpec, VolumePlace};
+use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
+use node_api::collection::ClassField;
 use node_runs::backends::Backends;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum servers that a plugin may report for one pool.
 const SERVERS_MAX: u64 = 1_000_000;
@@ -17,6 +18,12 @@ pub(super) struct InventoryState {
     pub(super) restrictions: Restrictions,
     /// The server classes that plugins reported, by pool.
     pub(super) told: BTreeMap<String, PoolSpec>,
+    /// When each plugin last reported.
+    pub(super) reported_at: BTreeMap<String, jiff::Timestamp>,
+    /// The plugins whose latest poll succeeded, and began after their pools last changed.
+    pub(super) confirmed: BTreeSet<String>,
+    /// A copy of [`super::StoredPools::prevailing`].
+    pub(super) prevailing: BTreeMap<String, BTreeSet<(String, ClassField)>>,
     pub(super) inventories: Inventories,
     /// Derived identifiers by pool, for pools that declare none.
     pub(super) derived: BTreeMap<String, Vec<String>>,
@@ -36,6 +43,8 @@ pub(crate) enum InventorySource {
 impl InventoryState {
     /// Stores plugin `name`'s inventory of its `own` pools. Ignores other plugins' pools and undeclared ones.
     pub(super) fn take(&mut self, name: &str, own: &[String], pools: Vec<PoolSpec>) {
+        self.reported_at.insert(name.to_owned(), jiff::Timestamp::now());
+        self.confirmed.insert(name.to_owned());
         for mut pool in pools.into_iter().filter(|pool| own.contains(&pool.name)) {
             let servers: u64 = pool.classes.iter().map(|class| u64::from(class.servers)).sum();
             if servers > SERVERS_MAX {
@@ -51,14 +60,31 @@ impl InventoryState {
             self.told.insert(pool.name.clone(), pool);
         }
     }
+
+    /// The classes that the pool's plugin reported, with the declared values that prevail over it.
+    pub(super) fn reported_classes(&self, declared: &PoolSpec) -> Option<Vec<ServerClass>> {
+        let mut classes = self.told.get(&declared.name)?.classes.clone();
+        let Some(prevailing) = self.prevailing.get(&declared.name) else { return Some(classes) };
+        for class in &mut classes {
+            // The classes of a stored pool are sorted.
+            let Ok(position) = declared.classes.binary_search_by(|one| one.name.cmp(&class.name)) else { continue };
+            for field in ClassField::ALL {
+                let is_unreported = field == ClassField::CpuModel && class.cpu_model.is_empty();
+                if is_unreported || prevailing.contains(&(class.name.clone(), field)) {
+                    field.copy(&declared.classes[position], class);
+                }
+            }
+        }
+        Some(classes)
+    }
 }
 
 /// Combines the declared pools with their backends' capabilities and the server classes that plugins reported.
 pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &InventoryState) -> Vec<OwnPool> {
     let pools = declared.iter().map(|declared| {
         let mut spec = declared.clone();
-        if let Some(told) = seen.told.get(&spec.name) {
-            spec.classes.clone_from(&told.classes);
+        if let Some(classes) = seen.reported_classes(declared) {
+            spec.classes = classes;
         }
         if spec.identifiers.is_empty() {
             spec.identifiers = seen.derived.get(&spec.name).cloned().unwrap_or_default();
@@ -90,7 +116,7 @@ pub(super) fn shared_pools(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cpi::resource::{ComputeClass, PriceList, Quantity, ServerClass};
+    use cpi::resource::{ComputeClass, PriceList, Quantity};
 
     fn pool(name: &str, firmness: Firmness) -> PoolSpec {
         PoolSpec {

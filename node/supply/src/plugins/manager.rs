@@ -229,8 +229,8 @@ impl Plugins {
             (config.pools.clone(), self.stored(), is_manual(&config, MANUAL))
         };
         let seen = lock(&self.seen);
-        let current = |pool: PoolSpec| match seen.told.get(&pool.name) {
-            Some(reported) => (PoolSpec { classes: reported.classes.clone(), ..pool }, InventorySource::Reported),
+        let current = |pool: PoolSpec| match seen.reported_classes(&pool) {
+            Some(classes) => (PoolSpec { classes, ..pool }, InventorySource::Reported),
             None if matches!(pool.backend.as_str(), "local" | "fake") => (pool, InventorySource::Declared),
             None if has_manual && pool.backend == MANUAL => (pool, InventorySource::Declared),
             None => (pool, InventorySource::Awaited),

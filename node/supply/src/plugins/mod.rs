@@ -6,9 +6,11 @@
 //! - `registering` adds and removes plugins, and `rows` persists them.
 //! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
 //! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
+//! - `discovery` exposes what plugins report, for comparison with what was declared.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
 mod builtin;
+mod discovery;
 mod inventories;
 mod inventory_state;
 mod manager;
@@ -22,6 +24,7 @@ mod settings;
 mod stored;
 mod watching;
 
+pub use discovery::{Discovered, ObservedPool};
 pub(crate) use inventory_state::InventorySource;
 pub use manager::{Plugins, PluginsError};
 pub use manual::{MANUAL, ManualBackend, NO_GATEWAY};

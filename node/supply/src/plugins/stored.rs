@@ -7,6 +7,7 @@ use adapter_builtin::local::OpenLocalError;
 use adapter_host::SwapError;
 use consensus_core::negotiation::Restrictions;
 use cpi::resource::{PoolSpec, PriceList};
+use node_api::collection::ClassField;
 use node_config::{NodeConfig, validate};
 use node_tasks::negotiation::NegotiationHandle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,10 @@ pub struct StoredPools {
     pub partners: BTreeMap<String, String>,
     /// That partner's enterprise code, by pool.
     pub enterprises: BTreeMap<String, String>,
+    /// The pools whose partner is ended, so that they never open again.
+    pub ended: BTreeSet<String>,
+    /// For each pool, the values by server class that take precedence over what a plugin reports.
+    pub prevailing: BTreeMap<String, BTreeSet<(String, ClassField)>>,
     /// The partner of each staff member.
     pub staff: BTreeMap<String, String>,
     /// Whether a pool was ever defined, so that identifiers may need attention.
@@ -134,7 +139,12 @@ impl Plugins {
             // The negotiator forgets that a removed pool was down.
             let names: BTreeSet<&String> = after.pools.iter().map(|pool| &pool.name).collect();
             seen.down.retain(|pool, _| names.contains(pool));
-            restarted.iter().for_each(|name| seen.inventories.hasten(name));
+            seen.prevailing.clone_from(&stored.prevailing);
+            for name in &restarted {
+                // A poll in flight may describe the old pools.
+                seen.inventories.remove(name);
+                seen.confirmed.remove(name);
+            }
         }
         let mut config = lock(&self.config);
         (*config, *lock(&self.stored)) = (after, Arc::new(stored));

@@ -64,7 +64,10 @@ impl Plugins {
             negotiation.feed(Input::PoolDown { pool: pool.name.clone(), why: why.clone() }).await?;
             let mut seen = lock(&self.seen);
             match why {
-                Some(why) => drop(seen.down.insert(pool.name.clone(), why)),
+                Some(why) => {
+                    seen.down.insert(pool.name.clone(), why);
+                    seen.confirmed.remove(&pool.backend);
+                }
                 None => {
                     seen.down.remove(&pool.name);
                     seen.inventories.hasten(&pool.backend);
@@ -103,7 +106,7 @@ impl Plugins {
 
     async fn take_inventory(&self, name: &str, negotiation: &NegotiationHandle) -> Result<(), AdapterError> {
         let Ok(adapter) = self.host.adapter(name) else { return Ok(()) };
-        let told = adapter.inventory().await?;
+        let told = adapter.inventory().await.inspect_err(|_| drop(lock(&self.seen).confirmed.take(name)))?;
         let own = self.backends.pools_of(name);
         lock(&self.seen).take(name, &own, told);
         let declared = lock(&self.config).pools.clone();

@@ -1,18 +1,24 @@
 //! The pool service: lists local and remote pools, shows local runs, and handles cordon, uncordon, drain and price or
 //! carbon signals.
 
+mod facts;
 mod guests;
 pub mod watch;
 
+pub use facts::{PoolFacts, RegionFacts};
+
+use crate::plugins::Plugins;
 use async_trait::async_trait;
 use consensus_core::negotiation::{Input, LeasePhase, Signal};
 use cpi::ids::MemberId;
 use cpi::resource::{ChipKind, ComputeClass, Firmness};
-use node_api::pools::{ClassView, InventoryView, PoolSignal, PoolView, RunView};
+use node_api::pools::{AccessMode, ClassView, InventoryView, PoolSignal, PoolView, RunView};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::ports::PoolPort;
 use node_membership::known::KnownMembers;
 use node_tasks::negotiation::{HandleError, NegotiationHandle, PoolState};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 /// Maximum price in a signal, in millionths of the currency unit.
 const PRICE_MICRO_MAX: u64 = 1_000_000_000_000_000;
@@ -45,12 +51,15 @@ pub struct PoolService {
     me: MemberId,
     negotiation: NegotiationHandle,
     members: KnownMembers,
+    plugins: Option<Arc<Plugins>>,
+    /// What other regions last sent.
+    facts: Arc<Mutex<BTreeMap<MemberId, Arc<RegionFacts>>>>,
 }
 
 impl PoolService {
     /// Creates the service for member `me`.
     pub fn new(me: MemberId, negotiation: NegotiationHandle, members: KnownMembers) -> Self {
-        Self { me, negotiation, members }
+        Self { me, negotiation, members, plugins: None, facts: Arc::default() }
     }
 
     /// Lists all known pools, or only this region's.
@@ -60,7 +69,9 @@ impl PoolService {
     pub async fn list(&self, own_only: bool) -> Result<Vec<PoolView>, PoolError> {
         let pools = self.negotiation.pools().await?;
         let shown = pools.iter().filter(|p| !own_only || p.member == self.me);
-        Ok(shown.map(|p| self.view(p)).collect())
+        let facts = self.facts();
+        let access_mode = |pool: &PoolState| Some(facts.get(&pool.member)?.get(pool.digest.name.as_str())?.access_mode);
+        Ok(shown.map(|p| self.view(p, access_mode(p))).collect())
     }
 
     /// Returns a local pool and its runs.
@@ -136,13 +147,14 @@ impl PoolService {
         self.list(true).await
     }
 
-    fn view(&self, pool: &PoolState) -> PoolView {
+    fn view(&self, pool: &PoolState, access_mode: Option<AccessMode>) -> PoolView {
         let digest = &pool.digest;
         PoolView {
             region: self.members.region(pool.member),
             member: pool.member.to_string(),
             name: digest.name.to_string(),
             backend: pool.backend.clone(),
+            access_mode,
             class: match digest.class {
                 ComputeClass::General => "GC",
                 ComputeClass::Intelligent => "IC",

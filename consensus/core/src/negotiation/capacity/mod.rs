@@ -18,6 +18,7 @@ use class::ClassCapacity;
 pub use class::Cost;
 use cpi::resource::{PoolSpec, Quantity};
 use fragments::Shapes;
+use std::collections::BTreeMap;
 
 /// The location of an allocation, needed to release it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,12 +55,15 @@ struct PoolCapacity {
 #[derive(Debug, Clone, Default)]
 pub struct CapacityTable {
     pools: Vec<PoolCapacity>,
+    /// The position of each pool, by name.
+    positions: BTreeMap<String, usize>,
     shapes: Shapes,
 }
 
 impl CapacityTable {
     /// A table with all capacity free.
     pub fn new(pools: Vec<PoolSpec>) -> Self {
+        let positions = pools.iter().enumerate().rev().map(|(position, spec)| (spec.name.clone(), position)).collect();
         let pools = pools.into_iter().map(|mut spec| {
             for class in &mut spec.classes {
                 class.per_server = countable(&class.per_server, class.servers);
@@ -68,7 +72,7 @@ impl CapacityTable {
                 spec.classes.iter().map(|c| ClassCapacity::empty(c.per_server, c.servers, c.chip.clone())).collect();
             PoolCapacity { spec, classes }
         });
-        Self { pools: pools.collect(), shapes: Shapes::default() }
+        Self { pools: pools.collect(), positions, shapes: Shapes::default() }
     }
 
     /// The pools as declared.
@@ -78,7 +82,7 @@ impl CapacityTable {
 
     /// Positions of a target's pool and class.
     pub fn find(&self, target: &Target) -> Option<(u16, u16)> {
-        let pool = self.pools.iter().position(|p| p.spec.name == target.pool)?;
+        let pool = *self.positions.get(target.pool.as_str())?;
         let class = self.pools[pool].spec.classes.iter().position(|c| c.name == target.class)?;
         Some((pool as u16, class as u16))
     }
@@ -214,7 +218,7 @@ impl CapacityTable {
 
     /// A pool's spec. Callers must not change its capacity.
     pub fn spec_mut(&mut self, pool: &str) -> Option<&mut PoolSpec> {
-        self.pools.iter_mut().map(|p| &mut p.spec).find(|spec| spec.name == pool)
+        Some(&mut self.pools[*self.positions.get(pool)?].spec)
     }
 
     /// Stops or allows new work in a pool. False if there is no such pool.

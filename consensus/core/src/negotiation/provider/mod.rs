@@ -309,17 +309,18 @@ impl Provider {
     /// their cordon state.
     pub fn set_pools(&mut self, mut pools: Vec<OwnPool>) {
         self.declared = pools.iter().map(|pool| (pool.spec.name.clone(), pool.spec.price.clone())).collect();
+        let known: BTreeMap<&str, _> = self.book.specs().map(|spec| (spec.name.as_str(), spec)).collect();
         for pool in &mut pools {
-            if let Some(known) = self.book.specs().find(|spec| spec.name == pool.spec.name) {
+            if let Some(known) = known.get(pool.spec.name.as_str()) {
                 pool.spec.cordoned = known.cordoned;
             }
             if let Some(signal) = self.signals.get(&pool.spec.name) {
                 signal.apply(&mut pool.spec);
             }
         }
-        self.down.retain(|name, _| pools.iter().any(|pool| pool.spec.name == *name));
+        self.down.retain(|name, _| self.declared.contains_key(name));
         // A pool that returns under the same name may have another currency or no longer be shared.
-        self.signals.retain(|name, _| pools.iter().any(|pool| pool.spec.name == *name));
+        self.signals.retain(|name, _| self.declared.contains_key(name));
         let shared = |name: &str| pools.iter().any(|p| p.spec.name == name && p.spec.firmness == Firmness::Estimate);
         self.others.retain(|(pool, _), _| shared(pool) || self.restrictions.ready_in_ms.contains_key(pool));
         self.runs_what = pools.iter().map(|p| (p.commands, p.images)).collect();
