@@ -263,6 +263,23 @@ fn pure_code_uses_no_clock_io_or_global_randomness() {
     fail_on(problems);
 }
 
+/// The OpenAPI document names a schema after its type, and silently keeps only one of each name.
+#[test]
+fn no_two_api_schemas_share_a_name() {
+    let (mut paths, mut problems) = (BTreeMap::new(), Vec::new());
+    for source in sources().iter().filter(|source| source.path.starts_with("node/") && !source.is_test()) {
+        for item in source.code().split("ToSchema)]").skip(1) {
+            let words = item.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let name = words.skip_while(|word| !["struct", "enum"].contains(word)).nth(1).unwrap_or_default();
+            if let Some(other) = paths.insert(name.to_owned(), source.path.clone()) {
+                problems.push(format!("{name} is a schema in both {other} and {}", source.path));
+            }
+        }
+    }
+    assert!(paths.contains_key("TaskView"), "the schemas were not found");
+    fail_on(problems);
+}
+
 #[test]
 fn every_file_has_a_module_header() {
     let silent = sources().into_iter().filter(|source| !source.text.starts_with("//!"));

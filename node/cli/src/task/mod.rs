@@ -121,7 +121,7 @@ pub enum TaskCommand {
     Run(Box<RunArgs>),
     /// Lists the tasks submitted at this node, newest first. --project narrows the list to one project.
     List {
-        /// Only tasks in this state, or `open` or `ended`.
+        /// Only tasks in one of these comma-separated states, or `open` or `ended`.
         #[arg(long)]
         state: Option<String>,
         /// Only tasks whose name starts with this prefix.
