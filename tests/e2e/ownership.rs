@@ -174,7 +174,7 @@ async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
             artifact_looks_absent(user, digest).await;
         }
         for filter in [vec![], query("project", "vision"), query("name", "private"), query("principal", "ann")] {
-            assert_eq!(user.get("/v1/tasks", filter).await.unwrap(), json!({ "items": [] }));
+            assert_eq!(user.get("/v1/tasks", filter).await.unwrap(), json!({ "items": [], "total": 0 }));
         }
     }
     // A viewer of the project reads logs, and neither inputs nor outputs.

@@ -84,8 +84,23 @@ fn field_errors(state: &AppState, service: &TaskService, spec: &TaskSpec) -> Vec
 /// Writes a document as YAML, or as JSON, which is YAML too, if the YAML would not be read back unchanged.
 fn yaml_of(spec: &TaskSpec) -> String {
     let is_faithful = |yaml: &String| parse_document(yaml.as_bytes(), Format::Yaml).is_ok_and(|read| read == *spec);
-    let yaml = serde_saphyr::to_string(spec).ok().filter(is_faithful);
+    let yaml = serde_saphyr::to_string(spec).ok().map(|yaml| yaml.lines().map(with_unit).collect()).filter(is_faithful);
     yaml.unwrap_or_else(|| serde_json::to_string_pretty(spec).expect("a task document is plain data"))
+}
+
+/// Rewrites a line of YAML with a size or a duration as people write it, if a unit divides the number.
+fn with_unit(line: &str) -> String {
+    let rewritten = line.split_once(": ").and_then(|(key, value)| {
+        let units: &[(u64, &str)] = match key.trim_start() {
+            "memory" | "storage" | "size" => &[(1 << 40, " TiB"), (1 << 30, " GiB"), (1 << 20, " MiB")],
+            "deadline" | "max_runtime" => &[(86_400, "d"), (3_600, "h"), (60, "m")],
+            _ => return None,
+        };
+        let number = value.parse::<u64>().ok().filter(|number| *number > 0)?;
+        let (size, unit) = units.iter().find(|(size, _)| number.is_multiple_of(*size))?;
+        Some(format!("{key}: {}{unit}\n", number / size))
+    });
+    rewritten.unwrap_or_else(|| format!("{line}\n"))
 }
 
 /// Validates a task document without any effect. An invalid document is not an error of the request.

@@ -24,8 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use utoipa::IntoParams;
 
-/// Bytes of a log read at once.
-const LOG_BYTES: usize = 64 << 10;
+/// Bytes of a log in one event.
+const EVENT_BYTES: u64 = 64 << 10;
+/// Bytes read at once for a download. Each read opens a stored log and decrypts ahead, so small ones are slow.
+const DOWNLOAD_BYTES: u64 = 2 << 20;
 /// Initial and maximum delay before polling a log that has not grown.
 const LOG_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
@@ -76,11 +78,13 @@ struct Log {
     /// If set, read only this run's log.
     run: Option<u32>,
     stream: LogStream,
+    /// The most bytes of one read.
+    bytes_max: u64,
 }
 
 impl Log {
     async fn read(self, tasks: &Arc<dyn TaskPort>, offset: u64) -> Result<LogPiece, ApiError> {
-        tasks.logs(self.task, self.run, self.stream, offset, LOG_BYTES).await
+        tasks.logs(self.task, self.run, self.stream, offset, self.bytes_max as usize).await
     }
 }
 
@@ -136,7 +140,7 @@ pub async fn logs(
         Some("stderr") => LogStream::Stderr,
         Some(other) => return Err(ApiError::parameter("stream", format!("{other:?}: expected stdout or stderr"))),
     };
-    let log = Log { task, run: query.run, stream: which };
+    let log = Log { task, run: query.run, stream: which, bytes_max: EVENT_BYTES };
     let tasks = state.services().tasks()?.clone();
     let is_over = is_ended(&tasks.get(task).await?.state);
     if query.follow || wants_stream(&headers) {
@@ -155,8 +159,9 @@ pub async fn logs(
             let _ = follow_log(tasks, log, place, &sink).await;
         });
     }
-    let first = log.read(&tasks, query.offset).await?;
     let limit = query.limit.unwrap_or(u64::MAX);
+    let log = Log { bytes_max: limit.clamp(1, DOWNLOAD_BYTES), ..log };
+    let first = log.read(&tasks, query.offset).await?;
     let pieces = futures::stream::unfold(Some((Ok(first), limit)), move |next: Option<(io::Result<LogPiece>, u64)>| {
         let tasks = Arc::clone(&tasks);
         async move {
