@@ -99,7 +99,10 @@ async fn a_document_is_validated_submitted_as_yaml_and_read_back() {
     let valid = validate(yaml).await;
     assert_eq!(json!([valid["valid"], valid["errors"]]), json!([true, []]));
     assert_eq!(validate(text(&valid["yaml"])).await["document"], valid["document"]);
-    assert!(["memory: 256 MiB\n", "max_runtime: 1h\n"].iter().all(|line| text(&valid["yaml"]).contains(line)), "{valid}");
+    assert!(
+        ["memory: 256 MiB\n", "max_runtime: 1h\n"].iter().all(|line| text(&valid["yaml"]).contains(line)),
+        "{valid}"
+    );
     let browser = Browser::log_in(&node).await;
     let send = async |path| {
         let request = browser.request(&node, Method::POST, path).header("content-type", "application/yaml");
