@@ -4,6 +4,7 @@ import { DownloadOutlined } from '@ant-design/icons';
 import { Alert, Button } from 'antd';
 import type { ReactNode } from 'react';
 import { api } from '@/api/client';
+import { useNames } from '@/features/resources/codes';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
@@ -49,6 +50,7 @@ const dataLabel = labels({
 
 export function Residency({ task }: { task: Task }): ReactNode {
   const query = api.useQuery('get', '/v1/tasks/{id}/places', { params: { path: { id: task.id } } });
+  const cityName = useNames('cities');
   const file = `${task.id}-residency.json`;
   const save = (
     <Button
@@ -89,7 +91,9 @@ export function Residency({ task }: { task: Task }): ReactNode {
                 { title: t.role, cell: (place) => <Chip>{roleLabel(place.role)}</Chip> },
                 {
                   title: t.location,
-                  cell: (place) => [place.province ?? place.country, place.city].filter(Boolean).join(' · ') || MISSING,
+                  cell: (place) =>
+                    [place.city && cityName(place.city), place.province ?? place.country].filter(Boolean).join(' · ') ||
+                    MISSING,
                 },
                 { title: t.had, wrap: true, secondary: true, cell: (place) => dataLabel(place.role) },
                 { title: t.from, cell: (place) => dateTime(place.from) },

@@ -40,7 +40,7 @@ const t = texts({
   ],
   submitted: ['Task submitted', '任务已提交'],
   edit: ['Edit and rerun', '修改后运行'],
-  why: ["See each region's response", '查看各区域的答复'],
+  why: ['See why it is not placed', '查看未能调度的原因'],
 });
 
 function Actions({ task }: { task: Task }): ReactNode {

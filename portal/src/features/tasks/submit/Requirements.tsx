@@ -32,6 +32,10 @@ const t = texts({
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
+  decimal: [
+    (digits: number) => `Enter a number with at most ${digits} decimals, such as 1.5.`,
+    (digits: number) => `请输入最多 ${digits} 位小数的数字，例如 1.5。`,
+  ],
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
   more: [
@@ -72,7 +76,11 @@ function DecimalField(props: {
     props.onChange(read(typed));
   };
   return (
-    <Field field={props.field} label={props.label}>
+    <Field
+      field={props.field}
+      label={props.label}
+      error={typeof read(text) === 'string' ? t.decimal(props.decimals) : undefined}
+    >
       {(control) => (
         <Input
           {...control}

@@ -63,6 +63,15 @@ export class Draft {
     return isNode(node) && node.range ? this.#lines.linePos(node.range[0]).line : this.lineOf(path.slice(0, -1));
   }
 
+  /** The fields that start on a line, written as the node writes them. */
+  fieldsOn(line: number, parent: Path = [], prefix = ''): string[] {
+    return this.keys(parent).flatMap((key) => {
+      const path = [...parent, key];
+      const field = typeof key === 'number' ? `${prefix}[${key}]` : `${prefix}${prefix && '.'}${key}`;
+      return [...(this.lineOf(path) === line ? [field] : []), ...this.fieldsOn(line, path, field)];
+    });
+  }
+
   /** Sets a field. `undefined` removes it, and the collections that this leaves empty. */
   with(path: Path, value: unknown): Draft {
     const document = parse(this.text);

@@ -38,6 +38,8 @@ interface FieldProps {
   field: string;
   label: string;
   hint?: string;
+  /** Shown in place of the node's message. */
+  error?: string;
   placeholder?: string;
 }
 
@@ -52,6 +54,7 @@ export function Field({
   field,
   label,
   hint,
+  error,
   children,
 }: FieldProps & { children: (control: ControlProps) => ReactNode }): ReactNode {
   const id = useId();
@@ -66,7 +69,7 @@ export function Field({
         'aria-describedby': `${id}-notes`,
       })}
       <div id={`${id}-notes`}>
-        <Problems field={field} />
+        {error ? <small className="field-problems">{error}</small> : <Problems field={field} />}
         {hint && <small className="muted">{hint}</small>}
       </div>
     </div>

@@ -29,6 +29,16 @@ export interface Validation {
   error: unknown;
 }
 
+function describe({ field, message, line }: Schema['DocumentError'], draft: Draft): Problem {
+  if (line == null) {
+    const isMissing = /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field));
+    return { field, message: isMissing ? documentTexts.notUploaded : message, line: draft.lineOf(pathOf(field)) };
+  }
+  // The parser reports a line, and names only the last part of the field.
+  const named = draft.fieldsOn(line).find((candidate) => message.includes(`\`${pathOf(candidate).at(-1)}\``));
+  return { field: named ?? field, message: message.replace(/^line \d+: /, ''), line };
+}
+
 /** Has the node check the document after each pause in typing. */
 export function useValidation(draft: Draft): Validation {
   const [text, setText] = useState(draft.text);
@@ -47,13 +57,6 @@ export function useValidation(draft: Draft): Validation {
   if (!fits) return { problems: [{ field: '', message: documentTexts.tooLarge }], pending: false, error: null };
 
   const pending = text !== draft.text || isPlaceholderData || (!data && !error);
-  const problems = (data?.errors ?? []).map(({ field, message, line }) => ({
-    field,
-    message:
-      /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field))
-        ? documentTexts.notUploaded
-        : message.replace(/^line \d+: /, ''),
-    line: line ?? draft.lineOf(pathOf(field)),
-  }));
+  const problems = (data?.errors ?? []).map((found) => describe(found, draft));
   return { problems, document: (!pending && data?.valid && data.document) || undefined, pending, error };
 }
