@@ -32,7 +32,7 @@ async function crawl(page, role, inspect) {
   for (const [name, address] of queue) {
     await visit(page, address);
     await settled();
-    const tabs = page.getByRole('main').getByRole('tab');
+    const tabs = page.locator('.tab-links a');
     for (let tab = 0; tab < Math.max(1, await tabs.count()); tab += 1) {
       if (tab > 0) {
         await tabs.nth(tab).dispatchEvent('click');

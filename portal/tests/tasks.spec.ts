@@ -21,10 +21,10 @@ test('a task is checked while typing, planned, submitted and followed to its out
   await expectAccessible(page);
   await run.click();
 
-  await page.getByRole('tab', { name: 'Logs' }).click();
+  await page.locator('.tab-links').getByRole('link', { name: 'Logs' }).click();
   await expect(page.locator('.log-row')).toContainText(['first', 'second']);
   await expect(page.locator('.page-header .status')).toHaveText('Succeeded');
-  await page.getByRole('tab', { name: 'Summary' }).click();
+  await page.locator('.tab-links').getByRole('link', { name: 'Summary' }).click();
   const download = page.waitForEvent('download');
   await page.getByRole('button', { name: 'Download loud.txt' }).click();
   expect(readFileSync(await (await download).path(), 'utf8')).toBe('HELLO');
