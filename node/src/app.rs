@@ -12,6 +12,7 @@ mod epochs;
 pub mod gossip;
 mod logging;
 mod machine_metrics;
+mod orders;
 mod parts;
 pub mod placement;
 mod tickets;
@@ -299,6 +300,8 @@ impl Node {
         let disputes = disputes::open(&placement, &records, &registry_client, &dictionary, &mesh, &alerts)?;
         late.registry.serve_supply(Arc::new(disputes.clone()));
         tasks.spawn(disputes.clone().run(stop.clone()));
+        let mailer = node_mail::Mailer::open(&config.mail, records.clone(), &metrics)?;
+        tasks.spawn(mailer.clone().run(alerts.clone(), stop.clone()));
         let intake = node_intake::Intake::open(node_intake::IntakeParts {
             region: config.region.name.to_string(),
             records: records.clone(),
@@ -306,10 +309,14 @@ impl Node {
             negotiation: placement.negotiation.clone(),
             dictionary: dictionary.clone(),
             alerts: alerts.clone(),
+            mailer: mailer.clone(),
         });
         let intake = intake.context("reading pools and partners")?;
         tasks.spawn(intake.clone().run(stop.clone()));
+        orders::start(&config, &placement.orders, (&intake, &mailer, &alerts), &metrics, (&stop, &tasks));
         let mut extensions = Extensions::new();
+        extensions.insert(placement.orders.clone());
+        extensions.insert(mailer);
         let dependencies = billing::Dependencies {
             placement: &placement,
             registry: registry_client.clone(),

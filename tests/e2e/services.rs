@@ -263,6 +263,8 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("member", "m1".to_owned()),
         ("pool", "main".to_owned()),
         ("partner", "acme".to_owned()),
+        ("order", "0123456789abcdef".to_owned()),
+        ("kind", "task".to_owned()),
         ("tariff", "standard".to_owned()),
         ("currency", "CNY".to_owned()),
         ("span", "month".to_owned()),

@@ -67,6 +67,13 @@ impl Access {
         Arc::new(self.clone())
     }
 
+    /// The rights that a user has now. A disabled or unknown user has none.
+    pub fn rights_of_user(&self, user: &str) -> Rights {
+        let directory = self.read();
+        let is_enabled = directory.users.get(user).is_some_and(|user| !user.disabled);
+        if is_enabled { directory.rights_of(user) } else { Rights::default() }
+    }
+
     /// Stores tokens' last uses and removes old tokens, periodically and once more when `stop` is cancelled.
     pub async fn maintain(self, stop: CancellationToken) {
         let mut since = Timestamp::now();

@@ -14,6 +14,7 @@ pub mod dictionary;
 pub mod disputes;
 pub mod error;
 pub mod identifiers;
+pub mod mail;
 pub mod members;
 pub mod node_file;
 pub mod operations;

@@ -108,7 +108,7 @@ pub struct FilterArgs {
     token_id: Option<String>,
 }
 
-fn time(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn time(text: &str) -> Result<Timestamp, String> {
     let date = || format!("{text}T00:00:00Z").parse().ok();
     let days = || Some(Duration::from_secs(u64::from(text.strip_suffix('d')?.parse::<u32>().ok()?) * 86_400));
     let ago = || Timestamp::now().checked_sub(days().or_else(|| crate::duration(text).ok())?).ok();

@@ -52,6 +52,8 @@ pub const SECTIONS: &[SectionDoc] = &[
     doc_of::<crate::ProxySection>("proxy"),
     doc_of::<crate::RateLimitsSection>("rate_limits"),
     doc_of::<crate::AlertsSection>("alerts"),
+    doc_of::<crate::MailSection>("mail"),
+    doc_of::<crate::OrdersSection>("orders"),
     doc_of::<crate::TicketsSection>("tickets"),
     doc_of::<MeshConfig>("mesh"),
     doc_of::<RegistryConfig>("registry"),

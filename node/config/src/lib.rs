@@ -13,6 +13,7 @@ mod guard;
 mod identifiers;
 mod keys;
 mod load;
+mod mail;
 mod negotiation;
 mod oidc;
 mod policy;
@@ -38,6 +39,7 @@ pub use error::{ConfigError, ConfigProblem};
 pub use guard::{AlertsSection, ProxySection, RateLimitsSection};
 pub use identifiers::IdentifiersSection;
 pub use load::{ConfigInput, ConfigLoader, LoadedConfig};
+pub use mail::{MailSection, MailSecurity, OrdersSection};
 pub use negotiation::{AwardMode, NegotiationSection, ScorerSection, WeightsSection};
 pub use oidc::OidcSection;
 pub use policy::is_guarded;
@@ -78,6 +80,10 @@ pub struct NodeConfig {
     pub rate_limits: RateLimitsSection,
     /// Intrusion detection, and where alerts are sent.
     pub alerts: AlertsSection,
+    /// The relay through which mail is sent.
+    pub mail: MailSection,
+    /// Work orders.
+    pub orders: OrdersSection,
     /// Tickets for tasks.
     pub tickets: TicketsSection,
     /// The peer-to-peer network.

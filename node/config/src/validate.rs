@@ -16,6 +16,8 @@ pub fn validate(config: &NodeConfig) -> Vec<ConfigProblem> {
     check.http(config);
     check.oidc(config);
     check.guard(config);
+    check.mail(&config.mail);
+    check.orders(&config.orders);
     check.tickets(config);
     check.mesh(config);
     check.ranges(config);

@@ -11,6 +11,7 @@ pub mod authorize;
 pub mod caller;
 mod certificate;
 pub mod document;
+pub mod download;
 mod examples;
 pub mod extract;
 pub mod fresh;

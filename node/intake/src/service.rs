@@ -30,6 +30,8 @@ pub struct IntakeParts {
     pub dictionary: DictionaryService,
     /// Receives reminders.
     pub alerts: Alerts,
+    /// Sends reminders to partners' contacts.
+    pub mailer: node_mail::Mailer,
 }
 
 /// This region's run-time pools and partners. Cheap to clone.

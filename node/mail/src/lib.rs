@@ -1,1 +1,11 @@
-//! Sends mail through an SMTP relay.
+//! Sends mail through an SMTP relay, at least once.
+//!
+//! A feature adds mail to the write that causes it with [`Mailer::queue`], so neither is stored without the other.
+//! `outbox` retries each mail until `relay` has handed it over.
+
+mod outbox;
+mod relay;
+pub mod routes;
+
+pub use outbox::{Mail, Mailer};
+pub use relay::{SetupError, is_address};

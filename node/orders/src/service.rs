@@ -1,4 +1,6 @@
 //! The service: one change at a time, stored and then published. This file has what a backend calls.
+//!
+//! If work on a task or machine has begun, the write that ends its order also opens a tear-down order.
 
 use crate::lead_time::WorkingHours;
 use crate::order::{NewOrder, Order, OrderKey};
@@ -14,7 +16,7 @@ use jiff::Timestamp;
 use node_api::access::Owner;
 use node_api::orders::{OrderKind, OrderNotice, OrderTemplate, OrderView};
 use node_api::problem::{ApiError, Code};
-use node_storage::tables::ORDER_ATTACHMENTS;
+use node_storage::tables::{CUSTODIAN_TASKS, ORDER_ATTACHMENTS};
 use node_supply::operations::OperationRows;
 use node_supply::plugins::StoredPools;
 use node_tasks::records::TaskRecords;
@@ -166,31 +168,28 @@ impl Orders {
         self.update(key, |order| order.withdraw(now(), reason)).await
     }
 
-    /// Ends a machine's order and erases its access details. If work on it had begun, the same write opens a tear-down
-    /// order, which is returned. Idempotent.
+    /// Ends a machine's order and erases its access details. Returns the tear-down order, if work had begun. Idempotent.
     pub async fn release(&self, tag: ResourceTag) -> Result<Option<Arc<Order>>, ApiError> {
-        let (mut draft, key) = (self.draft().await, OrderKey::TearDown(tag));
-        let Some(machine) = self.get(&OrderKey::Machine(tag)) else { return Ok(self.get(&key)) };
-        let mut released = Order::clone(&machine);
-        released.release(now());
-        draft.orders.push(released);
-        let view = &machine.view;
-        if view.times.claimed_at.is_some() && self.get(&key).is_none() {
-            let mut order = self.fill_in(NewOrder::new(key, &view.pool, &view.class, Quantity::default()));
-            order.view = OrderView {
-                need: view.need,
-                servers: view.servers,
-                address: view.address.clone(),
-                partner: view.partner.clone(),
-                requester: view.requester.clone(),
-                project: view.project.clone(),
-                details: BTreeMap::from([("machine_order".to_owned(), view.id.clone())]),
-                ..order.view
-            };
-            draft.orders.push(order);
-        }
-        self.commit(draft).await?;
-        Ok(self.get(&key))
+        self.update(&OrderKey::Machine(tag), |order| order.release(now())).await?;
+        Ok(self.get(&OrderKey::TearDown(tag)))
+    }
+
+    /// The tear-down order that must be stored together with the end of `ended`.
+    fn tear_down(&self, ended: &Order) -> Option<Order> {
+        let is_new_end = |_: &OrderKey| self.get(&ended.key()).is_some_and(|old| !old.view.state.has_ended());
+        let (key, view) = (ended.tear_down().filter(is_new_end).filter(|key| self.get(key).is_none())?, &ended.view);
+        let mut order = self.fill_in(NewOrder::new(key, &view.pool, &view.class, Quantity::default()));
+        order.view = OrderView {
+            need: view.need,
+            servers: view.servers,
+            address: view.address.clone(),
+            partner: view.partner.clone(),
+            requester: view.requester.clone(),
+            project: view.project.clone(),
+            details: BTreeMap::from([("follows_order".to_owned(), view.id.clone())]),
+            ..order.view
+        };
+        Some(order)
     }
 
     /// Builds an order from the pool's template.
@@ -213,9 +212,12 @@ impl Orders {
         let failed = |error: String| ApiError::new(Code::Unavailable, format!("failed to find the requester: {error}"));
         let mut principal = None;
         match key {
-            OrderKey::Task(run) => {
-                let task = TaskRecords::new(records).task(run.task).map_err(|error| failed(error.to_string()))?;
-                principal = task.map(|task| task.principal);
+            OrderKey::Task(run) | OrderKey::TaskTearDown(run) => {
+                // A custodian also has the tasks of other regions, whose users are not this region's.
+                if records.get(CUSTODIAN_TASKS, &run.task.0).map_err(|error| failed(error.to_string()))?.is_none() {
+                    let task = TaskRecords::new(records).task(run.task).map_err(|error| failed(error.to_string()))?;
+                    principal = task.map(|task| task.principal);
+                }
             }
             OrderKey::Machine(tag) | OrderKey::TearDown(tag) => {
                 let found = OperationRows::new(records).each(|operation| {
@@ -264,6 +266,9 @@ impl Orders {
     async fn apply(self, draft: Draft) -> Result<(), ApiError> {
         let Draft { mut orders, removed, templates, mut batch, _writing } = draft;
         orders.retain(|order| self.by_id(&order.view.id).as_deref() != Some(order));
+        let tear_downs: Vec<_> = orders.iter().filter_map(|order| self.tear_down(order)).collect();
+        // First, so that whoever sees an order end also finds its tear-down.
+        orders.splice(..0, tear_downs);
         for order in &orders {
             ORDER_ROWS.put(&mut batch, &order.view.id, order);
             self.put_notices(&mut batch, order);

@@ -26,6 +26,8 @@ pub(crate) const ORDER_ROWS: Rows = Rows(b'o');
 pub(crate) const TEMPLATE_ROWS: Rows = Rows(b't');
 /// Events that have not been turned into mail, webhook requests and alerts, oldest first.
 pub(crate) const NOTICE_ROWS: Rows = Rows(b'n');
+/// Events that the webhook has not accepted, oldest first.
+pub(crate) const WEBHOOK_ROWS: Rows = Rows(b'h');
 
 impl Rows {
     fn key(self, name: &str) -> Vec<u8> {

@@ -44,8 +44,12 @@ fn built_in(kind: Option<OrderKind>) -> (&'static str, &'static [&'static str]) 
             ],
         ),
         Some(OrderKind::TearDown) => (
-            "The requester has released this machine. Take it back, and complete the order.",
-            &["Remove the requester's account and keys", "Erase the disks", "Return the machine to the pool"],
+            "The machine is no longer needed. Take it back, and complete the order.",
+            &[
+                "Stop what still runs, and remove the account and its keys",
+                "Erase the requester's data",
+                "Return the machine to the pool",
+            ],
         ),
         None => ("", &[]),
     }

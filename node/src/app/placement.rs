@@ -73,6 +73,9 @@ pub enum StartPlacementError {
     /// The pools that were defined at run time cannot be restored.
     #[error("failed to restore the stored pools")]
     Pools(#[source] RestoreError),
+    /// The stored work orders cannot be read.
+    #[error("failed to read the stored work orders")]
+    Orders(#[from] node_orders::OpenError),
     /// The stored operations cannot be read.
     #[error("failed to read the stored operations")]
     Operations(#[from] OperationRowsError),
@@ -130,6 +133,8 @@ pub struct Placement {
     pub operations: Arc<OperationService>,
     /// The plugins; stopped after everything that calls them.
     pub plugins: Arc<Plugins>,
+    /// The work orders.
+    pub orders: node_orders::Orders,
     /// For metrics and readiness.
     pub negotiation: NegotiationHandle,
     /// The current members.
@@ -168,6 +173,7 @@ impl Placement {
         let backends = Backends::new(config.pools.clone());
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
         let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
+        let orders = super::orders::open(config, &parts.records, &plugins)?;
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
@@ -314,6 +320,7 @@ impl Placement {
             bulk: Arc::new(bulk),
             digests: gate,
             operations: Arc::new(OperationService { handle: operations, plugins: Arc::clone(&plugins) }),
+            orders,
             plugins,
             negotiation,
             members,

@@ -84,6 +84,12 @@ enum Command {
     /// Suppliers without a node: apply, upload documents, approve, suspend.
     #[command(subcommand)]
     Partner(node_cli::partner::PartnerCommand),
+    /// Work orders for pools that people operate: list, claim, deliver, templates, report.
+    #[command(subcommand)]
+    Order(node_cli::order::OrderCommand),
+    /// The relay through which the node sends mail: test.
+    #[command(subcommand)]
+    Mail(node_cli::mail::MailCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
@@ -246,6 +252,8 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
         Command::Pool(command) => block_on(pool::run(command, context)),
         Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
+        Command::Order(command) => block_on(node_cli::order::run(command, context)),
+        Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
         Command::Region(command) => block_on(region::run(command, context)),

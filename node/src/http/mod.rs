@@ -17,6 +17,8 @@ fn api() -> OpenApiRouter<AppState> {
         .merge(node_membership::routes::router())
         .merge(node_supply::routes::router())
         .merge(node_intake::routes::router())
+        .merge(node_orders::routes::router())
+        .merge(node_mail::routes::router())
         .merge(node_tasks::routes::router())
         .merge(node_scheduling::routes::router())
         .merge(node_artifacts::routes::router())

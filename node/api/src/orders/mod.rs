@@ -49,7 +49,7 @@ named! {
         Task = "task",
         /// Prepare a machine and hand it over.
         Machine = "machine",
-        /// Take a released machine back.
+        /// Take a machine back after its task or its release.
         TearDown = "tear_down",
     }
 }

@@ -112,6 +112,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::collection::ClassValue>(crate::pool_collection::VALUES, &[]);
     check::<node_api::disputes::IdentifierDispute>(id::DISPUTES, &[]);
     check::<node_api::disputes::IdentifierDisputeEvent>(id::DISPUTE_EVENTS, &[]);
+    check::<node_api::orders::OrderView>(crate::order::COLUMNS, &[]);
+    check::<node_api::orders::OrderView>(crate::order::DETAILS, &[]);
     check::<node_api::partners::PartnerView>(crate::partner::COLUMNS, &[]);
     check::<node_api::partners::PartnerDocument>(crate::partner::DOCUMENTS, &[]);
     check::<operations::OperationView>(resource::COLUMNS, &[]);

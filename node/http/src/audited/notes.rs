@@ -58,6 +58,11 @@ pub fn note(name: &str, value: impl Serialize) {
     edit(|draft| add(&mut draft.entry, name, json!(value)));
 }
 
+/// Removes a field that was copied from the request, because on this route it is part of a secret.
+pub fn omit(name: &str) {
+    edit(|draft| drop(draft.entry.detail.remove(name)));
+}
+
 /// Names the project that the call concerns.
 pub fn note_project(project: &str) {
     note("project", project);

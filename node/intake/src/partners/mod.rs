@@ -105,6 +105,22 @@ impl Partner {
         reminder.filter(|reminder| is_partner && self.reminded != Some(*reminder))
     }
 
+    fn mail_addresses(&self) -> Vec<String> {
+        self.view.contacts.iter().filter_map(|contact| contact.email.clone()).collect()
+    }
+
+    /// The reminder for the partner's contacts.
+    fn mail(&self, reminder: Reminder) -> node_mail::Mail {
+        let PartnerView { name, legal_name, sponsor, .. } = &self.view;
+        let summary = self.alert(reminder).summary;
+        let body = format!(
+            "To {legal_name}: {summary}.\n\nWithout a valid qualification, your pools in {sponsor} get no new work. Running work \
+             continues.\nUpload the renewed document, and ask {sponsor} to approve it:\n\n  \
+             causeway partner upload {name} FILE --kind KIND --valid-until YYYY-MM-DD\n"
+        );
+        node_mail::Mail { to: self.mail_addresses(), subject: format!("[{sponsor}] Reminder: {summary}"), body }
+    }
+
     fn alert(&self, reminder: Reminder) -> NewAlert {
         let name = &self.view.name;
         let (kind, summary) = match reminder {

@@ -116,6 +116,11 @@ fn content_key(partner: &str, id: u64) -> Vec<u8> {
 }
 
 impl Intake {
+    /// The mail addresses of a partner's contacts.
+    pub fn mail_addresses(&self, partner: &str) -> Vec<String> {
+        self.state().partners.get(partner).map(|partner| partner.mail_addresses()).unwrap_or_default()
+    }
+
     pub(crate) fn partners(&self, caller: &Caller) -> Vec<PartnerView> {
         let state = self.state();
         let visible = state.partners.values().filter(|partner| is_visible(caller, partner));
@@ -313,6 +318,7 @@ impl Intake {
         for partner in draft.state.partners.values_mut() {
             if let Some(reminder) = partner.due_reminder(today) {
                 self.parts.alerts.raise(partner.alert(reminder));
+                self.parts.mailer.queue(&mut draft.batch, &partner.mail(reminder));
                 Arc::make_mut(partner).reminded = Some(reminder);
             }
         }

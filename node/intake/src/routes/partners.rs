@@ -3,15 +3,14 @@
 use super::Late;
 use crate::Intake;
 use crate::partners::DocumentQuery;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use bytes::Bytes;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::partners::{PartnerApplication, PartnerChange, PartnerDecision, PartnerView};
 use node_api::problem::ApiError;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 type Answer = Result<Json<PartnerView>, ApiError>;
 
@@ -97,15 +96,7 @@ pub(super) async fn download(
     Path((partner, id)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let (name, content) = intake.document(&caller, &partner, &id)?;
-    let disposition = format!("attachment; filename*=UTF-8''{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-    let headers = [
-        (header::CONTENT_TYPE, "application/octet-stream"),
-        (header::CONTENT_DISPOSITION, disposition.as_str()),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
-    Ok((headers, content).into_response())
+    Ok(node_http::download::download(&name, content))
 }
 
 /// Removes a document. Removing an accepted one needs `partners`.

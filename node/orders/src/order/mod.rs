@@ -40,6 +40,8 @@ pub enum OrderKey {
     Machine(ResourceTag),
     /// Taking it back.
     TearDown(ResourceTag),
+    /// Cleaning the machine that was prepared for a run.
+    TaskTearDown(RunKey),
 }
 
 impl OrderKey {
@@ -48,14 +50,14 @@ impl OrderKey {
         match self {
             Self::Task(_) => OrderKind::Task,
             Self::Machine(_) => OrderKind::Machine,
-            Self::TearDown(_) => OrderKind::TearDown,
+            Self::TearDown(_) | Self::TaskTearDown(_) => OrderKind::TearDown,
         }
     }
 
     /// The id of the order.
     pub fn id(&self) -> String {
         let name = match self {
-            Self::Task(run) => name_of(run),
+            Self::Task(run) | Self::TaskTearDown(run) => name_of(run),
             Self::Machine(tag) | Self::TearDown(tag) => tag.to_string(),
         };
         let mut id = ContentDigest::of(format!("{}/{name}", self.kind().name()).as_bytes()).hex();
@@ -65,7 +67,7 @@ impl OrderKey {
 
     fn subject(&self) -> String {
         match self {
-            Self::Task(run) => run.task.to_string(),
+            Self::Task(run) | Self::TaskTearDown(run) => run.task.to_string(),
             Self::Machine(tag) | Self::TearDown(tag) => tag.to_string(),
         }
     }
@@ -243,6 +245,16 @@ impl Order {
             OrderState::Ready => self.end(now, None, OrderState::Done, None),
             _ => self.withdraw(now, "the machine was released before it was ready".to_owned()),
         }
+    }
+
+    /// The key of the tear-down that must follow, once an order on which work was begun has ended.
+    pub(crate) fn tear_down(&self) -> Option<OrderKey> {
+        let key = match self.key {
+            OrderKey::Task(run) => OrderKey::TaskTearDown(run),
+            OrderKey::Machine(tag) => OrderKey::TearDown(tag),
+            OrderKey::TearDown(_) | OrderKey::TaskTearDown(_) => return None,
+        };
+        (self.view.state.has_ended() && self.view.times.claimed_at.is_some()).then_some(key)
     }
 
     /// When [`Self::handle_timeout`] must be called next.
