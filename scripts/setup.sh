@@ -50,6 +50,7 @@ case ${1:-} in
            want chromium   "the portal's browser tests"           command -v "${CHROMIUM:-chromium}"
            want fonts-wqy-microhei "Chinese text in those tests"  sh -c 'fc-list :lang=zh | grep -q .'
            want iproute2   "builds the networks of tests"         command -v ip
+           want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;

@@ -7,7 +7,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 use node_config::{MailSection, MailSecurity, decode_text};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// The limit for one whole SMTP session.
 const SESSION_MAX: Duration = Duration::from_secs(20);
@@ -106,7 +106,7 @@ impl Relay {
             .from(self.from.clone())
             .to(to.into())
             .subject(mail.subject.replace(char::is_control, " "))
-            .date(mail.queued_at.into())
+            .date(SystemTime::UNIX_EPOCH + mail.queued_at.as_duration().unsigned_abs())
             // The same in each attempt, so that a receiver can drop duplicates.
             .message_id(Some(format!("<{}@{}>", mail.id, self.from.email.domain())))
             .raw_header(automatic)

@@ -2,6 +2,8 @@
 
 mod collection;
 mod import;
+mod mail;
+mod orders;
 mod partners;
 mod pools;
 

@@ -40,7 +40,7 @@ pub(super) fn mail(notice: &OrderNotice, template: &OrderTemplate, contacts: Vec
         &format!("{servers} x {cores} cores, {memory:.1} GiB memory, {storage:.1} GiB storage, {chips} chips"),
     );
     let zone = jiff::fmt::temporal::DateTimeParser::new().parse_time_zone(&template.time_zone).unwrap_or(TimeZone::UTC);
-    field("Deadline", &order.due_at.to_zoned(zone).strftime("%Y-%m-%d %H:%M %:z").to_string());
+    field("Deadline", &order.due_at.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M %:z").to_string());
     for (name, value) in [("Assignee", &order.assignee), ("By", &event.user), ("Detail", &event.detail)] {
         if let Some(value) = value {
             field(name, value);
