@@ -56,7 +56,7 @@ package: setup ## a .deb and a tarball, in dist/
 	@scripts/setup.sh package
 	@CARGO="$(CARGO)" scripts/package.sh
 
-ring: setup ## five regions on this machine, and three tasks placed across them (DELAY=0, KEEP=0, DATA=dir)
+ring: setup ## five regions on this machine, three tasks placed across them, and one on a work order (DELAY=0, KEEP=0, DATA=dir)
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 

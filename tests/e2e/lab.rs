@@ -134,6 +134,7 @@ async fn the_ring_runs_its_job_resumes_and_cleans_up_when_interrupted() {
     let (code, said) = copy.start("ring.toml", "0").expect("starts").end().await;
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("all checks passed: 3 tasks ran in the expected regions"), "{said}");
+    assert!(said.contains("was fulfilled by the scripted engineer"), "{said}");
     until(PATIENCE, nothing_left).await.expect("no process outlives the ring");
 
     let mut again = copy.start("short.toml", "1").expect("starts");

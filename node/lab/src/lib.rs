@@ -10,6 +10,7 @@
 //! founding  init, invite, join, approve
 //! job       plan, run, logs, artifacts, check
 //! activity  sample accounts, tasks and invoices for the portal
+//! partner   a spreadsheet, a work order and a scripted engineer
 //! up        the whole sequence, and shutdown
 //! ```
 
@@ -19,6 +20,7 @@ mod costs;
 mod founding;
 mod job;
 mod leftovers;
+mod partner;
 pub mod process;
 pub mod relay;
 mod relays;

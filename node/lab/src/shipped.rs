@@ -13,6 +13,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "ring.toml" "beijing.toml" "dalian.toml" "jinhua.toml" "guangzhou.toml" "frankfurt.toml"
     "tasks/lu.yaml" "tasks/train.yaml" "tasks/infer.yaml"
+    "partner.toml" "partner-pools.csv" "tasks/order.yaml"
 );
 
 /// Writes the built-in files under `data` and returns the path of the ring file. Existing files are kept, because the

@@ -4,6 +4,7 @@
 //! anyone sees it, together with the notifications that it causes. `requests` decides what each user sees and may do,
 //! `timers` reminds, escalates, expires and removes orders, and `notices` sends mail, webhook requests and alerts.
 
+pub mod backend;
 pub mod lead_time;
 mod metrics;
 mod notices;

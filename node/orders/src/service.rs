@@ -46,6 +46,8 @@ pub struct Orders {
     state: Arc<Mutex<State>>,
     writing: Arc<tokio::sync::Mutex<()>>,
     changes: broadcast::Sender<Arc<Order>>,
+    /// Wakes the backend, whose lead times depend on the templates.
+    pub(crate) templates_changed: Arc<tokio::sync::Notify>,
 }
 
 struct State {
@@ -83,6 +85,7 @@ impl Orders {
             state: Arc::new(Mutex::new(state)),
             writing: Arc::default(),
             changes: broadcast::Sender::new(CHANGES_MAX),
+            templates_changed: Arc::default(),
         })
     }
 
@@ -288,6 +291,7 @@ impl Orders {
         }
         if let Some(templates) = templates {
             state.templates = Arc::new(templates);
+            self.templates_changed.notify_one();
         }
         for order in orders.into_iter().map(Arc::new) {
             state.orders.insert(order.view.id.clone(), Arc::clone(&order));

@@ -174,6 +174,7 @@ impl Placement {
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
         let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
+        let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
@@ -255,7 +256,8 @@ impl Placement {
             stop: stop.clone(),
         });
         let watching = tokio::spawn(Arc::clone(&plugins).run(negotiation.clone(), stop.clone()));
-        for task in [driver, executor, digests_driver, watching, operations_driver] {
+        let manual = tokio::spawn(manual.run(negotiation.clone(), operations.clone(), stop.clone()));
+        for task in [driver, executor, digests_driver, watching, operations_driver, manual] {
             let stop = stop.clone();
             tasks.spawn(async move {
                 if let Err(error) = task.await {

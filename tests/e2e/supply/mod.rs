@@ -3,6 +3,7 @@
 mod collection;
 mod import;
 mod mail;
+mod manual;
 mod orders;
 mod partners;
 mod pools;
