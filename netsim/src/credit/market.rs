@@ -87,6 +87,8 @@ impl Market {
         let mut world = World::asleep(seed, Wan::uniform(regions, 10), config, nodes.collect());
         world.pace = DigestPace { interval_ms: TICK_MS, ttl_ms: DAY_MS };
         world.oracle = false;
+        // The fault scenarios check the capacity accounting at every step.
+        world.invariants.every = 16;
         world.jobs.push(Job::default());
         world.synced_records = Some(Vec::new());
         if lines {

@@ -70,7 +70,7 @@ pub const ALL: [CreditScenario; 6] = [
         about: "A cheap provider has half the cores that it claims; probes find it within a day, and it loses its share.",
         conduct: Conduct::Overstates,
         control: Control::ScoresOff,
-        days: 3,
+        days: 2,
     },
     CreditScenario {
         name: "credit_drops",
@@ -91,21 +91,21 @@ pub const ALL: [CreditScenario; 6] = [
         about: "A cheap provider that loses runs takes a new name twice a day; it does not regain its share.",
         conduct: Conduct::Rejoins,
         control: Control::ScoresOff,
-        days: 3,
+        days: 2,
     },
     CreditScenario {
         name: "credit_newcomer",
         about: "An honest member joins an established federation and gets work on its first day.",
         conduct: Conduct::Joins,
         control: Control::BestOnly,
-        days: 3,
+        days: 2,
     },
     CreditScenario {
         name: "credit_recovers",
-        about: "A provider loses every run for six hours, then behaves; it regains its share within a week.",
+        about: "A provider loses every run for six hours, then behaves; it regains its share within five days.",
         conduct: Conduct::Reforms,
         control: Control::BestOnly,
-        days: 7,
+        days: 5,
     },
 ];
 

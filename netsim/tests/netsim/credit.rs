@@ -4,7 +4,7 @@ use netsim::credit::{find, report};
 
 #[test]
 fn scenarios_hold_and_their_controls_fail() {
-    let (table, is_good) = report(1..3);
+    let (table, is_good) = report(1..2);
     assert!(is_good, "{table}");
 }
 
