@@ -63,7 +63,11 @@ fn the_minimum_excludes_a_region_and_names_its_score() {
     let refused = plan.refusals.iter().find(|refused| refused.clause == Clause::Credit).unwrap();
     assert_eq!(refused.reason.detail, "region-1 has a credit score of 399, below `credit_min` of 400");
     net.feed(0, Input::CreditPolicy(CreditPolicy { weight: 0, min: 401 }));
-    run(&mut net);
+    // Otherwise the task would wait for servers at its origin.
+    let mut elsewhere = task();
+    elsewhere.placement.exclude_regions.push(super::place(0).region);
+    net.feed(0, Input::Submit(Box::new(submission(2, &elsewhere))));
+    net.settle();
     assert_eq!(net.end(0, task_id(2)), Some(Some(ReasonCode::PolicyRefused)));
 }
 
