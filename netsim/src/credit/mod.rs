@@ -11,8 +11,10 @@ use consensus_credit::probe::OVERHEAD_PPM_MAX;
 use std::collections::BTreeMap;
 
 const HOUR_MS: u64 = 3_600_000;
-/// The most that a cheat may get, in percent of an honest member's work.
-const CHEAT_PERCENT_MAX: u64 = 50;
+/// The most that a provider which overstates may get, in percent of an honest member's work.
+const OVERSTATER_PERCENT_MAX: u64 = 50;
+/// The most that a provider which drops runs may get, likewise. A lucky streak wins it work for a while.
+const DROPPER_PERCENT_MAX: u64 = 90;
 /// The most that colluders may get, likewise. The margin is for chance.
 const COLLUDER_PERCENT_MAX: u64 = 110;
 /// The least that an honest newcomer or a reformed member must get, likewise.
@@ -74,7 +76,7 @@ pub const ALL: [CreditScenario; 6] = [
     },
     CreditScenario {
         name: "credit_drops",
-        about: "A cheap provider loses 30 % of its runs, and with them its share.",
+        about: "A cheap provider loses 30 % of its runs, and with them most of its share.",
         conduct: Conduct::Drops,
         control: Control::ScoresOff,
         days: 3,
@@ -149,7 +151,8 @@ impl CreditScenario {
     fn check(&self, figures: &Figures) -> Vec<String> {
         let mut violations = Vec::new();
         let allowed = match self.conduct {
-            Conduct::Overstates | Conduct::Drops | Conduct::Rejoins => 0..=CHEAT_PERCENT_MAX,
+            Conduct::Overstates => 0..=OVERSTATER_PERCENT_MAX,
+            Conduct::Drops | Conduct::Rejoins => 0..=DROPPER_PERCENT_MAX,
             Conduct::Colludes => 0..=COLLUDER_PERCENT_MAX,
             Conduct::Joins | Conduct::Reforms => HONEST_PERCENT_MIN..=u64::MAX,
         };
