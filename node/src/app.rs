@@ -6,6 +6,7 @@
 //! ```
 
 mod billing;
+mod credit;
 pub(crate) mod dictionary;
 mod disputes;
 mod epochs;
@@ -327,6 +328,20 @@ impl Node {
             metrics: &metrics,
         };
         late.billing.set(billing.start(dependencies, &mut extensions).await);
+        let dependencies = credit::Dependencies {
+            placement: &placement,
+            records: &records,
+            mesh: &mesh,
+            registry: &registry_client,
+            dictionary: &dictionary,
+            intake: &intake,
+            disputes: &disputes,
+            alerts: &alerts,
+            metrics: &metrics,
+        };
+        let credit = credit::open(&config, (&membership, &identity), dependencies, &mut extensions)?;
+        late.registry.serve_credit(Arc::new(credit.clone()));
+        tasks.spawn(credit.run(stop.clone()));
         let raised = alerts.clone();
         let guard = node_http::guard::Guard::new(&config, records.clone(), move |event| raised.raise(event));
         tasks.spawn(guard.clone().maintain(stop.clone()));

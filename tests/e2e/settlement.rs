@@ -241,6 +241,10 @@ async fn a_dispute_is_approved_and_members_that_opt_in_net_their_debts() {
     for kind in ["invoice_overdue", "statement_disputed"] {
         listed(&ring, 2, &format!("alerts?kind={kind}"), 1).await;
     }
+    for (region, kind, record) in [("r1", "payment_overdue", "invoice"), ("r3", "receipt_disputed", "statement")] {
+        let entry = listed(&ring, 2, &format!("credit/scores/{region}/history?adverse=true"), 1).await.remove(0);
+        assert_eq!((&entry["kind"], &entry["citations"][0]["kind"]), (&json!(kind), &json!(record)));
+    }
     let (id, issued_at) = (disputed["id"].as_str().unwrap(), disputed["terms"]["issued_at"].as_str().unwrap());
     let approve = |at, issued_at| run(&ring, at, &format!("statement approve {id} --issued-at {issued_at}"));
     assert_refused(approve(3, issued_at), 5, "only the buyer");

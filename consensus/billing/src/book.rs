@@ -4,6 +4,7 @@
 
 use crate::change::Change;
 use crate::ledger::{self, Account, Balance, BalanceKey, Entry, Source, Transfer};
+use crate::machine::Dispute;
 use crate::month::{Month, MonthKey};
 use crate::payment::{PaymentKey, SignedPayment};
 use crate::period::{Calendar, Period};
@@ -87,6 +88,8 @@ pub(crate) struct Book<S> {
     pub open_payments: BTreeSet<PaymentKey>,
     /// The agreed receipts that were staged since the last commit.
     pub changes: Vec<Change>,
+    /// The objections that were raised since the last commit.
+    pub disputes: Vec<Dispute>,
     /// Staged for the next commit.
     writes: Vec<Write>,
     /// Staged likewise, each with the time that it belongs to if that is not the commit's.
@@ -113,6 +116,7 @@ impl<S: Store> Book<S> {
             changed: BTreeMap::new(),
             loaded: Vec::new(),
             changes: Vec::new(),
+            disputes: Vec::new(),
             balances: store::balances(&store)?,
             spent: Totals::open(&store, calendar)?,
             months,
@@ -265,6 +269,11 @@ impl<S: Store> Book<S> {
                 self.transfers.push((source, receipt.map(|receipt| receipt.until), transfer));
             }
             self.changes.extend(Change::of(before.agreed.as_ref(), run));
+            if let (false, Run::Purchase(purchase)) = (before.is_disputed, run)
+                && let Some(objection) = purchase.receipts.open.as_ref().and_then(|open| open.objection.as_ref())
+            {
+                self.disputes.push(Dispute { run: key.0, provider: purchase.provider, ground: objection.ground });
+            }
             if before.agreed != after.agreed {
                 self.count(key, before.agreed.as_ref(), after.agreed.as_ref());
             }

@@ -45,6 +45,6 @@ pub mod tariff;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{Billing, Commit, Config, Counts, Identity, ReceiveError, SettleError};
+pub use machine::{Billing, Commit, Config, Counts, Dispute, Identity, ReceiveError, SettleError};
 pub use observation::Observation;
 pub use settlement::{DAY_MS, SettlementConfig};

@@ -69,6 +69,19 @@ pub struct Commit {
     pub messages: Vec<(MemberId, Message)>,
     /// The agreed receipts that `writes` add or replace.
     pub changes: Vec<Change>,
+    /// The receipts that this buyer begins to dispute with `writes`.
+    pub disputes: Vec<Dispute>,
+}
+
+/// A buyer's objection to a receipt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dispute {
+    /// The run.
+    pub run: RunId,
+    /// The region that issued the receipt.
+    pub provider: MemberId,
+    /// What is wrong.
+    pub ground: crate::receipt::Ground,
 }
 
 /// Figures for metrics.
@@ -373,7 +386,8 @@ impl<S: Store> Billing<S> {
         let mut writes = self.book.commit(now);
         self.allocations.commit(&mut writes);
         self.seller.arm_retries(&self.book, now);
-        Commit { writes, messages, changes: std::mem::take(&mut self.book.changes) }
+        let (changes, disputes) = (std::mem::take(&mut self.book.changes), std::mem::take(&mut self.book.disputes));
+        Commit { writes, messages, changes, disputes }
     }
 
     /// The figures as of the last commit.

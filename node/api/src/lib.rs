@@ -10,6 +10,7 @@ pub mod auth;
 pub mod billing;
 pub mod codec;
 pub mod collection;
+pub mod credit;
 pub mod dictionary;
 pub mod disputes;
 pub mod error;

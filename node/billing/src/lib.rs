@@ -10,6 +10,7 @@
 mod allocations;
 pub mod budgets;
 mod driver;
+pub mod evidence;
 mod inbox;
 pub mod routes;
 mod rows;

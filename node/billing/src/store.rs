@@ -1,5 +1,6 @@
 //! Billing's tables in the node's record store, and its view of the stored tasks.
 
+use crate::evidence;
 use consensus_billing::Commit;
 use consensus_billing::change::Change;
 use consensus_billing::measure::Basis;
@@ -45,8 +46,9 @@ fn failed(error: impl ToString) -> ReadError {
 }
 
 impl NodeStore {
-    /// Applies a commit's writes and queues its changes for the reports, atomically. Blocks until they are on disk.
-    pub fn write(&self, Commit { writes, changes, .. }: &Commit) -> Result<(), StoreError> {
+    /// Applies a commit's writes and queues its changes for the reports and its disputes for the credit scores,
+    /// atomically. Blocks until they are on disk.
+    pub fn write(&self, Commit { writes, changes, disputes, .. }: &Commit) -> Result<(), StoreError> {
         let mut batch = RecordBatch::default();
         for Write { table, key, value } in writes {
             match value {
@@ -59,6 +61,7 @@ impl NodeStore {
             let key = [&[tables::QUEUED_RECEIPTS][..], &ContentDigest::of(&row).0].concat();
             batch.put(tables::REPORT_QUEUE, &key, &row);
         }
+        evidence::enqueue(&mut batch, &disputes.iter().filter_map(evidence::of_dispute).collect::<Vec<_>>());
         if batch.is_empty() { Ok(()) } else { self.records.write_blocking(batch) }
     }
 }

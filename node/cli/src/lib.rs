@@ -13,6 +13,7 @@ pub mod audit;
 pub mod billing;
 pub mod client;
 pub mod config;
+pub mod credit;
 pub mod dict;
 pub mod doctor;
 pub mod exit;

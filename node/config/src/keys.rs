@@ -55,6 +55,7 @@ pub const SECTIONS: &[SectionDoc] = &[
     doc_of::<crate::MailSection>("mail"),
     doc_of::<crate::OrdersSection>("orders"),
     doc_of::<crate::TicketsSection>("tickets"),
+    doc_of::<crate::ProbesSection>("probes"),
     doc_of::<MeshConfig>("mesh"),
     doc_of::<RegistryConfig>("registry"),
     doc_of::<NegotiationSection>("negotiation"),

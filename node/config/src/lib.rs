@@ -20,6 +20,7 @@ mod policy;
 mod pool_network;
 mod portal;
 mod print;
+mod probes;
 mod section;
 mod sections;
 #[cfg(test)]
@@ -45,6 +46,7 @@ pub use oidc::OidcSection;
 pub use policy::is_guarded;
 pub use portal::PortalSection;
 pub use print::{Detail, print};
+pub use probes::ProbesSection;
 pub use section::{KeyDoc, Section};
 pub use sections::{
     ArtifactsConfig, DataConfig, HttpConfig, LogConfig, LogFormat, MeshConfig, NodeSection, RegionConfig,
@@ -86,6 +88,8 @@ pub struct NodeConfig {
     pub orders: OrdersSection,
     /// Tickets for tasks.
     pub tickets: TicketsSection,
+    /// Verification probes.
+    pub probes: ProbesSection,
     /// The peer-to-peer network.
     pub mesh: MeshConfig,
     /// The replicated registry.

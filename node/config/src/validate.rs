@@ -20,6 +20,7 @@ pub fn validate(config: &NodeConfig) -> Vec<ConfigProblem> {
     check.orders(&config.orders);
     check.tickets(config);
     check.mesh(config);
+    check.probes(config);
     check.ranges(config);
     check.audit(config);
     check.policy(config);

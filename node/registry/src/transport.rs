@@ -31,6 +31,8 @@ pub enum RegistryTopic {
     Tickets = 8,
     /// A member's disputes of identifiers, and the facts about its pools that digests lack.
     Supply = 12,
+    /// Credit ratings, appeals, and requests for one's own score.
+    Credit = 9,
 }
 
 impl RegistryTopic {
@@ -53,6 +55,7 @@ impl RegistryTopic {
             6 => Self::Audit,
             8 => Self::Tickets,
             12 => Self::Supply,
+            9 => Self::Credit,
             _ => return None,
         };
         Some((topic, frame.slice(1..)))
@@ -117,6 +120,7 @@ pub struct RegistryFrames {
     admission: OnceLock<Arc<dyn FrameHandler>>,
     votes: OnceLock<Arc<dyn FrameHandler>>,
     epoch: OnceLock<Arc<dyn FrameHandler>>,
+    credit: OnceLock<Arc<dyn FrameHandler>>,
     keys: OnceLock<Arc<dyn FrameHandler>>,
     audit: OnceLock<Arc<dyn FrameHandler>>,
     tickets: OnceLock<Arc<dyn FrameHandler>>,
@@ -158,6 +162,11 @@ impl RegistryFrames {
         let _ = self.tickets.set(handler);
     }
 
+    /// Sets the handler for credit ratings and appeals. The topic byte is stripped.
+    pub fn serve_credit(&self, handler: Arc<dyn FrameHandler>) {
+        let _ = self.credit.set(handler);
+    }
+
     /// Sets the handler for requests about rotated keys. The topic byte is stripped.
     pub fn serve_keys(&self, handler: Arc<dyn FrameHandler>) {
         let _ = self.keys.set(handler);
@@ -183,6 +192,7 @@ impl RegistryFrames {
             RegistryTopic::Admission => self.admission.get(),
             RegistryTopic::Votes => self.votes.get(),
             RegistryTopic::Epoch => self.epoch.get(),
+            RegistryTopic::Credit => self.credit.get(),
             RegistryTopic::Keys => self.keys.get(),
             RegistryTopic::Audit => self.audit.get(),
             RegistryTopic::Tickets => self.tickets.get(),

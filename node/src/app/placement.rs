@@ -19,6 +19,7 @@ use ed25519_dalek::SigningKey;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
 use node_config::{AwardMode, NegotiationSection, NodeConfig, WeightsSection};
+use node_credit::EvidenceQueue;
 use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
 use node_mesh::MeshHandle;
@@ -76,6 +77,9 @@ pub enum StartPlacementError {
     /// The stored work orders cannot be read.
     #[error("failed to read the stored work orders")]
     Orders(#[from] node_orders::OpenError),
+    /// The stored credit scores cannot be read.
+    #[error("{0}")]
+    Credit(String),
     /// The stored operations cannot be read.
     #[error("failed to read the stored operations")]
     Operations(#[from] OperationRowsError),
@@ -137,6 +141,8 @@ pub struct Placement {
     pub orders: node_orders::Orders,
     /// For metrics and readiness.
     pub negotiation: NegotiationHandle,
+    /// Derives credit evidence from the stored runs.
+    pub evidence: Arc<EvidenceQueue>,
     /// The current members.
     pub members: KnownMembers,
     /// The executor's limit on a run's inputs.
@@ -199,13 +205,16 @@ impl Placement {
         let negotiator = negotiation_config(section);
         // Read once; `follow_dictionary` sends later releases to the negotiator.
         let dictionary = (parts.dictionary)();
+        let evidence = EvidenceQueue::new(*me, Arc::clone(&plugins));
+        let scores = node_credit::stored_scores(&parts.records, (*me, &parts.federation.id), &members, &plugins);
+        settings.push(scores.map_err(|error| StartPlacementError::Credit(error.detail))?);
         let negotiation_parts = NegotiationParts {
             me: *me,
             federation: parts.federation,
             signing_key: Arc::clone(&parts.signing_key),
             config: negotiator,
             dictionary,
-            records: TaskRecords::new(parts.records.clone()).observed_by(observer),
+            records: TaskRecords::new(parts.records.clone()).observed_by(observer).with_write_hook(evidence.hook()),
             members: members.clone(),
             peers: Arc::new(mesh.clone()),
             queues,
@@ -325,6 +334,7 @@ impl Placement {
             orders,
             plugins,
             negotiation,
+            evidence,
             members,
             input_bytes_max,
         })

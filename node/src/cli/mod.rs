@@ -90,6 +90,9 @@ enum Command {
     /// The relay through which the node sends mail: test.
     #[command(subcommand)]
     Mail(node_cli::mail::MailCommand),
+    /// Credit scores of regions and partners: list, show, history, formula, appeal, probe, probes.
+    #[command(subcommand)]
+    Credit(node_cli::credit::CreditCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
@@ -251,6 +254,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Dict(command) => block_on(dict::run(command, context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
         Command::Pool(command) => block_on(pool::run(command, context)),
+        Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
         Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),

@@ -27,6 +27,7 @@ fn api() -> OpenApiRouter<AppState> {
         .merge(node_backup::routes::router())
         .merge(node_audit::routes::router())
         .merge(node_billing::routes::router())
+        .merge(node_credit::routes::router())
         .merge(node_reports::routes::router())
         .merge(node_http::watch::router())
 }

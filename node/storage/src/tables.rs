@@ -63,6 +63,16 @@ tables! {
     /// Payments to and from partners.
     PAYMENTS = b'u';
 
+    // node-credit
+    /// The entries of each member's and partner's credit history.
+    CREDIT_HISTORY = b'A';
+    /// Evidence from placement and billing that has yet to be counted.
+    CREDIT_QUEUE = b'B';
+    /// The ids of the evidence that has been counted, by day.
+    CREDIT_SEEN = b'H';
+    /// Daily sums of evidence, other members' ratings, appeals and probes.
+    CREDIT_STATE = b'I';
+
     // node-http
     /// The networks from which each token was used and each user logged in.
     KNOWN_NETWORKS = b'n';

@@ -1,6 +1,7 @@
 //! Pools that are defined at run time, their import, and partners, on real nodes.
 
 mod collection;
+mod credit;
 mod import;
 mod mail;
 mod manual;

@@ -43,6 +43,7 @@ fn an_inflated_price_is_disputed_and_settled_by_a_correction() {
     assert_eq!(world.balance(0, Account::Unconfirmed("vision".into())), 5_000);
     assert_eq!(world.balance(1, Account::Partner(member(0))), 0);
     assert_eq!([0, 1].map(|node| world.nodes[node].billing.counts().disputes), [1, 1]);
+    assert_eq!(world.disputes, [crate::Dispute { run: deal.run, provider: member(1), ground: Ground::Terms }]);
 
     let (now, billing) = (world.now, &mut world.nodes[1].billing);
     assert!(matches!(billing.correct(now, deal.run, money(5_000, "EUR"), "x"), Err(SettleError::Amount(_))));

@@ -48,6 +48,8 @@ pub struct World {
     pub sent: Vec<(usize, usize, Message)>,
     /// Every change of an agreed receipt that a commit reported, with its node.
     pub changes: Vec<(usize, Change)>,
+    /// Every dispute that a commit reported.
+    pub disputes: Vec<crate::Dispute>,
     in_flight: Vec<(Timestamp, usize)>,
     keys: Vec<[u8; 32]>,
     tasks: u128,
@@ -106,6 +108,7 @@ impl World {
             faults: 0.0,
             sent: Vec::new(),
             changes: Vec::new(),
+            disputes: Vec::new(),
             in_flight: Vec::new(),
             keys: (0..3).map(|node| identity(node).key.verifying_key().to_bytes()).collect(),
             tasks: 0,
@@ -197,6 +200,7 @@ impl World {
         let commit = self.nodes[from].billing.commit(self.now);
         let written = commit.writes.len();
         self.changes.extend(commit.changes.into_iter().map(|change| (from, change)));
+        self.disputes.extend(commit.disputes);
         self.nodes[from].disk.apply(commit.writes);
         for (to, message) in commit.messages {
             if !self.rng.random_bool(self.faults) {

@@ -1,6 +1,7 @@
 //! Per-task region scores from an external scorer. The node calls the scorer and passes in the results.
 
 use cpi::ids::MemberId;
+use smol_str::SmolStr;
 use std::collections::BTreeMap;
 
 /// Neutral term for a region that the scorer omitted.
@@ -17,13 +18,32 @@ pub enum Scores {
     Missing,
     /// Terms by region, 0 (best) to 1,000 (worst).
     Given(BTreeMap<MemberId, u32>),
+    /// The node has chosen the one place for the task, so nothing is scored.
+    Pinned(Box<Pin>),
+}
+
+/// The only server class that may run a task, whatever its region's credit score. Verification probes use it because,
+/// unlike a placement constraint, it does not appear in the document that the provider receives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pin {
+    /// The provider.
+    pub member: MemberId,
+    /// Its pool.
+    pub pool: SmolStr,
+    /// The server class.
+    pub class: SmolStr,
 }
 
 impl Scores {
+    /// The pin, if the task has one.
+    pub fn pin(&self) -> Option<&Pin> {
+        if let Self::Pinned(pin) = self { Some(pin) } else { None }
+    }
+
     /// The term for one region.
     pub fn of(&self, member: MemberId) -> External {
         match self {
-            Self::NotAsked => External::NotAsked,
+            Self::NotAsked | Self::Pinned(_) => External::NotAsked,
             Self::Missing => External::Missing,
             Self::Given(terms) => External::Term(terms.get(&member).map_or(NEUTRAL_TERM, |term| (*term).min(1000))),
         }

@@ -70,7 +70,7 @@ pub use decision::{Answer, Clause, Decision, Ranked, Refused, Terms};
 pub use digest::{ClassDigest, DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, Digest, IDENTIFIERS_MAX, PoolDigest};
 pub use directory::Directory;
 pub use event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
-pub use external::{External, Scores};
+pub use external::{External, Pin, Scores};
 pub use frame::{FRAME_BYTES_MAX, OpenFrameError, Opened, StatementBatch, open_frame, seal_frames};
 pub use input::{Input, PlanRequest, RunNotice, Submission};
 pub use message::{

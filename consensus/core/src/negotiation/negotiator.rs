@@ -238,6 +238,11 @@ impl Negotiator {
         }
     }
 
+    /// The credit score below which members and partners get no new work.
+    pub fn credit_min(&self) -> u32 {
+        self.provider.credit().policy.min
+    }
+
     /// Runs the timers that are due; see [`Self::poll_timeout`]. A spurious call is harmless. Drain `poll_action`
     /// afterwards.
     pub fn handle_timeout(&mut self, now: Now) {

@@ -4,6 +4,7 @@
 
 mod alerts;
 mod charges;
+mod evidence;
 mod html;
 mod netting;
 mod payments;

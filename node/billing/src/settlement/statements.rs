@@ -40,7 +40,7 @@ impl Settlements {
         [provider, buyer].contains(&self.accounts.me).then_some(MonthKey { side, partner, period })
     }
 
-    fn view(&self, key: MonthKey, month: &Month) -> StatementView {
+    pub(super) fn view(&self, key: MonthKey, month: &Month) -> StatementView {
         let id = self.id_of(key);
         let regions = [id.provider, id.buyer].map(|member| self.region(member));
         match &month.statement {
@@ -72,7 +72,7 @@ impl Settlements {
     }
 
     /// Empty unless both have signed the month's statement.
-    fn invoices_of(&self, key: MonthKey, month: &Month, debts: &Debts) -> Vec<InvoiceView> {
+    pub(super) fn invoices_of(&self, key: MonthKey, month: &Month, debts: &Debts) -> Vec<InvoiceView> {
         let view = self.view(key, month);
         let (Some(terms), Some(_)) = (&view.terms, month.agreed()) else { return Vec::new() };
         let invoice = |total: &StatementTotal| {

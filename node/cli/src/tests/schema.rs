@@ -96,6 +96,11 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::scheduling::RefusedGuest>(crate::scheduling::REFUSED, &[]);
     check::<platforms::ServerView>(adapter::SERVERS, &[]);
     check::<platforms::VolumeView>(adapter::VOLUMES, &[]);
+    check::<node_api::credit::CreditScore>(crate::credit::SCORES, &[]);
+    check::<node_api::credit::CreditEntry>(crate::credit::ENTRIES, &["records"]);
+    check::<node_api::credit::CreditFormula>(crate::credit::FORMULA, &[]);
+    check::<node_api::credit::AppealView>(crate::credit::APPEALS, &[]);
+    check::<node_api::credit::ProbeView>(crate::credit::PROBES, &[]);
     check::<identifiers::ReleaseView>(dict::RELEASES, &[]);
     check::<identifiers::IdentifierView>(id::COLUMNS, &[]);
     check::<identifiers::RevisionView>(id::HISTORY, &[]);

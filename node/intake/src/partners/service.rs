@@ -127,6 +127,12 @@ impl Intake {
         visible.map(|partner| partner.view_on(today())).collect()
     }
 
+    /// The current state of each partner, by name.
+    pub fn partner_states(&self) -> std::collections::BTreeMap<String, PartnerState> {
+        let day = today();
+        self.state().partners.iter().map(|(name, partner)| (name.clone(), partner.state_on(day))).collect()
+    }
+
     pub(crate) fn partner(&self, caller: &Caller, name: &str) -> Result<PartnerView, ApiError> {
         Ok(find(&self.state(), caller, name)?.view_on(today()))
     }

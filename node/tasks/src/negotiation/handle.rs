@@ -56,7 +56,9 @@ impl NegotiationHandle {
     /// Submits a task. Returns once it is on disk, with the durability that it reached.
     pub async fn submit(&self, mut submission: Submission) -> Result<Durability, SubmitError> {
         // A task with a plan was already scored when the plan was made.
-        if let Some(scorer) = self.scorer.as_ref().filter(|_| submission.plan.is_none()) {
+        if let Some(scorer) =
+            self.scorer.as_ref().filter(|_| submission.plan.is_none() && submission.scores.pin().is_none())
+        {
             submission.scores = scorer.ask(&submission.need, &submission.wishes, self.pools()).await;
         }
         let (answer, waiting) = oneshot::channel();

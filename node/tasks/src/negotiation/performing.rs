@@ -162,6 +162,9 @@ impl Driver {
             TaskRecords::put(&mut batch, record);
         }
         self.board.summarise(&mut batch, &records);
+        if let Some(hook) = &self.records.write_hook {
+            hook(&records, &mut batch);
+        }
         let mut answers = Vec::new();
         for (switch, answer) in std::mem::take(&mut self.switched) {
             match &switch {

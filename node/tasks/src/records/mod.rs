@@ -94,23 +94,33 @@ pub struct Repeated {
     pub at: Timestamp,
 }
 
+/// Adds another feature's rows to the write that stores the records. It runs in the driver, so it must not block.
+pub type WriteHook = Arc<dyn Fn(&[Record], &mut RecordBatch) + Send + Sync>;
+
 /// Typed access to the task and lease tables.
 #[derive(Clone)]
 pub struct TaskRecords {
     records: Records,
     pub(crate) observer: Option<Arc<dyn RunObserver>>,
+    pub(crate) write_hook: Option<WriteHook>,
 }
 
 impl TaskRecords {
     /// Wraps the node's record store.
     pub fn new(records: Records) -> Self {
-        Self { records, observer: None }
+        Self { records, observer: None, write_hook: None }
     }
 
     /// Makes the driver that is started on these records report to `observer`.
     #[must_use]
     pub fn observed_by(self, observer: Option<Arc<dyn RunObserver>>) -> Self {
         Self { observer, ..self }
+    }
+
+    /// Makes the driver that is started on these records call `hook` for each write.
+    #[must_use]
+    pub fn with_write_hook(self, hook: WriteHook) -> Self {
+        Self { write_hook: Some(hook), ..self }
     }
 
     /// The underlying record store.

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use classification::residency_of;
 use consensus_core::envelope::Federation;
 use consensus_core::negotiation::{
-    DOCUMENT_BYTES_MAX, Need, PlanRequest, Preferences, Scores, Submission, long_contents,
+    DOCUMENT_BYTES_MAX, Need, Pin, PlanRequest, Preferences, Scores, Submission, long_contents,
 };
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
@@ -163,7 +163,7 @@ impl TaskService {
         let (service, principal) = (Arc::clone(self), principal.to_owned());
         let taking = async move {
             let _place = place;
-            service.take_in(&principal, idempotency_key, spec, plan).await
+            service.take_in(&principal, idempotency_key, spec, plan, Scores::NotAsked).await
         };
         // Spawn, so that a disconnecting caller cannot cancel the submission: the key's lock must be held until the
         // task is on disk.
@@ -179,6 +179,13 @@ impl TaskService {
         }
         let task = self.find(taken.task)?;
         Ok(Submitted { task: self.view(&task), created: taken.created })
+    }
+
+    /// Submits a task that may run only at `pin`, and returns once it is on disk. The pin is lost at a restart or an
+    /// adoption. Custodians see idempotency keys, so the task gets one like the CLI's.
+    pub async fn submit_pinned(&self, principal: &str, spec: TaskSpec, pin: Pin) -> Result<TaskId, TaskError> {
+        let key = format!("origin:{}:{}", self.parts.mesh.me(), TraceId::random());
+        Ok(self.take_in(principal, Some(key), spec, None, Scores::Pinned(Box::new(pin))).await?.task)
     }
 
     /// Refuses a key that names another origin, because only that origin knows whether the key was used.
@@ -200,6 +207,7 @@ impl TaskService {
         idempotency_key: Option<String>,
         spec: TaskSpec,
         plan: Option<PlanId>,
+        scores: Scores,
     ) -> Result<AcceptedTask, TaskError> {
         // Always lock the key before the plan, to avoid deadlock.
         let mut turns = Vec::new();
@@ -254,7 +262,7 @@ impl TaskService {
             deadline_ms: spec.deadline.map(|d| d.ms),
             retry: spec.retry.clone(),
             plan,
-            scores: Scores::NotAsked,
+            scores,
         };
         match self.parts.negotiation.submit(submission).await {
             Ok(_) => {

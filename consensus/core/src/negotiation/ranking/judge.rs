@@ -69,7 +69,11 @@ pub(crate) fn judge(
             format!("{} is in city {}, the task asks for {}", place.region, place.city, preferences.cities.join(", "))
         }));
     }
-    if let Some(shortfall) = &region.credit_shortfall {
+    let pin = request.scores.pin();
+    if pin.is_some_and(|pin| pin.member != member) {
+        return Err(refuse(request, Clause::Regions, ReasonCode::RegionExcluded, String::new));
+    }
+    if let Some(shortfall) = region.credit_shortfall.as_ref().filter(|_| pin.is_none()) {
         return Err(refuse(request, Clause::Credit, ReasonCode::PolicyRefused, || {
             format!("{} has {shortfall}", place.region)
         }));
@@ -214,6 +218,9 @@ fn fit(
 ) -> Result<(Quantity, u64), Refusal> {
     let Wanted { pool, class, way } = wanted;
     let place = &region.place.region;
+    if request.scores.pin().is_some_and(|pin| pin.pool != pool.name || pin.class != class.name) {
+        return Err(refuse(request, Clause::Filter, ReasonCode::FilterMismatch, String::new));
+    }
     if let Some(prefix) = &request.wishes.prefix
         && !region.has_prefix(pool, prefix)
     {
