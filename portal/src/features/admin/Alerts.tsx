@@ -20,7 +20,7 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { Described, UserLink } from './parts';
+import { Described, NodeText, UserLink } from './parts';
 
 const t = texts({
   title: ['Alerts', '告警'],
@@ -82,7 +82,9 @@ function Details({ alert }: { alert: Alert }): ReactNode {
     <div className="stack alert-details">
       <div>
         <small className="muted">{t.next}</small>
-        <p lang="en">{alert.next_step}</p>
+        <p>
+          <NodeText text={alert.next_step} />
+        </p>
       </div>
       <Facts
         items={[
@@ -164,7 +166,7 @@ export default function Alerts(): ReactNode {
               title: t.alert,
               wrap: true,
               cell: ({ kind, summary }) => (
-                <Described note={<span lang="en">{summary}</span>}>
+                <Described note={<NodeText text={summary} />}>
                   <Title kind={kind} />
                 </Described>
               ),

@@ -31,12 +31,22 @@ export function Described({ note, children }: { note: ReactNode; children: React
   );
 }
 
-/** Free text from the node, which is in English, one item to a line. */
+/** Free text from the node, which is in English and has commands in backticks. */
+export function NodeText({ text }: { text: string }): ReactNode {
+  return (
+    <span lang="en">
+      {text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+    </span>
+  );
+}
+
 export function NodeLines({ lines }: { lines: readonly string[] }): ReactNode {
   return (
-    <ul className="plain-list" lang="en">
+    <ul className="plain-list">
       {lines.map((line, index) => (
-        <li key={index}>{line}</li>
+        <li key={index}>
+          <NodeText text={line} />
+        </li>
       ))}
     </ul>
   );

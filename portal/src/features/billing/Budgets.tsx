@@ -179,9 +179,9 @@ export default function Budgets(): ReactNode {
             },
             { title: t.span, cell: (row) => (row.month ? monthName(row.month) : spans.label(row.span)) },
             { title: t.use, width: '22%', cell: usage },
-            { title: t.spent, align: 'right', cell: (row) => money(row.spent_micro, row.currency) },
+            { title: t.spent, secondary: true, align: 'right', cell: (row) => money(row.spent_micro, row.currency) },
             { title: t.limit, align: 'right', cell: (row) => money(row.limit_micro, row.currency) },
-            { title: common.state, cell: (row) => states.status(row.state) },
+            { title: common.state, secondary: true, cell: (row) => states.status(row.state) },
             { title: t.kind, cell: (row) => <Chip>{kinds.label(row.hard ? 'hard' : 'soft')}</Chip> },
             can('settle') && actionsColumn(actions),
           ]}

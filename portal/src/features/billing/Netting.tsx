@@ -113,8 +113,8 @@ export function Netting(): ReactNode {
           >
             <Facts
               items={[
-                [t.id, <code>{id}</code>],
-                [t.members, members.join(', ')],
+                [t.id, <code>{id}</code>, 'line'],
+                [t.members, members.join(', '), 'line'],
               ]}
             />
           </Panel>

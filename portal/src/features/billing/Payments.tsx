@@ -118,9 +118,8 @@ function PaymentList(): ReactNode {
             ),
           },
           { title: common.state, cell: (row) => states.status(row.state) },
-          { title: w.payer, cell: (row) => row.payer },
-          { title: w.payee, cell: (row) => row.payee },
-          { title: t.day, cell: (row) => new Date(row.paid_at).toLocaleDateString('sv-SE') },
+          { title: `${w.payer} → ${w.payee}`, cell: (row) => `${row.payer} → ${row.payee}` },
+          { title: t.day, secondary: true, cell: (row) => new Date(row.paid_at).toLocaleDateString('sv-SE') },
           { title: w.amount, align: 'right', cell: (row) => exact(row.amount_micro, row.currency) },
           can('settle') && undecided && actionsColumn((row) => row.payee === region && decisions(row)),
         ]}

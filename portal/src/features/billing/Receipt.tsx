@@ -5,7 +5,7 @@ import { api, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { bytes, dateTime, duration, milli, number } from '@/ui/format';
+import { bytes, dateTime, duration, milli, money, number } from '@/ui/format';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { exact } from './amounts';
@@ -87,9 +87,11 @@ function Run({ receipt }: { receipt: View }): ReactNode {
           [w.provider, provider],
           [
             common.pool,
-            <Link to={`/resources/pools/${encodeURIComponent(provider)}/${encodeURIComponent(pool)}`}>{pool}</Link>,
+            <Link to={`/resources/pools/${encodeURIComponent(provider)}/${encodeURIComponent(pool)}`}>
+              {pool} / {receipt.class}
+            </Link>,
           ],
-          [w.serverClass, receipt.class],
+
           [receiptKind(kind), visible ? <Link to={`/tasks/${encodeURIComponent(task)}`}>{id}</Link> : id, 'line'],
         ]}
       />
@@ -122,7 +124,7 @@ function Details({ receipt }: { receipt: View }): ReactNode {
       <div className="stats">
         <Stat label={w.amount} value={exact(receipt.amount_micro, currency)} />
         <Stat label={t.agreed} value={exact(receipt.agreed_micro, currency)} />
-        <Stat label={t.price} value={exact(receipt.price_hour_micro, currency)} />
+        <Stat label={t.price} value={money(receipt.price_hour_micro, currency)} />
         <Stat label={w.billedTime} value={duration(receipt.billed_ms)} />
       </div>
       <div className="with-aside">

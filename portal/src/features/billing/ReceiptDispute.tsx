@@ -16,10 +16,10 @@ const t = texts({
     'The disputed amount is not posted. The provider can correct it, or the buyer can approve it.',
     '争议金额暂不入账。可由服务方更正，或由购买方认可。',
   ],
-  price: ["Buyer's record: price per hour", '购买方记录：每小时单价'],
+  price: ['Agreed price per hour', '成交的每小时单价'],
   awarded: ["Buyer's record: start", '购买方记录：开始时间'],
   ended: ["Buyer's record: end", '购买方记录：结束时间'],
-  reported: ['Time reported with the result', '随结果上报的时长'],
+  reported: ['Reported run time', '随结果上报的时长'],
   approve: ['Approve amount', '认可金额'],
   approveEffect: [
     (amount: string, provider: string) =>

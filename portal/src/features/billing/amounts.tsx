@@ -26,7 +26,10 @@ export function decimal(micro: number): string {
 
 /** Like `money` but without rounding, for figures that are signed or must add up. */
 export function exact(micro: number, currency: string): string {
-  const amount = decimal(micro).replace(/\d(?=(\d{3})+\.)/g, '$&,');
+  // Two decimals or all six, so that a column lines up.
+  const amount = decimal(micro)
+    .replace(/\.\d{3,}/, (decimals) => decimals.padEnd(7, '0'))
+    .replace(/\d(?=(\d{3})+\.)/g, '$&,');
   return currency === 'XXX' ? amount : `${amount} ${currency}`;
 }
 

@@ -92,13 +92,11 @@ function GrantFields(): ReactNode {
         />
       </Form.Item>
       <Form.Item name="role" label={w.role} rules={required()}>
-        <Select
-          virtual={false}
-          optionRender={({ label, data }) => <Described note={data.purpose}>{label}</Described>}
+        <Radio.Group
+          className="permissions"
           options={roles.map((role) => ({
             value: role.name,
-            label: roleName(role.name),
-            purpose: rolePurpose(role),
+            label: <Described note={rolePurpose(role)}>{roleName(role.name)}</Described>,
             disabled: scope !== undefined && !mayGrant(access, role, projectOf(scope)),
           }))}
         />
@@ -167,6 +165,7 @@ export function Grants({ holder }: { holder?: Schema['UserView'] }): ReactNode {
             label={t.grant}
             title={t.grant}
             description={t.grantEffect}
+            width={640}
             button={{ type: 'primary' }}
             initialValues={{
               kind: group ? 'group' : 'user',

@@ -25,6 +25,7 @@ const t = texts({
   projects: ['Projects', '项目'],
   regions: ['Quotas of regions', '区域配额'],
   regionsAbout: ["What each region may use of this region's pools.", '各区域可使用本区域资源池的额度。'],
+  fallback: ['Tasks that name no project', '未指定项目的任务'],
   add: ['Add project', '添加项目'],
   reuse: ['If a removed project had this name, take over its tasks and data', '如有已删除的同名项目，接管其任务和数据'],
   removeEffect: [
@@ -41,6 +42,8 @@ const DEFAULT_PROJECT = 'default';
 
 async function remove(project: string): Promise<void> {
   await http.DELETE('/v1/projects/{project}', { params: { path: { project } } });
+  // The row must be gone before everything is refreshed, because its quota no longer exists.
+  await queries.refetchQueries({ queryKey: ['get', '/v1/projects'] });
   queries.removeQueries({ queryKey: ['quota', 'project', project] });
 }
 
@@ -77,11 +80,13 @@ function ProjectList(): ReactNode {
             cell: ({ name, description }) => (
               <Described
                 note={
-                  description && (
-                    <span className="truncate" title={description}>
-                      {description}
-                    </span>
-                  )
+                  name === DEFAULT_PROJECT
+                    ? t.fallback
+                    : description && (
+                        <span className="truncate" title={description}>
+                          {description}
+                        </span>
+                      )
                 }
               >
                 {can('view', name) ? <Link to={`/tasks?project=${encodeURIComponent(name)}`}>{name}</Link> : name}

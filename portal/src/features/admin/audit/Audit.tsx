@@ -36,7 +36,7 @@ function what(entry: Entry): ReactNode {
     <Described
       note={
         path && (
-          <span className="mono truncate" title={path}>
+          <span className="mono truncate wide-only" title={path}>
             {path}
           </span>
         )

@@ -7,7 +7,7 @@ import { w } from './roster';
 export function CodesField({ hint, optional }: { hint: string; optional?: boolean }): ReactNode {
   return (
     <Form.Item name="enterprises" label={w.codes} extra={hint} rules={optional ? [] : required()}>
-      <Select mode="tags" open={false} suffixIcon={null} tokenSeparators={[',', '，', ' ']} />
+      <Select mode="tags" open={false} suffix={null} tokenSeparators={[',', '，', ' ']} />
     </Form.Item>
   );
 }

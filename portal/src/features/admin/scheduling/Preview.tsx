@@ -23,7 +23,7 @@ const t = texts({
     (refused: number, all: number) => `其他区域最近的 ${all} 个任务中，有 ${refused} 个会被拒绝`,
   ],
   nowhere: ['no region', '无可用区域'],
-  scores: ['Score now → with this policy; lower is better', '当前得分 → 新策略得分，越低越优'],
+  scores: ['Open a row to compare scores. The lowest wins.', '展开可对比得分的变化，得分越低越优。'],
   stillRuns: ['It keeps running', '仍会继续运行'],
   more: [(count: number) => `and ${count} more`, (count: number) => `另有 ${count} 个`],
 });
@@ -114,7 +114,7 @@ function decision({ task, name, at, before, after, candidates }: Schema['Changed
   const scores = candidates
     .filter(({ region }) => region === before || region === after)
     .map(({ region, score_before, score_after }, index) => (
-      <div key={index} title={t.scores}>
+      <div key={index}>
         {region}: {number(score_before)} → {number(score_after)}
       </div>
     ));
@@ -168,6 +168,7 @@ export function Preview({ result, error, current }: PreviewState): ReactNode {
         <Groups items={changed} by={({ before, after }) => `${before ?? t.nowhere} → ${after ?? t.nowhere}`}>
           {decision}
         </Groups>
+        {changed.length > 0 && <small className="muted">{t.scores}</small>}
       </div>
       {guests && (
         <div className="preview-part">

@@ -71,10 +71,9 @@ function Editor({ view }: { view: View }): ReactNode {
   );
   const preview = usePreview(edited && ranks ? draft : undefined, view.revision);
 
-  const edit = (edits: Edits): void => {
-    const next = withEdits(draft, edits);
-    const kept = differences(base.policy, next).map((key) => [key, edits[key] ?? work?.edits[key]]);
-    setWork(kept.length > 0 ? { base, edits: Object.fromEntries(kept) } : undefined);
+  const edit = (from: View, edits: Edits): void => {
+    const kept = differences(from.policy, withEdits(from.policy, edits)).map((key) => [key, edits[key]]);
+    setWork(kept.length > 0 ? { base: from, edits: Object.fromEntries(kept) } : undefined);
   };
   const apply = async (): Promise<void> => {
     store(await http.PUT(PATH, { body: { revision: base.revision, policy: draft } }));
@@ -97,13 +96,13 @@ function Editor({ view }: { view: View }): ReactNode {
       description={
         <div className="stack">
           <Changes from={base.policy} to={view.policy} />
-          <Button onClick={() => setWork({ ...work, base: view })}>{t.rebase}</Button>
+          <Button onClick={() => edit(view, work.edits)}>{t.rebase}</Button>
         </div>
       }
     />
   );
   const buttons = (
-    <div className="row row-actions">
+    <div className="row row-actions policy-buttons">
       <Button onClick={() => setWork(undefined)}>{t.discard}</Button>
       {mayApply && (
         <DialogButton
@@ -133,7 +132,11 @@ function Editor({ view }: { view: View }): ReactNode {
       actions={resetButton}
     >
       <div className="with-aside">
-        <PolicyForm current={base.policy} draft={draft} onChange={(key, value) => edit({ [key]: value })} />
+        <PolicyForm
+          current={base.policy}
+          draft={draft}
+          onChange={(key, value) => edit(base, { ...work?.edits, [key]: value })}
+        />
         <div className="policy-preview">
           <Panel title={t.preview} description={!mayApply && t.readOnly}>
             {edited ? (
