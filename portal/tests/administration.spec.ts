@@ -10,7 +10,7 @@ test('a policy is previewed, applies without a restart, and is reset', async ({ 
   await page.locator('[id="weights.carbon"]').fill('1000');
   await page.locator('#refuse_regions').pressSequentially('dalian,');
   await page.getByRole('heading', { level: 1 }).click();
-  await expect(page.getByRole('region', { name: 'Preview' })).toContainText(/would have been refused/);
+  await expect(page.getByRole('region', { name: 'Preview' })).toContainText(/recent tasks would/);
   await expectAccessible(page);
   await page.getByRole('button', { name: 'Apply' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Apply' }).click();

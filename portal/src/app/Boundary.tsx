@@ -10,22 +10,12 @@ const t = texts({
   reload: ['Reload', '重新加载'],
 });
 
-interface Props {
-  /** The error is cleared when this changes. */
-  resetKey: string;
-  children: ReactNode;
-}
-
 /** Keeps the menu usable if a page throws or its code cannot be loaded. */
-export class Boundary extends Component<Props, { failed: boolean }> {
+export class Boundary extends Component<{ children: ReactNode }, { failed: boolean }> {
   override state = { failed: false };
 
   static getDerivedStateFromError(): { failed: boolean } {
     return { failed: true };
-  }
-
-  override componentDidUpdate(before: Props): void {
-    if (before.resetKey !== this.props.resetKey && this.state.failed) this.setState({ failed: false });
   }
 
   override render(): ReactNode {

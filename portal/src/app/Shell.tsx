@@ -96,7 +96,8 @@ export function Shell(): ReactNode {
         </header>
         {!online && <Alert className="offline" banner type="warning" title={t.lost} />}
         <main id="content" tabIndex={-1}>
-          <Boundary resetKey={pathname}>
+          {/* The key replaces the old page at once, so that it cannot be clicked while the next one loads. */}
+          <Boundary key={pathname}>
             <Suspense fallback={<Loading />}>
               <Pages />
             </Suspense>
