@@ -263,14 +263,14 @@ fn pure_code_uses_no_clock_io_or_global_randomness() {
     fail_on(problems);
 }
 
-/// The OpenAPI document names a schema after its type, and silently keeps only one of each name.
+/// The OpenAPI document names a schema after its type or `as`, and silently keeps only one of each name.
 #[test]
 fn no_two_api_schemas_share_a_name() {
     let (mut paths, mut problems) = (BTreeMap::new(), Vec::new());
     for source in sources().iter().filter(|source| source.path.starts_with("node/") && !source.is_test()) {
         for item in source.code().split("ToSchema)]").skip(1) {
-            let words = item.split(|c: char| !c.is_alphanumeric() && c != '_');
-            let name = words.skip_while(|word| !["struct", "enum"].contains(word)).nth(1).unwrap_or_default();
+            let words = item.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+            let name = words.skip_while(|word| !["as", "struct", "enum"].contains(word)).nth(1).unwrap_or_default();
             if let Some(other) = paths.insert(name.to_owned(), source.path.clone()) {
                 problems.push(format!("{name} is a schema in both {other} and {}", source.path));
             }
