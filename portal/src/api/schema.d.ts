@@ -317,6 +317,22 @@ export interface paths {
 		};
 		post: operations["pools_evict"];
 	};
+	"/v1/identifier-dispute-events": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["identifiers_dispute_events"];
+	};
+	"/v1/identifier-disputes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["identifiers_disputes"];
+	};
 	"/v1/identifiers": {
 		parameters: {
 			query?: never;
@@ -463,6 +479,14 @@ export interface paths {
 		};
 		get: operations["sessions_methods"];
 	};
+	"/v1/mail:test": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["mail_test"];
+	};
 	"/v1/members": {
 		parameters: {
 			query?: never;
@@ -601,6 +625,90 @@ export interface paths {
 		};
 		post: operations["operations_look"];
 	};
+	"/v1/order-templates": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_templates"];
+	};
+	"/v1/order-templates/{pool}/{kind}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_template"];
+		put: operations["orders_set_template"];
+		delete: operations["orders_reset_template"];
+	};
+	"/v1/orders": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_list"];
+	};
+	"/v1/orders/{order}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_get"];
+	};
+	"/v1/orders/{order}/access": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_access"];
+		put: operations["orders_deliver"];
+	};
+	"/v1/orders/{order}/actions": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["orders_act"];
+	};
+	"/v1/orders/{order}/attachments": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["orders_attach"];
+	};
+	"/v1/orders/{order}/attachments/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_download"];
+		delete: operations["orders_detach"];
+	};
+	"/v1/orders/{order}/command": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_command"];
+	};
+	"/v1/orders/{order}/comments": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["orders_comment"];
+	};
 	"/v1/partner-balances": {
 		parameters: {
 			query?: never;
@@ -652,6 +760,22 @@ export interface paths {
 		get: operations["partners_download"];
 		delete: operations["partners_remove_document"];
 	};
+	"/v1/partners/{partner}/statements": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["partners_statements"];
+	};
+	"/v1/partners/{partner}/statements:export": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["partners_export_statements"];
+	};
 	"/v1/payments": {
 		parameters: {
 			query?: never;
@@ -694,6 +818,14 @@ export interface paths {
 		get: operations["members_policy"];
 		patch: operations["members_set_policy"];
 	};
+	"/v1/pool-conflicts": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_conflicts"];
+	};
 	"/v1/pool-definitions": {
 		parameters: {
 			query?: never;
@@ -727,6 +859,14 @@ export interface paths {
 		};
 		post: operations["pools_deactivate"];
 	};
+	"/v1/pool-definitions/{pool}/forget": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_forget"];
+	};
 	"/v1/pool-definitions/{pool}/retire": {
 		parameters: {
 			query?: never;
@@ -742,6 +882,65 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["pools_import"];
+	};
+	"/v1/pool-form": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_form_schema"];
+		post: operations["pools_submit_form"];
+	};
+	"/v1/pool-precedence": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_precedence"];
+		put: operations["pools_set_precedence"];
+	};
+	"/v1/pool-submissions": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_submissions"];
+		post: operations["pools_submit"];
+	};
+	"/v1/pool-submissions/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_submission"];
+	};
+	"/v1/pool-submissions/{id}/approve": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_approve_submission"];
+	};
+	"/v1/pool-submissions/{id}/reject": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_reject_submission"];
+	};
+	"/v1/pool-submissions/{id}/withdraw": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_withdraw_submission"];
 	};
 	"/v1/pools": {
 		parameters: {
@@ -924,6 +1123,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["reports_cost"];
+	};
+	"/v1/reports/orders": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["orders_report"];
 	};
 	"/v1/reports/tasks": {
 		parameters: {
@@ -1301,6 +1508,7 @@ export interface paths {
 export type webhooks = Record<string, never>;
 export interface components {
 	schemas: {
+		AccessMode: "deep_integration" | "cloud_native" | "static_flow";
 		AdapterDetail: {
 			adapter: components["schemas"]["AdapterView"];
 			plugin?: components["schemas"]["PluginDetail"] | null;
@@ -1618,6 +1826,10 @@ export interface components {
 			name: string;
 			ok: boolean;
 		};
+		ChecklistItem: {
+			checked_by?: string | null;
+			text: string;
+		};
 		CheckpointView: {
 			path: string;
 		};
@@ -1644,12 +1856,30 @@ export interface components {
 			milli?: number | null;
 			model?: string | null;
 		};
+		ClassField: "servers" | "cpu_model" | "cores" | "memory" | "storage" | "chips";
+		ClassForm: {
+			chip?: string | null;
+			chips?: string | null;
+			cores?: string | null;
+			cpu_model?: string | null;
+			memory?: string | null;
+			server_class?: string | null;
+			servers?: string | null;
+			storage?: string | null;
+		};
 		ClassStatus: {
 			chip?: components["schemas"]["ChipModel"] | null;
 			class: string;
 			free: components["schemas"]["Quantity"];
 			largest_fit: components["schemas"]["Quantity"];
 			total: components["schemas"]["Quantity"];
+		};
+		ClassValue: {
+			field: components["schemas"]["ClassField"];
+			overruled: components["schemas"]["SourcedValue"][];
+			pool: string;
+			server_class: string;
+			used: components["schemas"]["SourcedValue"];
 		};
 		ClassView: {
 			chip_kind?: string | null;
@@ -1763,6 +1993,7 @@ export interface components {
 		DevicePoll: {
 			handle: string;
 		};
+		DisputeKind: "chip_not_observed" | "probe_failed";
 		DisputeView: {
 			awarded_at?: string | null;
 			currency?: string | null;
@@ -1869,6 +2100,9 @@ export interface components {
 			text: string;
 		};
 		Firmness: "held" | "reserved" | "estimate";
+		ForgetSource: {
+			source: components["schemas"]["PoolSource"];
+		};
 		FreeTimeView: {
 			duration_ms: number;
 			reason: string;
@@ -1898,6 +2132,24 @@ export interface components {
 			server: number;
 			task: string;
 		};
+		IdentifierDispute: {
+			key: string;
+			kind: components["schemas"]["DisputeKind"];
+			raised_at: string;
+			raised_by: string;
+			reason: string;
+			upheld: boolean;
+		};
+		IdentifierDisputeEvent: {
+			at: string;
+			event: string;
+			key: string;
+			kind: components["schemas"]["DisputeKind"];
+			owner_region: string;
+			pool?: string | null;
+			reason: string;
+			sequence: number;
+		};
 		IdentifierText: {
 			cpi: string;
 		};
@@ -1907,6 +2159,8 @@ export interface components {
 		IdentifierView: {
 			committed_at?: string | null;
 			cpi: string;
+			disputed?: boolean;
+			disputes?: components["schemas"]["IdentifierDispute"][];
 			index: number;
 			key: string;
 			owner: string;
@@ -1931,6 +2185,7 @@ export interface components {
 			notes: string[];
 			pools: components["schemas"]["ImportedPool"][];
 			rows: number;
+			submission?: number | null;
 		};
 		ImportedPool: {
 			action: string;
@@ -2051,11 +2306,26 @@ export interface components {
 			sso: boolean;
 			sso_url?: string | null;
 		};
+		MachineAccess: {
+			host: string;
+			notes?: string | null;
+			password?: string | null;
+			port?: number | null;
+			private_key?: string | null;
+			user: string;
+		};
 		MachineView: {
 			addresses: string[];
 			handle: string;
 			has: components["schemas"]["QuantityView"];
 			state: string;
+		};
+		MailTest: {
+			to: string;
+		};
+		MailTestResult: {
+			relay: string;
+			reply: string;
 		};
 		MeasureView: {
 			chip?: components["schemas"]["FiguresView"] | null;
@@ -2173,6 +2443,9 @@ export interface components {
 		NewLoginLink: {
 			ttl_s?: number | null;
 		};
+		NewOrderComment: {
+			text: string;
+		};
 		NewPayment: {
 			amount_micro: number;
 			currency?: string | null;
@@ -2195,6 +2468,12 @@ export interface components {
 			cookie?: boolean;
 			password: string;
 			user: string;
+		};
+		NewSubmission: {
+			definition: components["schemas"]["PoolDefinition"];
+			note?: string | null;
+			pool: string;
+			revision?: number | null;
 		};
 		NewToken: {
 			name?: string;
@@ -2246,6 +2525,100 @@ export interface components {
 			state: string;
 			verb: string;
 			webhook_url?: string | null;
+		};
+		OrderAction: "approve" | "assign" | "unassign" | "claim" | "check" | "uncheck" | "complete" | "extend" | "reject" | "cancel" | "comment" | "attach" | "read_command" | "deliver" | "read_access";
+		OrderActionRequest: {
+			action: components["schemas"]["OrderAction"];
+			assignee?: string | null;
+			due_at?: string | null;
+			item?: number | null;
+			reason?: string | null;
+			revision?: number | null;
+			scripted?: boolean;
+		};
+		OrderAttachment: {
+			digest: string;
+			file_name: string;
+			id: number;
+			size_bytes: number;
+			user: string;
+		};
+		OrderCommand: {
+			command: string;
+		};
+		OrderComment: {
+			at: string;
+			text: string;
+			user: string;
+		};
+		OrderEvent: {
+			at: string;
+			detail?: string | null;
+			event: components["schemas"]["OrderEventKind"];
+			revision: number;
+			user?: string | null;
+		};
+		OrderEventKind: "opened" | "approved" | "assigned" | "unassigned" | "claimed" | "checked" | "unchecked" | "extended" | "commented" | "attached" | "detached" | "reminded" | "escalated" | "started" | "delivered" | "done" | "rejected" | "overdue" | "cancelled";
+		OrderKind: "task" | "machine" | "tear_down";
+		OrderReport: {
+			items: components["schemas"]["StepTimes"][];
+		};
+		OrderState: "awaiting_approval" | "open" | "assigned" | "in_progress" | "running" | "ready" | "done" | "rejected" | "overdue" | "cancelled";
+		OrderStep: "approval" | "pickup" | "work" | "lead_time" | "use";
+		OrderTemplate: {
+			assignee?: string | null;
+			checklist: string[];
+			deadline_s: number;
+			escalation_s: number;
+			holidays: string[];
+			instructions: string;
+			lead_time_s: number;
+			needs_approval: boolean;
+			notify: string[];
+			reminders_s: number[];
+			supervisors: string[];
+			time_zone: string;
+			working_hours: string;
+		};
+		OrderTimes: {
+			approved_at?: string | null;
+			claimed_at?: string | null;
+			ended_at?: string | null;
+			opened_at: string;
+			ready_at?: string | null;
+		};
+		OrderView: {
+			actions: components["schemas"]["OrderAction"][];
+			address?: string | null;
+			assignee?: string | null;
+			attachments: components["schemas"]["OrderAttachment"][];
+			checklist: components["schemas"]["ChecklistItem"][];
+			class: string;
+			comments: components["schemas"]["OrderComment"][];
+			details: {
+				[key: string]: string;
+			};
+			due_at: string;
+			escalated: boolean;
+			history: components["schemas"]["OrderEvent"][];
+			id: string;
+			instructions: string;
+			kind: components["schemas"]["OrderKind"];
+			late: boolean;
+			max_runtime_s?: number | null;
+			need: components["schemas"]["QuantityView"];
+			partner?: string | null;
+			pool: string;
+			project?: string | null;
+			promised_at?: string | null;
+			reason?: string | null;
+			requester?: string | null;
+			revision: number;
+			scripted: boolean;
+			servers: number;
+			state: components["schemas"]["OrderState"];
+			subject: string;
+			times: components["schemas"]["OrderTimes"];
 		};
 		OutputFile: {
 			optional?: boolean;
@@ -2416,6 +2789,17 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_ClassValue: {
+			items: {
+				field: components["schemas"]["ClassField"];
+				overruled: components["schemas"]["SourcedValue"][];
+				pool: string;
+				server_class: string;
+				used: components["schemas"]["SourcedValue"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_CostRow: {
 			items: {
 				amount_micro: number;
@@ -2484,10 +2868,38 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_IdentifierDispute: {
+			items: {
+				key: string;
+				kind: components["schemas"]["DisputeKind"];
+				raised_at: string;
+				raised_by: string;
+				reason: string;
+				upheld: boolean;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_IdentifierDisputeEvent: {
+			items: {
+				at: string;
+				event: string;
+				key: string;
+				kind: components["schemas"]["DisputeKind"];
+				owner_region: string;
+				pool?: string | null;
+				reason: string;
+				sequence: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_IdentifierView: {
 			items: {
 				committed_at?: string | null;
 				cpi: string;
+				disputed?: boolean;
+				disputes?: components["schemas"]["IdentifierDispute"][];
 				index: number;
 				key: string;
 				owner: string;
@@ -2590,6 +3002,43 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_OrderView: {
+			items: {
+				actions: components["schemas"]["OrderAction"][];
+				address?: string | null;
+				assignee?: string | null;
+				attachments: components["schemas"]["OrderAttachment"][];
+				checklist: components["schemas"]["ChecklistItem"][];
+				class: string;
+				comments: components["schemas"]["OrderComment"][];
+				details: {
+					[key: string]: string;
+				};
+				due_at: string;
+				escalated: boolean;
+				history: components["schemas"]["OrderEvent"][];
+				id: string;
+				instructions: string;
+				kind: components["schemas"]["OrderKind"];
+				late: boolean;
+				max_runtime_s?: number | null;
+				need: components["schemas"]["QuantityView"];
+				partner?: string | null;
+				pool: string;
+				project?: string | null;
+				promised_at?: string | null;
+				reason?: string | null;
+				requester?: string | null;
+				revision: number;
+				scripted: boolean;
+				servers: number;
+				state: components["schemas"]["OrderState"];
+				subject: string;
+				times: components["schemas"]["OrderTimes"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_PartnerBalance: {
 			items: {
 				bought_micro: number;
@@ -2605,6 +3054,16 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_PartnerStatement: {
+			items: {
+				lines: components["schemas"]["PartnerStatementLine"][];
+				partner: string;
+				period: components["schemas"]["PeriodView"];
+				totals: components["schemas"]["PartnerStatementTotal"][];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_PartnerView: {
 			items: {
 				backends: string[];
@@ -2615,6 +3074,7 @@ export interface components {
 				legal_name: string;
 				name: string;
 				qualified_until?: string | null;
+				review_required?: boolean;
 				revision: number;
 				sponsor: string;
 				staff: string[];
@@ -2650,12 +3110,14 @@ export interface components {
 				revision: number;
 				source: components["schemas"]["PoolSource"];
 				state: components["schemas"]["PoolLifeCycle"];
+				values?: components["schemas"]["ClassValue"][];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
 		Page_PoolView: {
 			items: {
+				access_mode?: components["schemas"]["AccessMode"] | null;
 				age_ms: number;
 				backend?: string | null;
 				carbon_g_per_kwh?: number | null;
@@ -2824,6 +3286,28 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_SubmissionView: {
+			items: {
+				changes: components["schemas"]["ImportedPool"][];
+				decided_at?: string | null;
+				decided_by?: string | null;
+				file?: string | null;
+				id: number;
+				note?: string | null;
+				notes: string[];
+				partner?: string | null;
+				pool_count: number;
+				pools: string[];
+				reason?: string | null;
+				source: components["schemas"]["PoolSource"];
+				stale: boolean;
+				state: components["schemas"]["SubmissionState"];
+				submitted_at: string;
+				submitted_by: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_TariffView: {
 			items: {
 				chip_hour_micro: number;
@@ -2888,6 +3372,17 @@ export interface components {
 				success_rate?: number | null;
 				wait_max_ms?: number | null;
 				wait_mean_ms?: number | null;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_TemplateLayer: {
+			items: {
+				effective: components["schemas"]["OrderTemplate"];
+				kind: string;
+				pool: string;
+				revision: number;
+				settings: components["schemas"]["TemplateSettings"];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -2985,6 +3480,7 @@ export interface components {
 			contacts?: components["schemas"]["PartnerContact"][] | null;
 			enterprise?: string | null;
 			legal_name?: string | null;
+			review_required?: boolean | null;
 			revision: number;
 			staff?: string[] | null;
 		};
@@ -3015,6 +3511,24 @@ export interface components {
 			user: string;
 		};
 		PartnerState: "applied" | "in_review" | "rejected" | "approved" | "expired" | "suspended" | "ended";
+		PartnerStatement: {
+			lines: components["schemas"]["PartnerStatementLine"][];
+			partner: string;
+			period: components["schemas"]["PeriodView"];
+			totals: components["schemas"]["PartnerStatementTotal"][];
+		};
+		PartnerStatementLine: {
+			amount_micro: number;
+			chip_hours_micro: number;
+			core_hours_micro: number;
+			currency: string;
+			pool: string;
+			runs: number;
+		};
+		PartnerStatementTotal: {
+			amount_micro: number;
+			currency: string;
+		};
 		PartnerView: {
 			backends: string[];
 			contacts: components["schemas"]["PartnerContact"][];
@@ -3024,6 +3538,7 @@ export interface components {
 			legal_name: string;
 			name: string;
 			qualified_until?: string | null;
+			review_required?: boolean;
 			revision: number;
 			sponsor: string;
 			staff: string[];
@@ -3171,6 +3686,21 @@ export interface components {
 			revision: number;
 			source: components["schemas"]["PoolSource"];
 			state: components["schemas"]["PoolLifeCycle"];
+			values?: components["schemas"]["ClassValue"][];
+		};
+		PoolForm: {
+			backend?: string | null;
+			carbon?: string | null;
+			chip_price?: string | null;
+			classes?: components["schemas"]["ClassForm"][];
+			compute_class?: string | null;
+			core_price?: string | null;
+			currency?: string | null;
+			firmness?: string | null;
+			memory_price?: string | null;
+			partner?: string | null;
+			pool?: string | null;
+			revision?: number | null;
 		};
 		PoolLifeCycle: "active" | "inactive" | "retired";
 		PoolRunView: {
@@ -3188,7 +3718,7 @@ export interface components {
 			cpu_core_hour_micro?: number | null;
 			memory_gib_hour_micro?: number | null;
 		};
-		PoolSource: "api" | "import" | "config" | "plugin";
+		PoolSource: "api" | "import" | "manual" | "form" | "discovery" | "config" | "plugin";
 		PoolSpec: {
 			backend: string;
 			carbon_g_per_kwh?: number | null;
@@ -3205,6 +3735,7 @@ export interface components {
 			server_class?: string | null;
 		};
 		PoolView: {
+			access_mode?: components["schemas"]["AccessMode"] | null;
 			age_ms: number;
 			backend?: string | null;
 			carbon_g_per_kwh?: number | null;
@@ -3225,6 +3756,9 @@ export interface components {
 			region: string;
 			runs?: number | null;
 			stale: boolean;
+		};
+		Precedence: {
+			sources: components["schemas"]["PoolSource"][];
 		};
 		Precision: "FP64" | "FP32" | "TF32" | "FP16" | "BF16" | "FP8" | "INT8";
 		PreviewSchedulingPolicy: {
@@ -3628,6 +4162,13 @@ export interface components {
 			index: number;
 			path: string;
 		};
+		SourcedValue: {
+			approved_by?: string | null;
+			at?: string | null;
+			author?: string | null;
+			source: components["schemas"]["PoolSource"];
+			value: string;
+		};
 		StableKey: string;
 		StatedCapacity: {
 			gflops: number;
@@ -3704,9 +4245,42 @@ export interface components {
 			queue: number;
 			region: components["schemas"]["RegionName"];
 		};
+		StepTimes: {
+			count: number;
+			kind: components["schemas"]["OrderKind"];
+			max_s: number;
+			median_s: number;
+			p90_s: number;
+			partner?: string | null;
+			pool?: string | null;
+			scripted: number;
+			step: components["schemas"]["OrderStep"];
+		};
 		StoredView: {
 			digest: string;
 			size_bytes: number;
+		};
+		SubmissionDecision: {
+			reason?: string | null;
+		};
+		SubmissionState: "pending" | "approved" | "rejected" | "withdrawn";
+		SubmissionView: {
+			changes: components["schemas"]["ImportedPool"][];
+			decided_at?: string | null;
+			decided_by?: string | null;
+			file?: string | null;
+			id: number;
+			note?: string | null;
+			notes: string[];
+			partner?: string | null;
+			pool_count: number;
+			pools: string[];
+			reason?: string | null;
+			source: components["schemas"]["PoolSource"];
+			stale: boolean;
+			state: components["schemas"]["SubmissionState"];
+			submitted_at: string;
+			submitted_by: string;
 		};
 		SwapPlugin: {
 			args?: string[];
@@ -3820,6 +4394,28 @@ export interface components {
 			success_rate?: number | null;
 			wait_max_ms?: number | null;
 			wait_mean_ms?: number | null;
+		};
+		TemplateLayer: {
+			effective: components["schemas"]["OrderTemplate"];
+			kind: string;
+			pool: string;
+			revision: number;
+			settings: components["schemas"]["TemplateSettings"];
+		};
+		TemplateSettings: {
+			assignee?: string | null;
+			checklist?: string[] | null;
+			deadline_s?: number | null;
+			escalation_s?: number | null;
+			holidays?: string[] | null;
+			instructions?: string | null;
+			lead_time_s?: number | null;
+			needs_approval?: boolean | null;
+			notify?: string[] | null;
+			reminders_s?: number[] | null;
+			supervisors?: string[] | null;
+			time_zone?: string | null;
+			working_hours?: string | null;
 		};
 		TermsView: {
 			affinity: number;
@@ -5666,6 +6262,60 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	identifiers_dispute_events: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_IdentifierDisputeEvent"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	identifiers_disputes: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_IdentifierDispute"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	identifiers_search: {
 		parameters: {
 			query?: {
@@ -6340,6 +6990,41 @@ export interface operations {
 			500: components["responses"]["E500"];
 		};
 	};
+	mail_test: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MailTest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MailTestResult"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	members_list: {
 		parameters: {
 			query?: {
@@ -6963,6 +7648,470 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	orders_templates: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_TemplateLayer"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_template: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+				kind: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TemplateLayer"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_set_template: {
+		parameters: {
+			query?: {
+				revision?: number;
+			};
+			header?: never;
+			path: {
+				pool: string;
+				kind: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["TemplateSettings"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TemplateLayer"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	orders_reset_template: {
+		parameters: {
+			query?: {
+				revision?: number;
+			};
+			header?: never;
+			path: {
+				pool: string;
+				kind: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TemplateLayer"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+				open?: boolean;
+				state?: "awaiting_approval" | "open" | "assigned" | "in_progress" | "running" | "ready" | "done" | "rejected" | "overdue" | "cancelled";
+				kind?: "task" | "machine" | "tear_down";
+				pool?: string;
+				partner?: string;
+				assignee?: string;
+				subject?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_access: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MachineAccess"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_deliver: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAccess"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	orders_act: {
+		parameters: {
+			query?: never;
+			header?: {
+				"Idempotency-Key"?: string | null;
+			};
+			path: {
+				order: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["OrderActionRequest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	orders_attach: {
+		parameters: {
+			query?: {
+				file_name?: string;
+			};
+			header?: never;
+			path: {
+				order: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/octet-stream": string;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	orders_download: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+				id: number;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/octet-stream": string;
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_detach: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+				id: number;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_command: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				order: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderCommand"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	orders_comment: {
+		parameters: {
+			query?: never;
+			header?: {
+				"Idempotency-Key"?: string | null;
+			};
+			path: {
+				order: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewOrderComment"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	settlement_balances: {
 		parameters: {
 			query?: {
@@ -7257,6 +8406,74 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	partners_statements: {
+		parameters: {
+			query?: {
+				from?: string;
+				to?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				partner: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_PartnerStatement"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	partners_export_statements: {
+		parameters: {
+			query?: {
+				from?: string;
+				to?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				partner: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"text/csv": string;
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	settlement_payments: {
 		parameters: {
 			query?: {
@@ -7484,6 +8701,34 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	pools_conflicts: {
+		parameters: {
+			query?: {
+				pool?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ClassValue"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	pools_definitions: {
 		parameters: {
 			query?: {
@@ -7562,6 +8807,14 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["PoolDefinitionView"];
+				};
+			};
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -7653,6 +8906,43 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	pools_forget: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ForgetSource"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolDefinitionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	pools_retire: {
 		parameters: {
 			query?: never;
@@ -7694,6 +8984,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				dry_run?: boolean;
+				review?: boolean;
 				backend?: string;
 				partner?: string;
 				currency?: string;
@@ -7715,6 +9006,345 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["ImportResult"];
+				};
+			};
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ImportResult"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_form_schema: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": Record<string, never>;
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_submit_form: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+				review?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PoolForm"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ImportResult"];
+				};
+			};
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ImportResult"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_precedence: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Precedence"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_set_precedence: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Precedence"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Precedence"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_submissions: {
+		parameters: {
+			query?: {
+				state?: "pending" | "approved" | "rejected" | "withdrawn";
+				partner?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_SubmissionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_submit: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewSubmission"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_submission: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_approve_submission: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["SubmissionDecision"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_reject_submission: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["SubmissionDecision"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_withdraw_submission: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["SubmissionDecision"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SubmissionView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -8575,6 +10205,8 @@ export interface operations {
 				pool?: string;
 				class?: string;
 				chip?: string;
+				access_mode?: string;
+				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
 				limit?: number;
@@ -8615,6 +10247,8 @@ export interface operations {
 				pool?: string;
 				class?: string;
 				chip?: string;
+				access_mode?: string;
+				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
 				limit?: number;
@@ -8641,6 +10275,34 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	orders_report: {
+		parameters: {
+			query?: {
+				by?: "pool" | "partner" | "region";
+				since?: string;
+				until?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["OrderReport"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	reports_tasks: {
 		parameters: {
 			query?: {
@@ -8655,6 +10317,8 @@ export interface operations {
 				pool?: string;
 				class?: string;
 				chip?: string;
+				access_mode?: string;
+				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
 				limit?: number;
@@ -8695,6 +10359,8 @@ export interface operations {
 				pool?: string;
 				class?: string;
 				chip?: string;
+				access_mode?: string;
+				partner?: string;
 				project?: string;
 				side?: "buyer" | "provider";
 				limit?: number;
