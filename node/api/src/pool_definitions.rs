@@ -5,6 +5,7 @@ use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
+use utoipa::openapi::{Array, Ref, RefOr, Schema};
 
 /// What a pool consists of. Apart from `partner`, the fields are those of `PoolSpec`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,17 +22,25 @@ pub struct PoolDefinition {
     /// `held`, `reserved` or `estimate`.
     #[schema(value_type = String)]
     pub firmness: Firmness,
-    /// Its servers, each item a `ServerClass`. May be empty if a plugin reports them.
-    #[schema(value_type = Vec<Object>)]
+    /// Its servers. May be empty if a plugin reports them.
+    #[schema(schema_with = classes_schema)]
     #[serde(default)]
     pub classes: Vec<ServerClass>,
-    /// Hourly prices, as a `PriceList`.
-    #[schema(value_type = Object)]
+    /// Hourly prices.
+    #[schema(schema_with = price_schema)]
     #[serde(default)]
     pub price: PriceList,
     /// Grams of CO2 per kWh.
     #[serde(default)]
     pub carbon_g_per_kwh: Option<u32>,
+}
+
+fn classes_schema() -> RefOr<Schema> {
+    Array::new(Ref::from_schema_name("ServerClass")).into()
+}
+
+fn price_schema() -> RefOr<Schema> {
+    Ref::from_schema_name("PriceList").into()
 }
 
 impl PoolDefinition {

@@ -75,6 +75,10 @@ impl Selection {
         now_s: u64,
     ) -> Result<Self, ApiError> {
         let (series, permission, own_dimensions): (_, _, &[&str]) = match (report, query.side) {
+            // A partner's staff must not learn how busy its rivals' pools are.
+            (Report::Capacity, None) if caller.rights().is_supplier_only() => {
+                (Series::Capacity, Some(Permission::Inspect), &[])
+            }
             (Report::Capacity, None) => (Series::Capacity, None, &[]),
             (Report::Tasks, None) => (Series::Tasks, Some(Permission::View), &["project"]),
             (Report::Capacity | Report::Tasks, Some(_)) => {

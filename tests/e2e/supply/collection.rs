@@ -81,7 +81,13 @@ async fn submissions_forms_and_pushes_are_reviewed_and_settled_by_precedence() {
     ring.kill_and_restart(0).await.unwrap();
     let (admin, ann) = (Cli(&ring, None), Cli(&ring, Some(&tokens[0])));
     assert!(printed(&ring, 0, "pool submission show 3").contains("4 x (16 cores"));
+    // The sponsor has withdrawn the backend in the meantime.
+    admin.ok("partner change acme --backends manual");
+    admin.fails("pool submission approve 3", 5, "may no longer use");
+    admin.ok("partner change acme --backends fake");
     admin.ok("pool submission approve 3");
+    assert!(!items(&admin.ok("report capacity --by pool")).is_empty());
+    assert!(items(&ann.ok("report capacity --by pool")).is_empty());
     let stale = admin.ok("pool submission show 1");
     assert!(
         stale["stale"] == true && stale["changes"][0]["changes"][0].as_str().unwrap().contains(": 6 x ("),

@@ -214,6 +214,12 @@ impl Intake {
         let configured = self.configured_pools();
         for (name, definition) in &proposal.pools {
             check::may_define(&before, &configured, caller, name, definition)?;
+            if let Some(partner) = view.partner.as_ref().and_then(|name| before.partners.get(name))
+                && !partner.view.backends.contains(&definition.backend)
+            {
+                let (partner, backend) = (&partner.view.name, &definition.backend);
+                return Err(conflict(format!("partner {partner} may no longer use the backend {backend:?}")));
+            }
         }
         let specs: Vec<_> = proposal.pools.iter().map(|(name, definition)| definition.to_spec(name)).collect();
         if let Some(problem) = self.problems(&specs).first() {

@@ -71,7 +71,9 @@ function control(name: string, field: FormSchema, disabled: boolean): ReactNode 
     <AutoComplete
       placeholder={placeholder}
       options={options}
-      showSearch={{ optionFilterProp: 'label', filterOption: true }}
+      showSearch={{
+        filterOption: (text, option) => `${option?.label} ${option?.value}`.toLowerCase().includes(text.toLowerCase()),
+      }}
       popupMatchSelectWidth={false}
     />
   );
@@ -127,16 +129,16 @@ function valuesOf({ name, definition }: Definition): Values {
     core_price: decimal(price?.cpu_core_hour_micro),
     memory_price: decimal(price?.memory_gib_hour_micro),
     chip_price: decimal(price?.chip_hour_micro),
-    carbon: definition.carbon_g_per_kwh ?? undefined,
+    carbon: definition.carbon_g_per_kwh?.toString(),
     classes: classes.map(({ name: server_class, servers, cpu_model, chip, per_server: each }) => ({
       server_class,
-      servers,
+      servers: `${servers}`,
       cpu_model,
-      cores: each.cpu_milli / 1000,
+      cores: `${each.cpu_milli / 1000}`,
       memory: exactSize(each.memory_bytes),
       storage: exactSize(each.storage_bytes),
       chip: chip?.model,
-      chips: chip ? each.chip_milli / 1000 : undefined,
+      chips: chip ? `${each.chip_milli / 1000}` : undefined,
     })),
   };
 }
