@@ -271,7 +271,8 @@ fn no_two_api_schemas_share_a_name() {
         for item in source.code().split("ToSchema)]").skip(1) {
             let words = item.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
             let name = words.skip_while(|word| !["as", "struct", "enum"].contains(word)).nth(1).unwrap_or_default();
-            if let Some(other) = paths.insert(name.to_owned(), source.path.clone()) {
+            // Within one file, only `as` can repeat a name: a new type replaces a released one in the document.
+            if let Some(other) = paths.insert(name.to_owned(), source.path.clone()).filter(|other| *other != source.path) {
                 problems.push(format!("{name} is a schema in both {other} and {}", source.path));
             }
         }
