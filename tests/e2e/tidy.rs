@@ -272,7 +272,9 @@ fn no_two_api_schemas_share_a_name() {
             let words = item.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
             let name = words.skip_while(|word| !["as", "struct", "enum"].contains(word)).nth(1).unwrap_or_default();
             // Within one file, only `as` can repeat a name: a new type replaces a released one in the document.
-            if let Some(other) = paths.insert(name.to_owned(), source.path.clone()).filter(|other| *other != source.path) {
+            if let Some(other) =
+                paths.insert(name.to_owned(), source.path.clone()).filter(|other| *other != source.path)
+            {
                 problems.push(format!("{name} is a schema in both {other} and {}", source.path));
             }
         }
