@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for each startup step, generous enough for slow machines.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long processes that end by themselves may outlive their node.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval during startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -469,6 +471,10 @@ impl Lab {
             }
         }
         self.relays = None;
+        let begin = Instant::now();
+        while !processes_of(&self.data).is_empty() && begin.elapsed() < EXIT_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         let left = processes_of(&self.data);
         if !left.is_empty() {
             polite = false;
