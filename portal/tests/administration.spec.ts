@@ -2,7 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { expect, expectAccessible, openAs, test } from './fixtures';
 import { call, node } from './ring';
 
-const plan = (origin) => call('POST', '/v1/plans', { command: ['true'], placement: { regions: ['beijing'] } }, origin);
+const plan = (origin) =>
+  call('POST', '/v1/plans', { name: 'guest', command: ['true'], placement: { regions: ['beijing'] } }, origin);
 
 test('a policy is previewed, applies without a restart, and is reset', async ({ page }) => {
   expect((await plan('dalian')).offers).toHaveLength(1);
@@ -25,7 +26,7 @@ test('a policy is previewed, applies without a restart, and is reset', async ({ 
 
 test('an identifier is revised by form, and its history shows the difference', async ({ page }) => {
   const { fields } = await call('POST', '/v1/identifiers:decode', {
-    cpi: (await call('GET', '/v1/identifiers?filter=pool%3Dgeneral')).items[0].cpi,
+    cpi: (await call('GET', '/v1/identifiers')).items.find((one) => one.owner_region === 'beijing').cpi,
   });
   const { cpi } = await call('POST', '/v1/identifiers:encode', { ...fields, zone: 'Z09', servers: 2 });
   const { key } = await call('POST', '/v1/identifiers', { cpi });

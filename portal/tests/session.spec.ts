@@ -67,7 +67,7 @@ test('a viewer gets no controls, and the node refuses what the page does not off
     data: {},
   });
   expect(refused.status()).toBe(403);
-  cli(['task', 'cancel', id]);
+  cli(['task', 'cancel', id, '--yes']);
 });
 
 test('a lost connection is shown, and the page catches up by itself', async ({ page, context, expectedErrors }) => {

@@ -113,7 +113,7 @@ test('a rejected order lowers the score, and an upheld appeal voids it', async (
   await expect(page.locator('.page-header .status')).toHaveText('Rejected');
   const score = () => call('GET', '/v1/credit/scores/partner:acme');
   await expect.poll(async () => (await score()).bad_milli).toBeGreaterThan(0);
-  cli(['task', 'cancel', task]);
+  cli(['task', 'cancel', task, '--yes']);
 
   await page.goto('/supply/credit/partner:acme?show=adverse');
   await page.getByRole('button', { name: 'Appeal' }).click();

@@ -3,7 +3,7 @@
 //! The session has the scope of that credential, and ends when it expires or is revoked. Unused links are kept in memory
 //! only, so a restart cancels them.
 
-use crate::directory::Token;
+use crate::directory::{Change, Token};
 use crate::service::{Access, invalid};
 use crate::sessions::Started;
 use jiff::{SignedDuration, Timestamp};
@@ -120,13 +120,20 @@ impl Access {
                     "the token that asked for this link no longer exists",
                 ));
             }
-            Ok(directory.begin_limited_session(&user, "link", |session| Token {
+            let issuer_id = issuer.id.clone();
+            let (changes, started) = directory.begin_limited_session(&user, "link", |session| Token {
                 permissions: parent.and_then(|parent| parent.permissions),
                 project: parent.and_then(|parent| parent.project.clone()),
                 expires: parent.map_or(session.expires, |parent| parent.expires.min(session.expires)),
                 issuer: Some(issuer),
                 ..session
-            }))
+            });
+            // Making room for the session must not end its issuer: nothing could then revoke it along with its origin.
+            if changes.iter().any(|change| matches!(change, Change::Token(id, _) if *id == issuer_id)) {
+                let error = ApiError::new(Code::Conflict, format!("user {user} has too many sessions"));
+                return Err(error.hint("Log out of some, and ask for a new link."));
+            }
+            Ok((changes, started))
         })
         .await
     }

@@ -393,7 +393,10 @@ impl Lab {
         );
         held &= crate::costs::show(&outcomes, &shell, |region| self.shell(region)).await;
         if let Some(spec) = &self.partner {
-            let (origin, sponsor) = (self.origin(), self.shell(spec.sponsor.as_str()));
+            // Another region submits the task, if there is one.
+            let buyer = self.ring.regions.iter().map(|region| &region.name).find(|name| **name != spec.sponsor);
+            let [origin, sponsor] =
+                [buyer.unwrap_or(&spec.sponsor), &spec.sponsor].map(|name| self.shell(name.as_str()));
             held &= PartnerDemo { spec, origin, sponsor, data: &self.data, binary: &self.binary, print: &print }
                 .run()
                 .await;

@@ -59,13 +59,13 @@ impl Scheduling {
         }
         audited::note("changed", policy.differences(&before.policy));
         let parts = Arc::clone(&self.parts);
-        // Spawned, so that a caller who disconnects cannot leave the change applied but not stored.
+        // Spawned, so that a caller who disconnects cannot leave the change stored but not applied.
         let change = tokio::spawn(async move {
-            parts.negotiation.feed(Input::Policy(Box::new(revised.for_negotiator()))).await?;
-            parts.input_bytes_max.store(policy.input_bytes_max, Ordering::Relaxed);
-            *stored = revised;
             let failed = |error| ApiError::new(Code::DiskFull, format!("failed to store the policy: {error}"));
-            stored.store().await.map_err(failed)?;
+            revised.store().await.map_err(failed)?;
+            *stored = revised;
+            parts.negotiation.feed(Input::Policy(Box::new(stored.for_negotiator()))).await?;
+            parts.input_bytes_max.store(policy.input_bytes_max, Ordering::Relaxed);
             // Submissions have a queue of their own, and must not overtake the input.
             parts.negotiation.inspect(|_| ()).await?;
             Ok::<_, ApiError>(stored.view())

@@ -86,9 +86,11 @@ export function useConnection(enabled: boolean): void {
       if (!document.hidden) void stayConnected(stop.signal);
     };
     restart();
-    document.addEventListener('visibilitychange', restart);
+    // After a change of network, the old stream may hang instead of failing.
+    const events = ['visibilitychange', 'online', 'offline'];
+    events.forEach((event) => addEventListener(event, restart));
     return () => {
-      document.removeEventListener('visibilitychange', restart);
+      events.forEach((event) => removeEventListener(event, restart));
       stop.abort();
     };
   }, [enabled]);

@@ -9,7 +9,7 @@ export type Permission = Schema['Permission'];
 export async function refreshIdentity(): Promise<void> {
   try {
     // Asked first, because browsers log the 401 that `whoami` gives a visitor.
-    if (!identity.get() && !(await body(http.GET('/v1/login-methods'))).signed_in) return identity.set(null);
+    if (!(await body(http.GET('/v1/login-methods'))).signed_in) return identity.set(null);
     const next = await body(http.GET('/v1/whoami'));
     if (next.principal !== identity.get()?.principal) queries.clear();
     if (JSON.stringify(next) !== JSON.stringify(identity.get())) identity.set(next);

@@ -5,6 +5,7 @@ use super::{Manual, unstored};
 use crate::{Order, OrderKey};
 use adapter_contract::contract::{AdapterError, RunEvent};
 use consensus_core::negotiation::Input;
+use node_api::orders::OrderEventKind::{Attached, Commented, Detached};
 use node_api::orders::{OrderKind, OrderState};
 use node_supply::operations::OperationHandle;
 use node_supply::plugins::MANUAL;
@@ -64,7 +65,10 @@ impl Manual {
             }
             OrderKey::Machine(tag) => {
                 // A hint for a released machine would reopen its operation.
-                let is_by_user = order.view.history.last().is_some_and(|event| event.user.is_some());
+                let is_by_user = order.view.history.last().is_some_and(|event| {
+                    let is_remark = matches!(event.event, Commented | Attached | Detached);
+                    event.user.is_some() && !(is_remark && order.view.state.has_ended())
+                });
                 let state = order.view.state;
                 if state == OrderState::Overdue || (is_by_user && state != OrderState::Done) {
                     operations.hint(tag.0).await;

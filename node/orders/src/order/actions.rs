@@ -100,6 +100,8 @@ impl Order {
         };
         let is_for_assignee = match action {
             Action::Claim | Action::Check | Action::Uncheck | Action::Complete => true,
+            // The engineer may have left long before the machine is released.
+            Action::Deliver if state == Ready => !actor.supervises,
             Action::ReadCommand | Action::Deliver => true,
             Action::Unassign | Action::Reject => !actor.supervises,
             _ => false,
