@@ -325,7 +325,7 @@ mod tests {
         let records = Records::open(folder.path()).unwrap();
         let fail = |at| move |draft: &mut Draft<'_>| draft.record(fact(SUBJECT, Kind::RunFailed, 1, at)).unwrap();
         let state = change(&records, NOON, |draft| [(); 2].into_iter().for_each(|()| fail(NOON)(draft)));
-        assert_eq!(state.ledger.own_score(NOON, &SUBJECT), 400);
+        assert_eq!(state.ledger.points(NOON, &SUBJECT).bad_milli, Kind::RunFailed.points().1 * 1000);
         change(&records, NOON, |draft| assert!(draft.void(&SUBJECT, 1).unwrap().unwrap().is_void));
         let later = Timestamp(NOON.0 + DAY_MS / 2 + 1);
         assert_eq!(change(&records, later, fail(later)).ledger.own_score(later, &SUBJECT), 500);

@@ -4,6 +4,9 @@ use super::{Cli, ring, shows};
 use e2e::ring::{PATIENCE, Ring, command, ended, items, shell_task, submit, until};
 use serde_json::{Value, json};
 
+/// A class gets an identifier only if the dictionary has its CPU model.
+const REST: &str = "--storage 1G --cpu-model INX8480P";
+
 /// Runs the CLI on one node. Returns its exit code, standard output and standard error.
 fn run(ring: &Ring, at: usize, line: &str) -> (i32, String, String) {
     let output = command(&ring.nodes[at].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap().output().unwrap();
@@ -58,7 +61,7 @@ async fn plan_shows(ring: &Ring, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     let mut ring = ring(3, "[negotiation]\ncredit_min = 300".to_owned()).await;
-    exits(&ring, 1, "pool add big --backend local --servers 1 --cores 4096 --memory 1G --storage 1G", 0);
+    exits(&ring, 1, &format!("pool add big --backend local --servers 1 --cores 4096 --memory 1G {REST}"), 0);
     let identifier = identifier_of(&ring, "big", 4096).await;
 
     // A backend that runs no real commands proves nothing, but its run counts.
@@ -167,7 +170,7 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     let (admin, tokens) = (Cli(&ring, None), partners(&ring));
     let [acme, rival] = tokens.each_ref().map(|token| Cli(&ring, Some(token)));
     // The pool is too expensive to probe until its identifier is registered. Many servers allow a short interval.
-    let size = "--servers 4000 --cores 4096 --memory 1G --storage 1G";
+    let size = format!("--servers 4000 --cores 4096 --memory 1G {REST}");
     admin.ok(&format!("pool add big --partner acme --backend local {size} --currency CNY --core-price 1"));
     let identifier = identifier_of(&ring, "big", 4096).await;
     admin.fails("credit probe partner:acme", 5, "probes.daily_cost_micro_max");
@@ -205,7 +208,7 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
     let port = e2e::ports::Port::take().unwrap();
     let mut ring = ring(1, format!("[adapters.desk]\nlisten = \"127.0.0.1:{}\"", port.number)).await;
     let (admin, client, _) = (Cli(&ring, None), ring.client(0).unwrap(), partners(&ring));
-    admin.ok("pool add rack --partner acme --backend manual --servers 1 --cores 64 --memory 64G --storage 1T");
+    admin.ok(&format!("pool add rack --partner acme --backend manual --servers 1 --cores 64 --memory 64G {REST}"));
     identifier_of(&ring, "rack", 64).await;
     assert_eq!(admin.ok("credit probe partner:acme")["state"], "inconclusive");
     assert_eq!(get(&ring, 0, "/v1/orders").await["items"], json!([]));
@@ -220,7 +223,7 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
 
     // A probe that passes is counted after everything that the restart reads again.
     let admin = Cli(&ring, None);
-    admin.ok("pool add small --partner acme --backend local --servers 1 --cores 1 --memory 256M --storage 1G");
+    admin.ok(&format!("pool add small --partner acme --backend local --servers 1 --cores 1 --memory 256M {REST}"));
     identifier_of(&ring, "small", 1).await;
     assert_eq!(admin.ok("credit probe partner:acme --pool small")["state"], "passed");
     node_shows(&ring, 0, "/v1/credit/scores/partner:acme", "award_honoured").await;
