@@ -184,14 +184,15 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds an entry to the history, or extends the latest one if it is alike. An adverse entry never changes once it is
-    /// stored, because it may be under appeal.
+    /// stored, because it may be under appeal. No entry spans an upheld appeal, so that its scores show its own effect.
     fn append(&mut self, entry: Entry) -> Result<(), ApiError> {
         let (new, last_stored) = (&entry.evidence, self.before.last_number);
         let subject = new.subject.clone();
         self.counted.push(new.kind);
         self.changed_tallies.insert(subject.clone());
-        let alike = self.latest(&subject)?.filter(|(number, Entry { evidence: old, .. })| {
+        let alike = self.latest(&subject)?.filter(|(number, Entry { evidence: old, score_after, .. })| {
             (old.kind, &old.detail, old.at.0 / DAY_MS) == (new.kind, &new.detail, new.at.0 / DAY_MS)
+                && *score_after == entry.score_before
                 && old.at.0.abs_diff(new.at.0) < SHARED_ENTRY_MS
                 && old.citations.len() + new.citations.len() <= CITATIONS_MAX
                 && (new.kind == Kind::AwardHonoured || *number > last_stored && new.kind.points().0 == Effect::Run)
