@@ -4,7 +4,7 @@ import { call } from './ring';
 
 test('an invoice shows the signed total, on its page and for printing', async ({ page }) => {
   const invoice = (await call('GET', '/v1/invoices')).items.find((one) => one.provider === 'jinhua');
-  const total = String(invoice.total.total_micro / 1e6);
+  const total = String(invoice.total_micro / 1e6);
   await openAs(page, 'finance', '/billing/invoices');
   await page.locator(`a[href="/billing/invoices/${encodeURIComponent(invoice.number)}"]`).click();
   await expect(page.getByRole('link', { name: 'Print', exact: true })).toBeVisible();

@@ -232,6 +232,96 @@ export interface paths {
 		};
 		post: operations["backups_create"];
 	};
+	"/v1/credit/appeals": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_appeals"];
+		post: operations["credit_file_appeal"];
+	};
+	"/v1/credit/appeals/{appeal}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_appeal"];
+	};
+	"/v1/credit/appeals/{appeal}/decision": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["credit_decide_appeal"];
+	};
+	"/v1/credit/formula": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_formula"];
+	};
+	"/v1/credit/holders/{member}/history": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_history_at"];
+	};
+	"/v1/credit/holders/{member}/score": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_score_at"];
+	};
+	"/v1/credit/probes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_probes"];
+		post: operations["credit_start_probe"];
+	};
+	"/v1/credit/probes/{probe}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_probe"];
+	};
+	"/v1/credit/scores": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_scores"];
+	};
+	"/v1/credit/scores/{scored}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_score"];
+	};
+	"/v1/credit/scores/{scored}/history": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["credit_history"];
+	};
 	"/v1/dictionary": {
 		parameters: {
 			query?: never;
@@ -1569,6 +1659,24 @@ export interface components {
 			token?: string | null;
 			user?: string | null;
 		};
+		AppealDecision: {
+			reason?: string | null;
+			uphold: boolean;
+		};
+		AppealState: "sending" | "open" | "upheld" | "rejected" | "refused";
+		AppealView: {
+			decided_at?: string | null;
+			decided_by?: string | null;
+			decision?: string | null;
+			entry: number;
+			filed_at: string;
+			filed_by: string;
+			holder: string;
+			id: string;
+			reason: string;
+			state: components["schemas"]["AppealState"];
+			subject: string;
+		};
 		ApprovalRule: number | "majority";
 		ApprovalsView: {
 			have: number;
@@ -1946,6 +2054,62 @@ export interface components {
 			zone: string;
 		};
 		CpuAmount: number | string;
+		CreditCitation: {
+			fence?: string | null;
+			id: string;
+			kind: string;
+		};
+		CreditCount: {
+			count: number;
+			kind: string;
+		};
+		CreditEntry: {
+			appeal?: components["schemas"]["AppealState"] | null;
+			at: string;
+			citations: components["schemas"]["CreditCitation"][];
+			count: number;
+			detail: string;
+			kind: string;
+			number: number;
+			points: number;
+			score_after: number;
+			score_before: number;
+			void: boolean;
+		};
+		CreditFormula: {
+			formula: string;
+			good_points_day_max: number;
+			half_life_days: number;
+			horizon_days: number;
+			kinds: components["schemas"]["CreditKind"][];
+			minimum: number;
+			newcomer: number;
+			penalty_points_day_max: number;
+			prior_points: number;
+			run_points_day_max: number;
+		};
+		CreditKind: {
+			effect: string;
+			kind: string;
+			points: number;
+		};
+		CreditRating: {
+			region: string;
+			score: number;
+		};
+		CreditScore: {
+			aggregate?: number | null;
+			bad_milli: number;
+			below_minimum: boolean;
+			evidence: components["schemas"]["CreditCount"][];
+			good_milli: number;
+			holder: string;
+			member?: string | null;
+			own_score: number;
+			ratings: components["schemas"]["CreditRating"][];
+			score: number;
+			subject: string;
+		};
 		CustodianView: {
 			certificate?: string | null;
 			region: string;
@@ -2426,6 +2590,12 @@ export interface components {
 			payee: string;
 			payer: string;
 		};
+		NewAppeal: {
+			entry: number;
+			holder?: string | null;
+			reason: string;
+			subject?: string | null;
+		};
 		NewGrant: {
 			group?: string | null;
 			project?: string | null;
@@ -2453,6 +2623,12 @@ export interface components {
 			paid_on?: string | null;
 			partner: string;
 			reference: string;
+		};
+		NewProbe: {
+			class?: string | null;
+			deadline_s?: number | null;
+			pool?: string | null;
+			subject: string;
 		};
 		NewProject: {
 			description?: string;
@@ -2668,6 +2844,23 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_AppealView: {
+			items: {
+				decided_at?: string | null;
+				decided_by?: string | null;
+				decision?: string | null;
+				entry: number;
+				filed_at: string;
+				filed_by: string;
+				holder: string;
+				id: string;
+				reason: string;
+				state: components["schemas"]["AppealState"];
+				subject: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ArtifactView: {
 			items: {
 				digest: string;
@@ -2808,6 +3001,40 @@ export interface components {
 					[key: string]: string;
 				};
 				period: components["schemas"]["PeriodView"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_CreditEntry: {
+			items: {
+				appeal?: components["schemas"]["AppealState"] | null;
+				at: string;
+				citations: components["schemas"]["CreditCitation"][];
+				count: number;
+				detail: string;
+				kind: string;
+				number: number;
+				points: number;
+				score_after: number;
+				score_before: number;
+				void: boolean;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_CreditScore: {
+			items: {
+				aggregate?: number | null;
+				bad_milli: number;
+				below_minimum: boolean;
+				evidence: components["schemas"]["CreditCount"][];
+				good_milli: number;
+				holder: string;
+				member?: string | null;
+				own_score: number;
+				ratings: components["schemas"]["CreditRating"][];
+				score: number;
+				subject: string;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -3138,6 +3365,27 @@ export interface components {
 				region: string;
 				runs?: number | null;
 				stale: boolean;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ProbeView: {
+			items: {
+				claimed: components["schemas"]["ProbeResources"];
+				class: string;
+				cost_micro: number;
+				currency: string;
+				detail?: string | null;
+				disputed: string[];
+				ended_at?: string | null;
+				id: string;
+				measured: components["schemas"]["ProbeResources"];
+				pool: string;
+				region: string;
+				started_at: string;
+				started_by?: string | null;
+				state: components["schemas"]["ProbeState"];
+				subject: string;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -3669,10 +3917,10 @@ export interface components {
 			backend: string;
 			carbon_g_per_kwh?: number | null;
 			class: string;
-			classes?: Record<string, never>[];
+			classes?: components["schemas"]["ServerClass"][];
 			firmness: string;
 			partner?: string | null;
-			price?: Record<string, never>;
+			price?: components["schemas"]["PriceList"];
 		};
 		PoolDefinitionView: {
 			blocked?: string | null;
@@ -3770,6 +4018,30 @@ export interface components {
 			cpu_core_hour_micro?: number;
 			currency: string;
 			memory_gib_hour_micro?: number;
+		};
+		ProbeResources: {
+			chip_model?: string | null;
+			chips?: number | null;
+			cpu_milli?: number | null;
+			memory_bytes?: number | null;
+		};
+		ProbeState: "running" | "passed" | "shortfall" | "inconclusive";
+		ProbeView: {
+			claimed: components["schemas"]["ProbeResources"];
+			class: string;
+			cost_micro: number;
+			currency: string;
+			detail?: string | null;
+			disputed: string[];
+			ended_at?: string | null;
+			id: string;
+			measured: components["schemas"]["ProbeResources"];
+			pool: string;
+			region: string;
+			started_at: string;
+			started_by?: string | null;
+			state: components["schemas"]["ProbeState"];
+			subject: string;
 		};
 		Problem: {
 			code: string;
@@ -5799,6 +6071,402 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	credit_appeals: {
+		parameters: {
+			query?: {
+				state?: "sending" | "open" | "upheld" | "rejected" | "refused";
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_AppealView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_file_appeal: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewAppeal"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["AppealView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	credit_appeal: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				appeal: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["AppealView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_decide_appeal: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				appeal: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["AppealDecision"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["AppealView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	credit_formula: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CreditFormula"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_history_at: {
+		parameters: {
+			query?: {
+				adverse?: boolean;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				member: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_CreditEntry"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_score_at: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				member: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CreditScore"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_probes: {
+		parameters: {
+			query?: {
+				subject?: string;
+				state?: "running" | "passed" | "shortfall" | "inconclusive";
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ProbeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_start_probe: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewProbe"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProbeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	credit_probe: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				probe: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProbeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_scores: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_CreditScore"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_score: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				scored: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CreditScore"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	credit_history: {
+		parameters: {
+			query?: {
+				adverse?: boolean;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				scored: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_CreditEntry"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	dictionary_get: {

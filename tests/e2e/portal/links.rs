@@ -90,6 +90,13 @@ async fn a_link_gives_no_more_than_the_token_that_asked_for_it() {
     until(PATIENCE, || async { jiff::Timestamp::now() > expires }).await.unwrap();
     assert_eq!(Browser::redeem(&ci, &short).await.err(), Some(401));
 
+    // At the limit of sessions, a new one would evict the oldest, which is its own issuer.
+    let mut refusal = None;
+    for _ in 0..50 {
+        refusal = Browser::redeem(&ci, &post("/v1/login-links").await.json().await.unwrap()).await.err();
+    }
+    assert_eq!(refusal, Some(409));
+
     admin.post("/v1/tokens:revoke", json!({ "token": token["token"] })).await.unwrap();
     for session in [&browser, &second] {
         assert_eq!(session.open(&ci, "/v1/whoami").await.status(), 401);

@@ -78,13 +78,12 @@ function Errors({ error }: { error: unknown }): ReactNode {
 }
 
 export default function Import(): ReactNode {
-  const [form] = Form.useForm<Values>();
   const { can } = useAccess();
   const preview = useMutation({ mutationFn: (values: Values) => post(values, true) });
   const apply = useMutation({ mutationFn: (values: Values) => post(values, false) });
-  const edited = (changed: Partial<Values>): void => {
+  const edited = (changed: Partial<Values>, values: Values): void => {
     [preview, apply].forEach((mutation) => mutation.reset());
-    if (changed.file) form.submit();
+    if (changed.file) preview.mutate(values);
   };
   const result = apply.data ?? preview.data;
   const changes = result?.pools.filter((pool) => pool.action !== 'none').length ?? 0;
@@ -108,7 +107,7 @@ export default function Import(): ReactNode {
   return (
     <Page title={t.title} description={t.description} actions={example}>
       <Panel>
-        <Form form={form} layout="vertical" onValuesChange={edited} onFinish={preview.mutate}>
+        <Form layout="vertical" onValuesChange={edited} onFinish={preview.mutate}>
           <Form.Item name="file" label={words.file} rules={required()}>
             <FilePicker accept=".csv,.tsv,.txt,.xlsx" />
           </Form.Item>
