@@ -57,7 +57,29 @@ const HEADERS: &[(Column, &str)] = &[
     (Column::Remark, "no note notes remark remarks comment comments 序号 备注 说明"),
 ];
 
-const PRICE_WORDS: [&str; 6] = ["price", "cost", "单价", "价格", "报价", "费用"];
+/// Signs of money anywhere in a header.
+const MONEY_PARTS: &str = "price pricing cost rent tariff charge amount payment monthly yearly annual hourly dollar \
+                           价 價 费 費 租 金额 金額 成本 包月 包年 包日 包天 每月 每年 /月 /年 元 币 幣 美金 $ ¥ ￥ € £";
+/// Signs of money that count only as whole words.
+const MONEY_WORDS: &str = "fee fees rate rates lease quote month yuan euro euros rmb cny usd eur gbp hkd jpy sgd chf";
+/// Words that contain one of [`MONEY_PARTS`] and are not about money.
+const NOT_MONEY: [&str; 7] = ["current", "parent", "in charge", "单元", "元数据", "租户", "评价"];
+
+fn mentions_money(header: &str) -> bool {
+    let header = NOT_MONEY.iter().fold(header.to_lowercase(), |header, word| header.replace(word, " "));
+    let mut words = header.split(|c: char| !c.is_ascii_alphabetic());
+    MONEY_PARTS.split(' ').any(|part| header.contains(part))
+        || words.any(|word| MONEY_WORDS.split(' ').any(|money| money == word))
+}
+
+/// Whether a header is about money, but is not that of a price or the currency: `月租(元)`, `CPU(元/月)`.
+fn is_unknown_price(header: &str) -> bool {
+    match recognize(header) {
+        None => mentions_money(header),
+        Some((Column::Currency | Column::CorePrice | Column::MemoryPrice | Column::ChipPrice, _)) => false,
+        Some((_, unit)) => mentions_money(&unit),
+    }
+}
 
 /// Returns the column that a header names, and its unit: `Memory (GB)`, `memory_gib`, `内存/GB`.
 fn recognize(header: &str) -> Option<(Column, String)> {
@@ -106,7 +128,7 @@ impl<'a> Header<'a> {
         for (index, cell) in header.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
             match recognize(cell) {
                 // Ignoring it would offer the pool for free.
-                None if PRICE_WORDS.iter().any(|word| cell.to_lowercase().contains(word)) => {
+                _ if is_unknown_price(cell) => {
                     let place = format!("row {row}, column {} ({cell})", letter(index));
                     let message = "may be a price, but not of what: name it core_price, memory_price or chip_price, \
                                    or remove it";
