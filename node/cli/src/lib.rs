@@ -302,6 +302,11 @@ pub(crate) fn read_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CliError
     Ok(bytes)
 }
 
+/// Asks for confirmation if writing to `file` would overwrite one.
+pub(crate) fn confirm_overwrite(file: &Path, yes: bool) -> Result<(), CliError> {
+    confirm(&format!("overwrite {}", file.display()), yes || !file.is_file())
+}
+
 /// Asks for confirmation of an irreversible action. Without a terminal, `--yes` is required.
 ///
 /// # Errors

@@ -2,8 +2,8 @@
 
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Format, Kind, column, items, print, wide};
-use crate::{Context, Extra, ListArgs, confirm, read_bytes};
+use crate::output::{Column, Format, Kind, Output, column, items, print, wide};
+use crate::{Client, Context, Extra, ListArgs, confirm, confirm_overwrite, read_bytes};
 use clap::{Args, Subcommand};
 use futures::TryStreamExt as _;
 use jiff::civil::Date;
@@ -14,6 +14,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+
+/// The backends that a node has even while it does not list them.
+const BUILT_IN: [&str; 3] = ["fake", "local", "manual"];
 
 pub(crate) const COLUMNS: &[Column] = &[
     column("PARTNER", "name", Kind::Text),
@@ -114,6 +117,9 @@ pub enum PartnerCommand {
         document: u64,
         /// The file to write.
         file: PathBuf,
+        /// Overwrite an existing file without asking.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Removes a document.
     RemoveDocument {
@@ -137,11 +143,11 @@ pub enum PartnerCommand {
     Approve(Decision),
     /// Rejects an application.
     Reject(Decision),
-    /// Stops new work in a partner's pools. Runs continue.
+    /// Stops new work in a partner's pools, and cancels its orders that have not started. Runs continue.
     Suspend(Decision),
     /// Ends a suspension.
     Resume(Decision),
-    /// Ends a partnership for good. Runs continue.
+    /// Ends a partnership for good, and cancels its orders that have not started. Runs continue.
     End {
         #[command(flatten)]
         decision: Decision,
@@ -179,7 +185,7 @@ pub struct StatementArgs {
     /// The partner.
     partner: String,
     /// Only this month.
-    #[arg(long, value_name = "YYYY-MM", conflicts_with_all = ["from", "to"])]
+    #[arg(long, value_name = "YYYY-MM", value_parser = month, conflicts_with_all = ["from", "to"])]
     month: Option<String>,
     /// The first month. Default: 12 months are shown.
     #[arg(long, value_name = "YYYY-MM")]
@@ -218,6 +224,32 @@ fn contact(text: &str) -> Result<PartnerContact, String> {
     Ok(contact)
 }
 
+fn month(text: &str) -> Result<String, String> {
+    let first_day = format!("{text}-01").parse::<Date>();
+    first_day.map(|_| text.to_owned()).map_err(|_| "expected a month, as in 2026-03".to_owned())
+}
+
+/// Warns of staff and backends that do not exist. They are not refused, because they may be added later.
+async fn warn_of_unknown_names(client: &Client, output: &Output, partner: &Value) {
+    let lists = [("staff", "user", "/v1/users", &[][..]), ("backends", "backend", "/v1/adapters", &BUILT_IN[..])];
+    for (field, noun, path, built_in) in lists.into_iter().filter(|list| partner[list.0] != json!([])) {
+        // The caller may lack the permission to list them.
+        let Ok(page) = client.list(path, Vec::new(), true).await else { continue };
+        let listed = items(&page);
+        let known: BTreeSet<&str> =
+            listed.iter().filter_map(|item| item["name"].as_str()).chain(built_in.iter().copied()).collect();
+        let choices = match field {
+            "backends" => format!("; this node has {}", known.iter().copied().collect::<Vec<_>>().join(", ")),
+            _ => String::new(),
+        };
+        for name in partner[field].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            if !known.contains(name) {
+                output.say(format!("warning: there is no {noun} {name:?} yet{choices}"));
+            }
+        }
+    }
+}
+
 fn names(list: Option<Vec<String>>) -> Option<BTreeSet<String>> {
     Some(list?.into_iter().filter(|name| !name.is_empty()).collect())
 }
@@ -233,6 +265,8 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
         client.post(&format!("{}/decisions", path(&partner)), json!(PartnerDecision { action, reason, revision })).await
     };
     let mut lists: &[(&str, &[Column])] = &[("documents", DOCUMENTS)];
+    let sets_names = matches!(&command, PartnerCommand::Apply(details) | PartnerCommand::Change { details, .. }
+        if details.staff.is_some() || details.backends.is_some());
     let partner: Value = match command {
         PartnerCommand::List(list) => {
             output.list(&client.list("/v1/partners", list.query(), list.all).await?, COLUMNS, "name")?;
@@ -275,9 +309,10 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
             let query = vec![("kind", Some(kind)), ("file_name", name), ("valid_from", from), ("valid_until", until)];
             client.post_bytes(&format!("{}/documents", path(&partner)), query, content).await?
         }
-        PartnerCommand::Download { partner, document, file } => {
+        PartnerCommand::Download { partner, document, file, yes } => {
             let (_, pieces) = client.bytes(&format!("{}/documents/{document}", path(&partner)), Vec::new()).await?;
             let content = pieces.try_collect::<Vec<_>>().await?.concat();
+            confirm_overwrite(&file, yes)?;
             std::fs::write(&file, content).map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
             return Ok(Exit::Ok);
         }
@@ -295,6 +330,9 @@ pub async fn run(command: PartnerCommand, context: &Context) -> Result<Exit, Cli
             decide(PartnerAction::End, decision).await?
         }
     };
+    if sets_names {
+        warn_of_unknown_names(&client, output, &partner).await;
+    }
     let every: Vec<Column> = COLUMNS.iter().map(|column| Column { wide: false, ..*column }).collect();
     output.one(&partner, &every, "name")?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {

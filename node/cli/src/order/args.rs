@@ -64,6 +64,9 @@ pub enum OrderCommand {
         /// Save the private key in this file, readable only by you, instead of printing it.
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
+        /// Overwrite an existing file without asking.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Completes a tear-down order.
     Complete(Act),
@@ -73,7 +76,7 @@ pub enum OrderCommand {
         #[command(flatten)]
         act: Act,
         /// By this much elapsed time, as in 4h or 2d.
-        #[arg(long, value_name = "TIME", value_parser = crate::duration, required_unless_present = "until")]
+        #[arg(long, value_name = "TIME", value_parser = super::template::duration, required_unless_present = "until")]
         by: Option<Duration>,
         /// To this time, as in 2027-03-01T18:00+08:00.
         #[arg(long, value_name = "TIME", conflicts_with = "by")]
@@ -120,6 +123,9 @@ pub enum OrderCommand {
         attachment: u64,
         /// The file to write.
         file: PathBuf,
+        /// Overwrite an existing file without asking.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Removes an attachment.
     Detach {
@@ -166,7 +172,7 @@ pub struct Act {
 pub struct Delivery {
     /// An order that you have claimed.
     pub(super) order: String,
-    /// The machine's host name or address.
+    /// The machine's host name or address, without a port.
     #[arg(long)]
     pub(super) host: String,
     /// Its port.

@@ -11,7 +11,7 @@ pub(crate) use show::{COLUMNS, DETAILS};
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{items, print};
-use crate::{Client, Context, Extra, confirm, read_bytes, read_text, terminal};
+use crate::{Client, Context, Extra, confirm, confirm_overwrite, read_bytes, read_text, terminal};
 use args::{Act, Delivery};
 use futures::TryStreamExt as _;
 use node_api::orders::{
@@ -115,9 +115,10 @@ pub async fn run(command: OrderCommand, context: &Context) -> Result<Exit, CliEr
                 (read_bytes(&file, ATTACHMENT_BYTES_MAX as u64)?, vec![("file_name", crate::file_name(&file))]);
             client.post_bytes(&format!("{}/attachments", path(&order)), query, content).await?
         }
-        OrderCommand::Download { order, attachment, file } => {
+        OrderCommand::Download { order, attachment, file, yes } => {
             let (_, pieces) = client.bytes(&format!("{}/attachments/{attachment}", path(&order)), Vec::new()).await?;
             let content = pieces.try_collect::<Vec<_>>().await?.concat();
+            confirm_overwrite(&file, yes)?;
             std::fs::write(&file, content).map_err(|error| unwritable(&file, &error))?;
             return Ok(Exit::Ok);
         }
@@ -135,11 +136,12 @@ pub async fn run(command: OrderCommand, context: &Context) -> Result<Exit, CliEr
             let path = format!("{}/access", path(&delivery.order));
             client.call(Method::PUT, &path, Extra::json(&access_details(delivery)?)).await?
         }
-        OrderCommand::Access { order, key_file } => {
+        OrderCommand::Access { order, key_file, yes } => {
             let mut access = read_access(&client, order).await?;
             if let Some(file) = key_file {
                 let key = access["private_key"].take();
                 let key = key.as_str().ok_or_else(|| CliError::usage("the access details have no private key"))?;
+                confirm_overwrite(&file, yes)?;
                 adapter_contract::vault::replace_file(&file, key.as_bytes())
                     .map_err(|error| unwritable(&file, &error))?;
             }

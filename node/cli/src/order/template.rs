@@ -4,7 +4,7 @@ use super::show::{humanize, is_table, paragraph};
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, Output, column, items, print};
-use crate::{Client, Extra, ListArgs, duration, read_text};
+use crate::{Client, Extra, ListArgs, read_text};
 use clap::{Args, Subcommand};
 use node_api::orders::{ANY, TemplateSettings};
 use reqwest::Method;
@@ -121,6 +121,12 @@ pub struct Fields {
     /// Days off, as in 2027-01-01,2027-02-06..2027-02-12. A day with a leading + is worked.
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     holidays: Option<Vec<String>>,
+}
+
+/// Parses a time that has a unit. Elsewhere a bare number means seconds, but here people mean hours or days.
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
+    let time = crate::duration(text).ok().filter(|_| text.parse::<u64>().is_err());
+    time.ok_or_else(|| "expected a time with its unit, such as 30m, 4h or 1h30m, greater than 0".to_owned())
 }
 
 impl Fields {
