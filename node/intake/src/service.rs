@@ -89,6 +89,10 @@ impl Intake {
         Arc::clone(&self.state.borrow())
     }
 
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<State>> {
+        self.state.subscribe()
+    }
+
     pub(crate) async fn draft(&self) -> Draft {
         let _writing = Arc::clone(&self.writing).lock_owned().await;
         Draft { state: State::clone(&self.state()), batch: RecordBatch::default(), _writing }

@@ -9,6 +9,7 @@ pub mod lead_time;
 mod metrics;
 mod notices;
 mod order;
+mod partners;
 mod report;
 mod requests;
 pub mod routes;

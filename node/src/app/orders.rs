@@ -33,5 +33,6 @@ pub(super) fn start(
     let notifier =
         Notifier::new(&config.orders, orders.clone(), intake.clone(), mailer.clone(), alerts.clone(), metrics);
     tasks.spawn(notifier.run(stop.clone()));
+    tasks.spawn(orders.clone().follow_partners(intake.clone(), stop.clone()));
     tasks.spawn(orders.clone().run_timers(config.orders.retention_days, stop.clone()));
 }

@@ -58,13 +58,11 @@ async fn orders_are(ring: &Ring, at: usize, subject: &str, expected: &[&str]) ->
     orders.pop().unwrap().1
 }
 
-/// Runs a command in a shell without `causeway-runner`, and returns what it prints.
-fn paste(ring: &Ring, command: &str) -> String {
+/// Runs a command in a shell without `causeway-runner`.
+fn paste(ring: &Ring, command: &str) -> std::process::Output {
     let mut shell = std::process::Command::new("/bin/sh");
     shell.args(["-c", command]).env_clear().env("PATH", "/usr/bin:/bin").env("CAUSEWAY_RUN_DIR", ring.folder());
-    let output = shell.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    shell.output().unwrap()
 }
 
 async fn kill_both(ring: &mut Ring) {
@@ -93,14 +91,16 @@ async fn a_task_gets_one_order_and_one_receipt_although_both_nodes_are_killed_at
     let command = cli(&ring, PROVIDER, &format!("order command {order}"))["command"].as_str().unwrap().to_owned();
     kill_both(&mut ring).await;
 
-    paste(&ring, &command);
+    let first = paste(&ring, &command);
+    assert!(first.status.success(), "{first:?}");
     task_is(&ring.client(ORIGIN).unwrap(), &task, "running").await;
     orders_are(&ring, PROVIDER, &task, &["task running"]).await;
     kill_both(&mut ring).await;
 
-    let again = paste(&ring, &command);
-    let log = again.trim_end().rsplit_once("Its log is ").unwrap().1;
-    let is_refused = || async { std::fs::read_to_string(log).unwrap().contains("another runner owns the run") };
+    let is_refused = || async {
+        let again = paste(&ring, &command);
+        !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("was already used")
+    };
     until(PATIENCE, is_refused).await.unwrap();
     std::fs::write(&go, "").unwrap();
     let origin = ring.client(ORIGIN).unwrap();

@@ -1,7 +1,7 @@
 //! Work orders as operators, a partner's staff and requesters see them, and their notifications.
 
 use super::mail::Relay;
-use super::{Cli, ring, shows};
+use super::{Cli, large_task, ring, shows};
 use crate::operations::receiver;
 use e2e::ring::{PATIENCE, Ring, command, files_below, holds, items, until};
 use jiff::ToSpan as _;
@@ -64,6 +64,8 @@ async fn each_user_sees_and_does_only_their_part_of_an_order() {
     eve.ok("partner apply rival --legal-name Rival --enterprise PRIVAL001 --contact Desk,+86-10-1234");
     admin.fails("order template set --pool rack --assignee eve", 1, "assignee");
     admin.fails("order template set --pool rack --time-zone Mars", 1, "time_zone");
+    admin.fails("order template set --pool rack --lead-time 4", 2, "with its unit");
+    admin.fails("order template set --pool rack --reminders 1h,2", 2, "with its unit");
     ann.fails("order template set --pool rack --approval false", 4, "lacks");
     admin.ok("order template set --pool rack --kind machine --approval true --checklist 上架");
     let (machine, id) = provision(&rita).await;
@@ -110,6 +112,7 @@ async fn each_user_sees_and_does_only_their_part_of_an_order() {
     assert!(response.headers()["content-disposition"].to_str().unwrap().starts_with("attachment;"));
     assert_eq!(response.text().await.unwrap(), page);
     assert_eq!([download(&tokens[2]).await.status(), download(&tokens[3]).await.status()], [404, 403]);
+    bob.fails(&format!("order download {id} {number} 机柜.html"), 2, "overwrite");
     std::fs::write(ring.folder().join("large"), vec![0; (4 << 20) + 1]).unwrap();
     ann.fails(&format!("order attach {id} large"), 2, "longer than");
     bob.fails(&format!("order detach {id} {number} -y"), 4, "another user's");
@@ -143,6 +146,40 @@ async fn each_user_sees_and_does_only_their_part_of_an_order() {
     assert_eq!(steps, ["approval", "pickup", "work", "lead_time", "use"]);
     assert!(items(&eve.ok("order report")).is_empty());
     assert!(table(&ring, "order report --by partner").contains("acme"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partner_that_gets_no_new_work_loses_the_orders_that_have_not_started() {
+    let port = e2e::ports::Port::take().unwrap();
+    let ring = ring(1, format!("[adapters.desk]\nlisten = '127.0.0.1:{}'\n", port.number)).await;
+    let (admin, client) = (Cli(&ring, None), ring.client(0).unwrap());
+    add_partner(&admin, "ann");
+    let state = |id: &str| admin.ok(&format!("order show {id}"))["state"].clone();
+    let (_, delivered) = provision(&admin).await;
+    admin.ok(&format!("order claim {delivered}"));
+    let key = ring.folder().join("key");
+    std::fs::write(&key, "ssh-ed25519 AAAAC3Nza").unwrap();
+    let deliver = format!("order deliver {delivered} --host 192.0.2.7 --user root --key-file key");
+    admin.fails(&deliver, 1, "not a public key");
+    std::fs::write(&key, "-----BEGIN OPENSSH PRIVATE KEY-----\nabc").unwrap();
+    admin.ok(&deliver);
+    admin.fails(&format!("order access {delivered} --key-file key"), 2, "overwrite");
+    let task = large_task(&client, "moved", "true").await;
+    let claimed = order_of(&admin, &task, "task").await;
+    admin.ok(&format!("order claim {claimed}"));
+    let (_, open) = provision(&admin).await;
+
+    // Without a valid document it is expired, and keeps only what it has claimed.
+    admin.ok("partner remove-document acme 1 -y");
+    shows(&client, "/v1/operations", &format!("{open} of pool rack was cancelled: the pool's partner is expired")).await;
+    assert_eq!(state(&claimed), "in_progress");
+
+    admin.ok("partner suspend acme --reason audit");
+    let tear_down = order_of(&admin, &task, "tear-down").await;
+    admin.fails(&format!("order command {claimed}"), 5, "is cancelled");
+    admin.ok("pool add large --backend fake --cores 64 --memory 64G --storage 1T");
+    super::task_is(&client, &task, "succeeded").await;
+    assert_eq!([state(&delivered), state(&tear_down)], ["ready", "open"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,6 +29,10 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     assert_eq!(download.text().await.unwrap(), page);
     assert_eq!(http.get(&url).bearer_auth(&tokens[1]).send().await.unwrap().status(), 404);
 
+    ann.fails("partner download acme 1 执照.html", 2, "overwrite");
+    ann.ok("partner download acme 1 执照.html -y");
+    ann.fails("partner statement acme --month 2026-1", 2, "--month");
+
     ann.fails("partner approve acme", 4, "partners");
     ann.fails("partner change acme --backends fake", 4, "partners");
     admin.fails("partner approve acme --revision 1", 5, "revision 2");
@@ -39,6 +43,8 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     // Staff define pools only on the backends that the sponsor allows, and never on the node's machine.
     std::fs::write(ring.folder().join("acme.csv"), "pool,servers,cores,memory\nsmall,1,4,8G\n").unwrap();
     ann.fails("pool import acme.csv --backend fake", 4, "may not use");
+    admin.fails("partner change acme --backends manaul", 0, "no backend \"manaul\" yet; this node has fake, local, manual");
+    admin.fails("partner change acme --staff ann,bobb", 0, "no user \"bobb\"");
     admin.ok("partner change acme --backends fake,local");
     ann.fails("pool import acme.csv --backend local", 4, "adapters");
     ann.ok("pool import acme.csv --backend fake");

@@ -133,6 +133,13 @@ impl Intake {
         self.state().partners.iter().map(|(name, partner)| (name.clone(), partner.state_on(day))).collect()
     }
 
+    /// Waits until [`Self::partner_states`] differs from `known`.
+    pub async fn partner_states_changed(&self, known: &std::collections::BTreeMap<String, PartnerState>) {
+        // The first check of each day commits a change, so an expiry is seen too.
+        let mut changes = self.subscribe();
+        while self.partner_states() == *known && changes.changed().await.is_ok() {}
+    }
+
     pub(crate) fn partner(&self, caller: &Caller, name: &str) -> Result<PartnerView, ApiError> {
         Ok(find(&self.state(), caller, name)?.view_on(today()))
     }

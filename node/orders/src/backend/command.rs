@@ -19,7 +19,11 @@ r=$(command -v causeway-runner) || {
   echo "Failed to download $u. Check the network and that curl or wget is installed, or install causeway-runner.
     Then run this command again." >&2; exit 1; };
 $(command -v setsid) nohup "$r" >runner.log 2>&1 </dev/null &
-sleep 1;
+p=$!; for i in 1 2 3; do sleep 1; kill -0 $p 2>/dev/null || break; done;
+if grep -q "rejected this runner" runner.log; then
+  cat runner.log >&2; echo "This command was already used, or its order has ended." >&2; exit 1;
+fi;
+if [ -s runner.log ] && ! kill -0 $p 2>/dev/null && ! wait $p; then cat runner.log >&2; exit 1; fi;
 if [ -s runner.log ]; then cat runner.log; else echo "The runner has started. You can close this terminal."; fi;
 echo "Its log is $PWD/runner.log"
 "#;

@@ -23,9 +23,12 @@ use jiff::Timestamp;
 use node_api::orders::{
     ChecklistItem, OrderEvent, OrderEventKind, OrderKind, OrderState, OrderTemplate, OrderTimes, OrderView,
 };
+use node_api::partners::PartnerState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// How the reason begins if an order is cancelled because of its partner's state.
+const PARTNER_REASON: &str = "the pool's partner is ";
 const HISTORY_MAX: usize = 500;
 /// The length of an id, in hexadecimal digits.
 const ID_CHARS: usize = 16;
@@ -237,6 +240,28 @@ impl Order {
     /// The work is no longer wanted.
     pub(crate) fn withdraw(&mut self, now: Timestamp, reason: String) {
         self.end(now, None, OrderState::Cancelled, Some(reason));
+    }
+
+    /// Cancels a task or machine that has not started, if its partner gets no new work. An expired partner may finish
+    /// what it has claimed.
+    pub(crate) fn apply_partner_state(&mut self, now: Timestamp, partner: PartnerState) {
+        let word = match partner {
+            PartnerState::Suspended => "suspended",
+            PartnerState::Ended => "ended",
+            PartnerState::Expired if self.view.state != OrderState::InProgress => "expired",
+            _ => return,
+        };
+        if self.view.kind != OrderKind::TearDown && self.view.state.is_waiting() {
+            self.withdraw(now, format!("{PARTNER_REASON}{word}"));
+        }
+    }
+
+    /// Whether [`Self::apply_partner_state`] has just cancelled the order.
+    pub(crate) fn was_cancelled_for_partner(&self) -> bool {
+        self.view.history.last().is_some_and(|event| {
+            event.event == OrderEventKind::Cancelled
+                && event.detail.as_ref().is_some_and(|reason| reason.starts_with(PARTNER_REASON))
+        })
     }
 
     /// The requester has released the machine.
