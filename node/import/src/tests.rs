@@ -105,7 +105,9 @@ fn a_wrong_or_ambiguous_value_is_named_with_its_row_and_column() {
 #[test]
 fn no_column_about_money_is_ignored() {
     let file = |header: &str| format!("pool,servers,cores,memory,{header}\np,1,8,32G,900").into_bytes();
-    for header in ["月租（元）", "年租", "包月", "租金", "MonthlyRent", "fee", "per server (USD)", "￥/台", "CPU（元/月）"] {
+    for header in
+        ["月租（元）", "年租", "包月", "租金", "MonthlyRent", "fee", "per server (USD)", "￥/台", "CPU（元/月）"]
+    {
         assert!(problems(&file(header)).contains("may be a price"), "{header}");
     }
     for header in ["机柜单元", "租户", "current owner", "power feed"] {

@@ -171,7 +171,8 @@ async fn a_partner_that_gets_no_new_work_loses_the_orders_that_have_not_started(
 
     // Without a valid document it is expired, and keeps only what it has claimed.
     admin.ok("partner remove-document acme 1 -y");
-    shows(&client, "/v1/operations", &format!("{open} of pool rack was cancelled: the pool's partner is expired")).await;
+    shows(&client, "/v1/operations", &format!("{open} of pool rack was cancelled: the pool's partner is expired"))
+        .await;
     assert_eq!(state(&claimed), "in_progress");
 
     admin.ok("partner suspend acme --reason audit");

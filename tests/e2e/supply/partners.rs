@@ -43,7 +43,11 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     // Staff define pools only on the backends that the sponsor allows, and never on the node's machine.
     std::fs::write(ring.folder().join("acme.csv"), "pool,servers,cores,memory\nsmall,1,4,8G\n").unwrap();
     ann.fails("pool import acme.csv --backend fake", 4, "may not use");
-    admin.fails("partner change acme --backends manaul", 0, "no backend \"manaul\" yet; this node has fake, local, manual");
+    admin.fails(
+        "partner change acme --backends manaul",
+        0,
+        "no backend \"manaul\" yet; this node has fake, local, manual",
+    );
     admin.fails("partner change acme --staff ann,bobb", 0, "no user \"bobb\"");
     admin.ok("partner change acme --backends fake,local");
     ann.fails("pool import acme.csv --backend local", 4, "adapters");

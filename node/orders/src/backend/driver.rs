@@ -70,7 +70,10 @@ impl Manual {
                     event.user.is_some() && !(is_remark && order.view.state.has_ended())
                 });
                 let state = order.view.state;
-                if state == OrderState::Overdue || order.was_cancelled_for_partner() || (is_by_user && state != OrderState::Done) {
+                if state == OrderState::Overdue
+                    || order.was_cancelled_for_partner()
+                    || (is_by_user && state != OrderState::Done)
+                {
                     operations.hint(tag.0).await;
                 }
             }
