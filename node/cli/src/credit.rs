@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_millis(300);
+const SCORE_NOTE: &str = "The score applies the holder's evidence to the aggregate, in which the holder has a vote too, \
+    so it can be lower or higher than both figures. See `causeway credit formula`.";
 
 pub(crate) const SCORES: &[Column] = &[
     column("SUBJECT", "subject", Kind::Text),
@@ -117,7 +119,7 @@ pub enum CreditCommand {
     Probe {
         /// A region, or partner:NAME.
         subject: String,
-        /// The pool, if there are several.
+        /// The pool, or POOL/CLASS, if there are several.
         #[arg(long)]
         pool: Option<String>,
         /// The server class, if the pool has several.
@@ -257,6 +259,9 @@ pub async fn run(command: CreditCommand, context: &Context) -> Result<Exit, CliE
         CreditCommand::Show(whose) => {
             let score = client.get(&whose.paths()[0], Vec::new()).await?;
             show(context, &score, SCORES, &[("evidence", COUNTS), ("ratings", RATINGS)])?;
+            if is_table(context) && score["score"] != score["own_score"] && score["subject"] != score["holder"] {
+                output.say(SCORE_NOTE);
+            }
         }
         CreditCommand::History { whose, adverse, list } => {
             let query = [vec![("adverse", adverse.then(|| "true".to_owned()))], list.query()].concat();
@@ -301,7 +306,15 @@ async fn appeal(command: AppealCommand, context: &Context) -> Result<(), CliErro
     };
     let appeal = match command {
         AppealCommand::File { entry, at: holder, subject, reason } => {
-            client.post("/v1/credit/appeals", json!(NewAppeal { entry, holder, subject, reason })).await?
+            match client.post("/v1/credit/appeals", json!(NewAppeal { entry, holder, subject, reason })).await {
+                // Only the node knows whether the caller works for a partner, and so needs neither flag.
+                Err(CliError::Problem(problem)) if problem.field_errors.iter().any(|it| it.field == "holder") => {
+                    return Err(CliError::usage(
+                        "give `--at REGION` for an entry that another region holds, or `--subject` for one held here",
+                    ));
+                }
+                filed => filed?,
+            }
         }
         AppealCommand::List { state, list } => {
             let query = [vec![("state", state)], list.query()].concat();

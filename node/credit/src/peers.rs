@@ -107,7 +107,7 @@ impl Credit {
             Request::Score => json!(self.score(&Subject::Member(from), self.minimum().await?)),
             Request::History(query) => {
                 let query = CreditHistoryQuery { limit: query.limit.map(|limit| limit.min(ENTRIES_MAX)), ..query };
-                json!(self.history(Subject::Member(from), query).await?)
+                json!(self.history(Subject::Member(from), query, false).await?)
             }
             Request::Appeal(signed) => json!(self.receive_appeal(from, signed).await?),
         })

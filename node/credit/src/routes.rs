@@ -87,7 +87,7 @@ async fn history(
     if !credit.may_inspect(&caller, &subject) {
         caller.require(node_api::access::Permission::Inspect, None)?;
     }
-    credit.history(subject, query).await.map(Json)
+    credit.history(subject, query, Credit::may_inspect_all(&caller)).await.map(Json)
 }
 
 /// Asks another member how it scores this region.

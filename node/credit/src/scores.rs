@@ -57,6 +57,14 @@ fn citation_view(citation: Citation) -> CreditCitation {
     }
 }
 
+/// Removes the other subject's name and score from a probation.
+fn hide_others(entry: &mut Entry) {
+    if entry.evidence.kind == Kind::Probation {
+        "joined after another provider with a low score became inactive".clone_into(&mut entry.evidence.detail);
+        entry.evidence.citations.clear();
+    }
+}
+
 impl Credit {
     pub(crate) fn negotiator_scores(&self) -> CreditScores {
         scores(&self.state(), self.parts.me, &self.parts.members, &self.parts.plugins)
@@ -147,11 +155,12 @@ impl Credit {
         }
     }
 
-    /// A page of a subject's entries, newest first.
+    /// A page of a subject's entries, newest first. They name other subjects only if the reader `may_read_others`.
     pub(crate) async fn history(
         &self,
         subject: Subject,
         query: CreditHistoryQuery,
+        may_read_others: bool,
     ) -> Result<Page<CreditEntry>, ApiError> {
         let (this, only_adverse) = (self.clone(), query.adverse.unwrap_or(false));
         let page =
@@ -163,7 +172,7 @@ impl Credit {
             for _ in 0..SCAN_ROWS.1 / SCAN_ROWS.0 {
                 let rows = store::entries(&this.parts.records, &subject, last.saturating_sub(1), SCAN_ROWS.0)?;
                 let is_last = rows.len() < SCAN_ROWS.0;
-                for (number, entry) in rows {
+                for (number, mut entry) in rows {
                     if !only_adverse || is_adverse(&entry) {
                         if items.len() == page.limit {
                             return Ok(Page {
@@ -172,6 +181,9 @@ impl Credit {
                                 total: None,
                             });
                         }
+                        if !may_read_others {
+ hide_others(&mut entry);
+}
                         items.push(this.entry_view(&state, number, entry));
                     }
                     last = number;

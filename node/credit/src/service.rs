@@ -184,12 +184,15 @@ impl Credit {
         self.parts.plugins.stored().staff.get(caller.user()).map(|name| Subject::Partner(name.into()))
     }
 
+    /// Whether the caller may read the records of every subject.
+    pub(crate) fn may_inspect_all(caller: &Caller) -> bool {
+        let rights = caller.rights().region;
+        rights.has(Permission::Inspect) || rights.has(Permission::Partners)
+    }
+
     /// Whether the caller may read a subject's history, appeals and probes, which name every project's tasks.
     pub(crate) fn may_inspect(&self, caller: &Caller, subject: &Subject) -> bool {
-        let rights = caller.rights().region;
-        rights.has(Permission::Inspect)
-            || rights.has(Permission::Partners)
-            || self.employer(caller).as_ref() == Some(subject)
+        Self::may_inspect_all(caller) || self.employer(caller).as_ref() == Some(subject)
     }
 
     /// Members' scores are shown in every plan, so only partners' staff may not read them.

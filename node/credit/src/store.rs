@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `CREDIT_HISTORY` | subject, number | an entry, in bincode |
 //! | `CREDIT_SEEN` | day, evidence id | empty: the fact has been counted |
+//! | `CREDIT_SEEN` | day, `order ` and its id | empty: the work order has reached its partner |
 //! | `CREDIT_STATE` | one byte for the type, name | tallies, ratings, appeals, probes and the last number, in JSON |
 
 use crate::appeals::Appeal;
@@ -58,6 +59,10 @@ fn entry_key(subject: &Subject, number: u64) -> Vec<u8> {
 
 fn seen_key(day: u64, id: EvidenceId) -> Vec<u8> {
     [&day.to_be_bytes()[..], &id.0].concat()
+}
+
+fn offered_key(order: &str, opened: Timestamp) -> Vec<u8> {
+    [&(opened.0 / DAY_MS).to_be_bytes()[..], b"order ", order.as_bytes()].concat()
 }
 
 fn load<T: DeserializeOwned>(records: &Records, kind: u8) -> Result<Vec<(String, T)>, ApiError> {
@@ -156,6 +161,17 @@ impl<'a> Draft<'a> {
             }
         }
         Ok(false)
+    }
+
+    /// Whether [`Self::mark_offered`] was called for this work order.
+    pub fn was_offered(&self, order: &str, opened: Timestamp) -> Result<bool, ApiError> {
+        let key = offered_key(order, opened);
+        Ok(self.seen.contains(&key) || self.records.get(CREDIT_SEEN, &key).map_err(internal)?.is_some())
+    }
+
+    /// Notes that a work order has reached its partner.
+    pub fn mark_offered(&mut self, order: &str, opened: Timestamp) {
+        self.seen.insert(offered_key(order, opened));
     }
 
     /// Counts evidence, unless it has been counted before.

@@ -3,6 +3,7 @@
 use super::{Cli, ring, shows};
 use e2e::ring::{PATIENCE, Ring, command, ended, items, shell_task, submit, until};
 use serde_json::{Value, json};
+use std::ops::RangeInclusive;
 
 /// A class gets an identifier only if the dictionary has its CPU model.
 const REST: &str = "--storage 1G --cpu-model INX8480P";
@@ -48,28 +49,62 @@ async fn is_cleared(ring: &Ring, at: usize, identifier: &str) {
     until(PATIENCE, || async { is_clear(get(ring, at, identifier).await) }).await.unwrap();
 }
 
-/// Waits until a plan of the first node for region r1 contains `text`.
-async fn plan_shows(ring: &Ring, text: &str) {
+fn utc_day() -> i64 {
+    jiff::Timestamp::now().as_second() / 86_400
+}
+
+/// An expected score. It is exact on the day on which the test began. Evidence decays at UTC midnight, and the score then
+/// depends on how much of it was recorded before.
+struct Score {
+    began: i64,
+    exact: u16,
+    after_midnight: RangeInclusive<u16>,
+}
+
+impl Score {
+    fn follows(&self, prefix: &str, text: &str) -> bool {
+        let mut allowed = if utc_day() == self.began { self.exact..=self.exact } else { self.after_midnight.clone() };
+        allowed.any(|score| text.contains(&format!("{prefix}{score}")))
+    }
+}
+
+/// Waits until the third node has a rating of r1 with this score.
+async fn is_rated(ring: &Ring, score: &Score) {
+    let ratings = async || get(ring, 2, "/v1/credit/scores/r1").await["ratings"].to_string();
+    let shown = until(PATIENCE, || async { score.follows(r#""score":"#, &ratings().await) }).await;
+    assert!(shown.is_ok(), "no {} in {}", score.exact, ratings().await);
+}
+
+/// Waits until a plan of the first node for region r1 shows `score` after `prefix`.
+async fn plan_shows(ring: &Ring, prefix: &str, score: &Score) {
     let (client, mut task) = (ring.client(0).unwrap(), shell_task("plan", "touch out", &["r1"]));
     // Too large for the pool that is probed, so that the plan holds none of it.
     task["resources"]["memory"] = "2 GiB".into();
     let plan = async || client.post("/v1/plans", task.clone()).await.unwrap_or_default().to_string();
-    let shown = until(PATIENCE, || async { plan().await.contains(text) }).await;
-    assert!(shown.is_ok(), "no {text} in {}", plan().await);
+    let shown = until(PATIENCE, || async { score.follows(prefix, &plan().await) }).await;
+    assert!(shown.is_ok(), "no {prefix}{} in {}", score.exact, plan().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     let mut ring = ring(3, "[negotiation]\ncredit_min = 300".to_owned()).await;
+    let began = utc_day();
+    let [one_run, caught, cleared] = [(523, 521..=523), (166, 164..=176), (565, 559..=565)]
+        .map(|(exact, after_midnight)| Score { began, exact, after_midnight });
     exits(&ring, 1, &format!("pool add big --backend local --servers 1 --cores 4096 --memory 1G {REST}"), 0);
     let identifier = identifier_of(&ring, "big", 4096).await;
 
+    // A probe always has a budget, which needs a currency.
+    assert!(exits(&ring, 0, "credit probe r1 --pool big", 5).to_string().contains("no currency"));
+    exits(&ring, 1, "pool change big --currency USD", 0);
+    node_shows(&ring, 0, "/v1/pools", "USD").await;
+
     // A backend that runs no real commands proves nothing, but its run counts.
     assert!(exits(&ring, 0, "credit probe r1", 1).to_string().contains("main/std-8"));
-    let unproven = exits(&ring, 0, "credit probe r1 --pool main", 0);
+    let unproven = exits(&ring, 0, "credit probe r1 --pool main/std-8", 0);
     assert_eq!(unproven["state"], "inconclusive");
     node_shows(&ring, 0, "/v1/credit/scores/r1/history", unproven["id"].as_str().unwrap()).await;
-    plan_shows(&ring, r#""credit_score":523"#).await;
+    plan_shows(&ring, r#""credit_score":"#, &one_run).await;
 
     let probe = exits(&ring, 0, "credit probe r1 --pool big", 7);
     assert_eq!(probe["claimed"]["cpu_milli"], 4_096_000);
@@ -77,14 +112,15 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     let id = probe["id"].as_str().unwrap();
     let task = get(&ring, 0, &format!("/v1/tasks/{id}")).await;
     assert!(task["state"] == "succeeded" && !task.to_string().contains("probe"), "{task}");
+    assert!(task.to_string().contains(r#""amount_minor":0"#), "a free pool's probe may cost nothing: {task}");
     node_shows(&ring, 0, "/v1/alerts", "probe_shortfall").await;
     node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
     node_shows(&ring, 0, "/v1/credit/scores/r1", r#""count":2"#).await;
-    plan_shows(&ring, "a credit score of 166, below `credit_min`").await;
+    plan_shows(&ring, "a credit score of ", &caught).await;
 
     // A third member learns of it, but one member's word changes neither its score nor the identifier's status.
     node_shows(&ring, 2, &identifier, id).await;
-    node_shows(&ring, 2, "/v1/credit/scores/r1", r#""score":166"#).await;
+    is_rated(&ring, &caught).await;
     assert_eq!(exits(&ring, 2, "credit show r1", 0)["score"], 500);
     assert_ne!(get(&ring, 2, &identifier).await["disputed"], true);
 
@@ -97,6 +133,7 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     assert_eq!(exits(&ring, 1, "credit history --at r0 --limit 1 --all", 0)["items"], history);
     let appeal = format!("credit appeal file {} --at r0 --reason 已更正", entry["number"]);
     exits(&ring, 2, &appeal, 3);
+    assert!(exits(&ring, 1, "credit appeal file 1 --reason typo", 2).to_string().contains("--at REGION"));
 
     // The appeal is filed while the holder is down, and both nodes crash.
     ring.nodes[0].kill().unwrap();
@@ -106,11 +143,11 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     for at in [1, 0] {
         ring.kill_and_restart(at).await.unwrap();
     }
-    plan_shows(&ring, "a credit score of 166").await;
+    plan_shows(&ring, "a credit score of ", &caught).await;
     node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
     node_shows(&ring, 0, "/v1/credit/appeals", "已更正").await;
     node_shows(&ring, 0, "/v1/alerts", "credit_appeal").await;
-    node_shows(&ring, 2, "/v1/credit/scores/r1", r#""score":166"#).await;
+    is_rated(&ring, &caught).await;
 
     // The minimum does not keep probes away.
     ring.all_see_all().await.unwrap();
@@ -123,7 +160,7 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     exits(&ring, 0, &uphold, 5);
     node_shows(&ring, 1, "/v1/credit/appeals", r#""state":"upheld""#).await;
     node_shows(&ring, 0, "/v1/credit/scores/r1", r#""count":3"#).await;
-    plan_shows(&ring, r#""credit_score":565"#).await;
+    plan_shows(&ring, r#""credit_score":"#, &cleared).await;
     for at in [0, 2] {
         is_cleared(&ring, at, &identifier).await;
     }
@@ -144,15 +181,18 @@ async fn runs_count_once_if_the_origin_is_killed_as_they_end() {
         ring.all_see_all().await.unwrap();
         node_shows(&ring, 0, "/v1/credit/scores/r1", &format!(r#""count":{}"#, 3 * round)).await;
     }
+    assert!(run(&ring, 1, "credit show --at r0").2.contains("the holder has a vote too"));
     let history = items(&exits(&ring, 0, "credit history r1", 0));
     assert_eq!(history.iter().map(|entry| entry["citations"].as_array().unwrap().len()).sum::<usize>(), 6);
 }
 
-/// Approves the partners `acme` and `rival`, and returns a token for the staff of each.
-fn partners(ring: &Ring) -> [String; 2] {
+const PARTNERS: [(&str, &str); 2] = [("acme", "PACME0001"), ("rival", "PRIVAL001")];
+
+/// Approves partners by name and enterprise code, and returns a token for the staff of each.
+fn partners<const N: usize>(ring: &Ring, names: [(&str, &str); N]) -> [String; N] {
     let admin = Cli(ring, None);
     std::fs::write(ring.folder().join("licence.txt"), "licence").unwrap();
-    [("acme", "PACME0001"), ("rival", "PRIVAL001")].map(|(name, code)| {
+    names.map(|(name, code)| {
         admin.ok(&format!("user create {name}-staff"));
         admin.ok(&format!("role grant supplier --user {name}-staff"));
         let details =
@@ -167,7 +207,7 @@ fn partners(ring: &Ring) -> [String; 2] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_claim() {
     let ring = ring(1, "[probes]\ninterval_s = 1\nstart_delay_s = 0\ndaily_count_max = 1".to_owned()).await;
-    let (admin, tokens) = (Cli(&ring, None), partners(&ring));
+    let (admin, tokens, began) = (Cli(&ring, None), partners(&ring, PARTNERS), utc_day());
     let [acme, rival] = tokens.each_ref().map(|token| Cli(&ring, Some(token)));
     // The pool is too expensive to probe until its identifier is registered. Many servers allow a short interval.
     let size = format!("--servers 4000 --cores 4096 --memory 1G {REST}");
@@ -199,18 +239,29 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     assert_eq!(identifier_of(&ring, "big", 1).await, identifier);
     assert_eq!(admin.ok("credit probe partner:acme")["state"], "passed");
     is_cleared(&ring, 0, &identifier).await;
-    assert_eq!(acme.ok("credit show partner:acme")["bad_milli"], 50_000);
+    let bad_milli = acme.ok("credit show partner:acme")["bad_milli"].clone();
+    assert!(bad_milli == 50_000 || utc_day() > began && bad_milli == 45_300, "{bad_milli}");
     assert_eq!(items(&admin.ok("credit probes")).len(), 2);
+
+    // A new name gains nothing while the old one is suspended, and its staff do not learn whose score it inherits.
+    admin.ok("partner suspend acme --reason audit");
+    let [token] = partners(&ring, [("fresh", "PFRESH001")]);
+    node_shows(&ring, 0, "/v1/credit/scores/partner:fresh/history", "partner acme left with a score of").await;
+    let history = Cli(&ring, Some(&token)).ok("credit history partner:fresh");
+    let entry = &history["items"][0];
+    assert!(entry["kind"] == "probation" && entry["score_after"].as_u64() < Some(250), "{history}");
+    assert!(entry["citations"] == json!([]) && !history.to_string().contains("acme"), "{history}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_engineer() {
     let port = e2e::ports::Port::take().unwrap();
     let mut ring = ring(1, format!("[adapters.desk]\nlisten = \"127.0.0.1:{}\"", port.number)).await;
-    let (admin, client, _) = (Cli(&ring, None), ring.client(0).unwrap(), partners(&ring));
+    let (admin, client, _) = (Cli(&ring, None), ring.client(0).unwrap(), partners(&ring, PARTNERS));
     admin.ok(&format!("pool add rack --partner acme --backend manual --servers 1 --cores 64 --memory 64G {REST}"));
     identifier_of(&ring, "rack", 64).await;
-    assert_eq!(admin.ok("credit probe partner:acme")["state"], "inconclusive");
+    admin.fails("credit probe partner:acme", 5, "--deadline");
+    assert_eq!(admin.ok("credit probes")["items"], json!([]));
     assert_eq!(get(&ring, 0, "/v1/orders").await["items"], json!([]));
 
     let task = super::large_task(&client, "work", "true").await;
@@ -219,6 +270,18 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
     admin.ok(&format!("order reject {order} --reason no-power"));
     shows(&client, "/v1/credit/scores/partner:acme/history", &order).await;
     shows(&client, &format!("/v1/tasks/{task}/events"), "no-power").await;
+
+    // An order that the sponsor rejects before approval is no evidence, even once approval is no longer needed.
+    admin.ok(&format!("task cancel {task} -y"));
+    admin.ok("order template set --pool rack --approval true");
+    let unwanted = super::large_task(&client, "unwanted", "true").await;
+    shows(&client, "/v1/orders", &unwanted).await;
+    let orders = items(&get(&ring, 0, "/v1/orders").await);
+    let waiting = orders.iter().find(|order| order["subject"] == unwanted.as_str()).unwrap();
+    assert_eq!(waiting["state"], "awaiting_approval");
+    admin.ok(&format!("order reject {} --reason unwanted", waiting["id"].as_str().unwrap()));
+    admin.ok(&format!("task cancel {unwanted} -y"));
+    admin.ok("order template set --pool rack --approval false");
     ring.kill_and_restart(0).await.unwrap();
 
     // A probe that passes is counted after everything that the restart reads again.
@@ -228,5 +291,5 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
     assert_eq!(admin.ok("credit probe partner:acme --pool small")["state"], "passed");
     node_shows(&ring, 0, "/v1/credit/scores/partner:acme", "award_honoured").await;
     let history = items(&admin.ok("credit history partner:acme --adverse"));
-    assert!(history.len() == 1 && history[0]["kind"] == "award_dropped", "{history:?}");
+    assert!(history.len() == 1 && history[0]["kind"] == "award_dropped" && history[0]["count"] == 1, "{history:?}");
 }

@@ -26,6 +26,11 @@ use std::time::Duration;
 const RUNTIME_S_MAX: u64 = 60;
 const NAMES: &[&str] = &["train", "eval", "prep", "build", "test", "etl", "index", "sim", "convert", "warmup", "job"];
 
+/// Whether a task's budget can be in this currency.
+fn is_currency(code: &str) -> bool {
+    code.len() == 3 && code.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
 /// A server class that can be probed.
 struct Target<'a> {
     subject: Subject,
@@ -51,6 +56,11 @@ impl Target<'_> {
             storage_bytes: free.storage_bytes.min(GIB),
             chip_milli: share(free.chip_milli / 1000 * 1000, 1000),
         }
+    }
+
+    /// The class as messages name it, and as a request may name it in place of the pool.
+    fn path(&self) -> String {
+        format!("{}/{}", self.pool.digest.name, self.class.name)
     }
 
     fn is_described_by(&self, cpi: &Cpi) -> bool {
@@ -99,7 +109,8 @@ impl Credit {
         let mut targets = self.targets(&pools);
         targets.retain(|it| {
             let is_of_subject = it.subject == subject || Subject::Member(it.pool.member) == subject;
-            is_of_subject && is_named(&it.pool.digest.name, &request.pool) && is_named(&it.class.name, &request.class)
+            let is_in_pool = is_named(&it.pool.digest.name, &request.pool) || is_named(&it.path(), &request.pool);
+            is_of_subject && is_in_pool && is_named(&it.class.name, &request.class)
         });
         match &targets[..] {
             [target] => self.start_probe(target, Some(caller.user().to_owned()), deadline_s).await,
@@ -107,7 +118,7 @@ impl Credit {
                 .hint("Probes check other regions and this region's partners; see `causeway pool list`.")),
             _ => {
                 let names: Vec<_> =
-                    targets.iter().take(10).map(|it| format!("{}/{}", it.pool.digest.name, it.class.name)).collect();
+                    targets.iter().take(10).map(Target::path).collect();
                 let message =
                     format!("{} classes match; choose a pool and class among {}", targets.len(), names.join(", "));
                 Err(ApiError::field(FieldError::new("pool", message)))
@@ -146,6 +157,7 @@ impl Credit {
         &self,
         target: &Target<'_>,
         cost_micro: u64,
+        deadline_s: u64,
         is_scheduled: bool,
         now: Timestamp,
     ) -> Result<(), ApiError> {
@@ -159,6 +171,11 @@ impl Credit {
             "it takes no new work".to_owned()
         } else if !pool.commands {
             "it runs only images, and a probe is a command".to_owned()
+        } else if let Some(lead_s) = pool.ready_in_ms().map(|ms| ms / 1000).filter(|lead_s| *lead_s >= deadline_s) {
+            let setting = if is_scheduled { "probes.deadline_s" } else { "--deadline" };
+            format!("its lead time is {lead_s} s, and the probe's deadline {deadline_s} s; set a longer `{setting}`")
+        } else if pin.member != self.parts.me && !is_currency(currency) {
+            "it lists no currency, so no budget can limit the price that its region asks".to_owned()
         } else if free.cpu_milli == 0 || free.memory_bytes < MEMORY_BYTES_MIN {
             "it has no free capacity".to_owned()
         } else if cost_micro > 0 && spent.fold(cost_micro, u64::saturating_add) > settings.daily_cost_micro_max {
@@ -189,7 +206,7 @@ impl Credit {
             (target.size(user.is_some() || is_in_doubt), rand::random_range::<u64, _>(3..=RUNTIME_S_MAX / 10) * 10);
         let price_hour_micro = price.hour_micro(&size);
         let cost_micro = price_hour_micro.saturating_mul(runtime_s).div_ceil(3600);
-        self.check_limits(target, cost_micro, user.is_none(), at)?;
+        self.check_limits(target, cost_micro, deadline_s, user.is_none(), at)?;
 
         let chip = target.class.chip.as_ref().filter(|_| size.chip_milli > 0);
         let (script, last_line) = script::generate(chip.is_some());
@@ -205,7 +222,8 @@ impl Credit {
         if let Some(chip) = chip {
             document["resources"]["chips"] = json!({ "kind": chip.kind, "count": size.chip_milli / 1000 });
         }
-        if cost_micro > 0 {
+        // Also at a list price of 0, because an offer may ask for more. Only this region's own pools can lack a currency here.
+        if is_currency(&price.currency) {
             document["budget"] = json!({ "amount_minor": cost_micro.div_ceil(10_000), "currency": price.currency });
         }
         let spec: TaskSpec = serde_json::from_value(document).map_err(internal)?;
