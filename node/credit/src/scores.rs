@@ -182,8 +182,8 @@ impl Credit {
                             });
                         }
                         if !may_read_others {
- hide_others(&mut entry);
-}
+                            hide_others(&mut entry);
+                        }
                         items.push(this.entry_view(&state, number, entry));
                     }
                     last = number;

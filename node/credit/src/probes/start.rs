@@ -117,8 +117,7 @@ impl Credit {
             [] => Err(ApiError::not_found(format!("such pool and class of {} to probe", request.subject))
                 .hint("Probes check other regions and this region's partners; see `causeway pool list`.")),
             _ => {
-                let names: Vec<_> =
-                    targets.iter().take(10).map(Target::path).collect();
+                let names: Vec<_> = targets.iter().take(10).map(Target::path).collect();
                 let message =
                     format!("{} classes match; choose a pool and class among {}", targets.len(), names.join(", "));
                 Err(ApiError::field(FieldError::new("pool", message)))
