@@ -112,7 +112,8 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     let id = probe["id"].as_str().unwrap();
     let task = get(&ring, 0, &format!("/v1/tasks/{id}")).await;
     assert!(task["state"] == "succeeded" && !task.to_string().contains("probe"), "{task}");
-    assert!(task.to_string().contains(r#""amount_minor":0"#), "a free pool's probe may cost nothing: {task}");
+    let stored = get(&ring, 0, &format!("/v1/tasks/{id}/document")).await;
+    assert_eq!(stored["document"]["budget"], json!({ "amount_minor": 0, "currency": "USD" }));
     node_shows(&ring, 0, "/v1/alerts", "probe_shortfall").await;
     node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
     node_shows(&ring, 0, "/v1/credit/scores/r1", r#""count":2"#).await;
