@@ -254,6 +254,19 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     assert!(entry["citations"] == json!([]) && !history.to_string().contains("acme"), "{history}");
 }
 
+/// Restarts the node, and returns the entries against `acme`.
+async fn adverse_after_restart(ring: &mut Ring) -> Vec<Value> {
+    ring.kill_and_restart(0).await.unwrap();
+
+    // A probe that passes is counted after everything that the restart reads again.
+    let admin = Cli(ring, None);
+    admin.ok(&format!("pool add small --partner acme --backend local --servers 1 --cores 1 --memory 256M {REST}"));
+    identifier_of(ring, "small", 1).await;
+    assert_eq!(admin.ok("credit probe partner:acme --pool small")["state"], "passed");
+    node_shows(ring, 0, "/v1/credit/scores/partner:acme", "award_honoured").await;
+    items(&admin.ok("credit history partner:acme --adverse"))
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_engineer() {
     let port = e2e::ports::Port::take().unwrap();
@@ -271,26 +284,24 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
     admin.ok(&format!("order reject {order} --reason no-power"));
     shows(&client, "/v1/credit/scores/partner:acme/history", &order).await;
     shows(&client, &format!("/v1/tasks/{task}/events"), "no-power").await;
-
-    // An order that the sponsor rejects before approval is no evidence, even once approval is no longer needed.
-    admin.ok(&format!("task cancel {task} -y"));
-    admin.ok("order template set --pool rack --approval true");
-    let unwanted = super::large_task(&client, "unwanted", "true").await;
-    shows(&client, "/v1/orders", &unwanted).await;
-    let orders = items(&get(&ring, 0, "/v1/orders").await);
-    let waiting = orders.iter().find(|order| order["subject"] == unwanted.as_str()).unwrap();
-    assert_eq!(waiting["state"], "awaiting_approval");
-    admin.ok(&format!("order reject {} --reason unwanted", waiting["id"].as_str().unwrap()));
-    admin.ok(&format!("task cancel {unwanted} -y"));
-    admin.ok("order template set --pool rack --approval false");
-    ring.kill_and_restart(0).await.unwrap();
-
-    // A probe that passes is counted after everything that the restart reads again.
-    let admin = Cli(&ring, None);
-    admin.ok(&format!("pool add small --partner acme --backend local --servers 1 --cores 1 --memory 256M {REST}"));
-    identifier_of(&ring, "small", 1).await;
-    assert_eq!(admin.ok("credit probe partner:acme --pool small")["state"], "passed");
-    node_shows(&ring, 0, "/v1/credit/scores/partner:acme", "award_honoured").await;
-    let history = items(&admin.ok("credit history partner:acme --adverse"));
+    let history = adverse_after_restart(&mut ring).await;
     assert!(history.len() == 1 && history[0]["kind"] == "award_dropped" && history[0]["count"] == 1, "{history:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_that_was_never_approved_is_no_evidence_after_approval_is_turned_off() {
+    let port = e2e::ports::Port::take().unwrap();
+    let mut ring = ring(1, format!("[adapters.desk]\nlisten = \"127.0.0.1:{}\"", port.number)).await;
+    let (admin, client, _) = (Cli(&ring, None), ring.client(0).unwrap(), partners(&ring, [PARTNERS[0]]));
+    admin.ok(&format!("pool add rack --partner acme --backend manual --servers 1 --cores 64 --memory 64G {REST}"));
+    admin.ok("order template set --pool rack --approval true");
+    identifier_of(&ring, "rack", 64).await;
+    let task = super::large_task(&client, "unwanted", "true").await;
+    shows(&client, "/v1/orders", "awaiting_approval").await;
+    let order = get(&ring, 0, "/v1/orders").await["items"][0]["id"].as_str().unwrap().to_owned();
+    admin.ok(&format!("order reject {order} --reason no-budget"));
+    shows(&client, &format!("/v1/tasks/{task}/events"), "no-budget").await;
+    admin.ok("order template set --pool rack --approval false");
+    let history = adverse_after_restart(&mut ring).await;
+    assert!(history.is_empty(), "{history:?}");
 }
