@@ -46,11 +46,11 @@ test('a supplier applies and is approved, and markup in its name stays text', as
 
 test('a spreadsheet shows its errors by row, and is imported after a preview', async ({ page, expectedErrors }) => {
   expectedErrors.push(/422.*pool-definitions:import/);
-  const header = '资源池,后端,台数,核数,内存,GPU型号,卡数\n';
+  const header = '资源池,后端,台数,核数,内存,硬盘,GPU型号,卡数\n';
   await openAs(page, 'supplier', '/supply/import');
-  await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,many,40,512G,V100-32G,8卡\n`));
+  await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,many,40,512G,2T,V100-32G,8卡\n`));
   await expect(page.getByRole('row', { name: /row 2.*many/ })).toBeVisible();
-  await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,2,40,512G,NVV100S32,8卡\n`));
+  await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,2,40,512G,2T,NVV100S32,8卡\n`));
   await expect(page.getByRole('row', { name: /acme-v100 New/ })).toBeVisible();
   await expectAccessible(page);
   await page.getByRole('button', { name: 'Import', exact: true }).click();
