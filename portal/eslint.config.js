@@ -18,6 +18,7 @@ export default defineConfig(
       'no-restricted-syntax': [
         'error',
         { selector: 'JSXAttribute[name.name="dangerouslySetInnerHTML"]', message: "Users' text must stay text." },
+        { selector: 'JSXAttribute[name.name="autoSize"]', message: 'It breaks the CSP; use the class `grows`.' },
         { selector: 'MemberExpression[property.name="innerHTML"]', message: "Users' text must stay text." },
       ],
     },

@@ -97,7 +97,7 @@ function Work({ order }: { order: Order }): ReactNode {
             disabled={!order.actions.includes(by ? 'uncheck' : 'check')}
             onChange={(event) => tick.run(index + 1, event.target.checked)}
           >
-            {text} {by && <small className="muted">{by}</small>}
+            <span className="checklist-item">{text}</span> {by && <small className="muted">{by}</small>}
           </Checkbox>
         ))}
       </div>

@@ -134,7 +134,7 @@ function DefinitionPage({ pool }: { pool: Definition }): ReactNode {
               cell: ({ chip, per_server: each }) =>
                 chip ? `${milli(each.chip_milli)} × ${chipName(chip.model)}` : MISSING,
             },
-            { title: fieldLabel('cpu_model'), secondary: true, cell: (row) => chipName(row.cpu_model) },
+            { title: fieldLabel('cpu_model'), secondary: true, cell: (row) => chipName(row.cpu_model) || MISSING },
             { title: fieldLabel('cores'), align: 'right', cell: (row) => milli(row.per_server.cpu_milli) },
             { title: fieldLabel('memory'), align: 'right', cell: (row) => bytes(row.per_server.memory_bytes) },
             writes &&

@@ -42,10 +42,10 @@ function Command({ asScript }: { asScript: boolean }): ReactNode {
       {(control) => (
         <Input.TextArea
           {...control}
-          className="code-input"
+          className="code-input grows"
           spellCheck={false}
           autoCapitalize="off"
-          autoSize={{ minRows: 3, maxRows: 16 }}
+          rows={3}
           placeholder={asScript ? 'echo hello' : './train --epochs 20'}
           value={text}
           onChange={(event) => type(event.target.value)}
@@ -73,17 +73,17 @@ function Environment(): ReactNode {
       {rows.map(([name, value], index) => (
         <div key={index} className="entry">
           <Input
-            className="code-input"
+            className="code-input grows"
             aria-label={t.variable}
             placeholder={t.variable}
             value={name}
             onChange={(event) => change(rows.with(index, [event.target.value.trim(), value]))}
           />
           <Input.TextArea
-            className="code-input"
+            className="code-input grows"
             aria-label={t.value}
             placeholder={t.value}
-            autoSize={{ maxRows: 6 }}
+            rows={1}
             value={value}
             onChange={(event) => change(rows.with(index, [name, event.target.value]))}
           />
