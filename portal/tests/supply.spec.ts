@@ -48,7 +48,9 @@ test('a spreadsheet shows its errors by row, and is imported after a preview', a
   expectedErrors.push(/422.*pool-definitions:import/);
   const header = '资源池,后端,台数,核数,内存,硬盘,GPU型号,卡数\n';
   await openAs(page, 'supplier', '/supply/import');
-  await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,many,40,512G,2T,V100-32G,8卡\n`));
+  await page
+    .locator('.file-picker input')
+    .setInputFiles(csv(`${header}acme-v100,manual,many,40,512G,2T,V100-32G,8卡\n`));
   await expect(page.getByRole('row', { name: /row 2.*many/ })).toBeVisible();
   await page.locator('.file-picker input').setInputFiles(csv(`${header}acme-v100,manual,2,40,512G,2T,NVV100S32,8卡\n`));
   await expect(page.getByRole('row', { name: /acme-v100 New/ })).toBeVisible();
@@ -126,4 +128,17 @@ test('a rejected order lowers the score, and an upheld appeal voids it', async (
   await page.getByRole('row', { name: /acme/ }).getByRole('button', { name: 'Uphold' }).click();
   await confirm(page, 'Uphold');
   await expect.poll(async () => (await score()).bad_milli).toBe(0);
+});
+
+test("a template's times need a unit, and the dialog returns the focus", async ({ page }) => {
+  await openAs(page, 'operator', '/supply/orders?tab=templates');
+  await page.getByRole('button', { name: 'Add a template' }).click();
+  await page.getByLabel('Initial lead time').fill('30m');
+  await page.getByLabel('Deadline').fill('2d');
+  await page.keyboard.press('Enter');
+  await expect(page.getByText('Write hours or minutes with their unit')).toBeVisible();
+  await page.getByLabel('Deadline').fill('16 小时');
+  await page.keyboard.press('Enter');
+  await expect(page.getByRole('row', { name: /30 min 16 h/ })).toBeVisible();
+  await expect(page.getByRole('button', { name: 'Add a template' })).toBeFocused();
 });

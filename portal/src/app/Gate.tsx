@@ -10,6 +10,7 @@ import { Login } from './Login';
 import { Shell } from './Shell';
 
 const RETRY_MS = 3000;
+const REFRESH_MS = 15_000;
 
 /** Removes the code of a one-time login link from the address and the history, and returns it. */
 function takeCode(): string | null {
@@ -43,7 +44,9 @@ export function Gate(): ReactNode {
     void link.then(setLinkRefused).then(refresh);
     // Another tab may have signed in or out, and roles may have changed.
     addEventListener('focus', refresh);
+    const interval = setInterval(() => identity.get() && !document.hidden && refresh(), REFRESH_MS);
     return () => {
+      clearInterval(interval);
       clearTimeout(timer);
       removeEventListener('focus', refresh);
     };

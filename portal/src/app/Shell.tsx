@@ -30,7 +30,11 @@ const t = texts({
 
 function Pages(): ReactNode {
   const access = useAccess();
-  const home = SECTIONS.flatMap((section) => listed(section, access))[0]?.path;
+  const { pathname } = useLocation();
+  const menu = SECTIONS.flatMap((section) => listed(section, access)).map((page) => page.path);
+  const [home] = menu;
+  // An address such as `/admin` leads to the first page below it.
+  const below = menu.find((path) => path.startsWith(pathname.replace(/\/?$/, '/')));
   const refused = (path: string): ReactNode =>
     path === '/' && home ? <Navigate to={home} replace /> : <NoPermission />;
   return (
@@ -42,7 +46,7 @@ function Pages(): ReactNode {
           element={page.allowed(access) ? <page.component /> : refused(page.path)}
         />
       ))}
-      <Route path="*" element={<NotFound />} />
+      <Route path="*" element={below ? <Navigate to={below} replace /> : <NotFound />} />
     </Routes>
   );
 }

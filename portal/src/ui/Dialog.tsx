@@ -2,7 +2,7 @@
 
 import { useMutation } from '@tanstack/react-query';
 import { App, Button, Form, Modal, type ButtonProps } from 'antd';
-import { useId, useState, type ReactNode } from 'react';
+import { useEffect, useId, useState, type ReactNode } from 'react';
 import { common } from '@/i18n/common';
 import { showFieldErrors } from './forms';
 import { ErrorAlert } from './states';
@@ -32,6 +32,9 @@ export function Dialog<Values, Result>(props: DialogProps<Values, Result> & { on
   const [error, setError] = useState<unknown>();
   const { message } = App.useApp();
   const id = useId();
+  // The modal would return the focus after its closing animation, but it is removed before that.
+  const [opener] = useState(document.activeElement);
+  useEffect(() => () => (opener instanceof HTMLElement ? opener.focus() : undefined), [opener]);
   const submit = useMutation({
     mutationFn: (values: Values) => props.onSubmit(values),
     gcTime: 0,

@@ -9,8 +9,13 @@ export function required(): FormRule[] {
 /** Shows an error's field errors at the form's fields of the same name. Returns whether all of them have a field. */
 export function showFieldErrors(form: FormInstance, error: unknown): boolean {
   const errors = (error instanceof ApiError && error.problem.field_errors) || [];
-  const known = new Set(form.getFieldsError().map(({ name }) => name.join('.')));
-  const placed = errors.filter(({ field }) => known.has(field));
-  form.setFields(placed.map(({ field, message }) => ({ name: field.split('.'), errors: [message] })));
+  const known = new Map(form.getFieldsError().map(({ name }) => [name.join('.'), name]));
+  const placed = errors.flatMap(({ field, message }) => {
+    // The fields of an identifier are reported below `cpi`.
+    const name = known.get(field) ?? known.get(field.replace(/^cpi\./, ''));
+    return name ? [{ name, errors: [message] }] : [];
+  });
+  form.setFields(placed);
+  if (placed[0]) form.scrollToField(placed[0].name, { block: 'center', focus: true });
   return errors.length > 0 && placed.length === errors.length;
 }

@@ -63,7 +63,7 @@ impl Intake {
         let first_rows: BTreeMap<String, usize> = pools.iter().map(|pool| (pool.name.clone(), pool.row)).collect();
         let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
         let (mut specs, mut definitions, mut problems) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let mut free = 0;
+        let (mut free, mut diskless) = (0, 0);
         let is_visible = visibility(&before, caller);
         for pool in pools {
             let name = pool.name.clone();
@@ -84,6 +84,9 @@ impl Intake {
             if old.is_none() && price.cpu_core_hour_micro | price.memory_gib_hour_micro | price.chip_hour_micro == 0 {
                 free += 1;
             }
+            if old.is_none() && new.classes.iter().any(|class| class.per_server.storage_bytes == 0) {
+                diskless += 1;
+            }
             definitions.insert(name, new);
         }
         let invalid = self.problems(&specs).into_iter();
@@ -92,6 +95,9 @@ impl Intake {
         notes.extend(
             (free > 0).then(|| format!("new pools without a price, which every region may use for free: {free}")),
         );
+        notes.extend((diskless > 0).then(|| {
+            format!("new pools without storage, which refuse tasks unless they ask for `storage: 0`: {diskless}")
+        }));
         let origin = Origin { file: query.file_name, ..Origin::new(PoolSource::Import, caller) };
         let handling = Handling { dry_run: query.dry_run, review: query.review, note: None };
         let result = self.propose(draft, caller, Proposal { origin, pools: definitions }, handling).await?;

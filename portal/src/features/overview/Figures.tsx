@@ -27,7 +27,7 @@ const t = texts({
   byHour: [(what: string) => `${what} in each of the last 24 hours`, (what: string) => `最近 24 小时每小时的${what}`],
   meanWait: ['Mean wait', '平均等待时间'],
   now: ['now', '当前'],
-  hour: ['this hour', '本小时'],
+  hour: ['mean of this hour', '本小时均值'],
   day: ['24 hours', '24 小时'],
   ended: [
     (good: string, bad: string) => `${good} succeeded, ${bad} failed`,

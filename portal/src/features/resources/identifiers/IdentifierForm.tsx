@@ -3,7 +3,7 @@
 import { DeleteOutlined, PlusOutlined } from '@ant-design/icons';
 import { useMutation, useQuery } from '@tanstack/react-query';
 import { AutoComplete, Button, Form, Input, InputNumber, Select } from 'antd';
-import type { ReactNode } from 'react';
+import { useState, type ReactNode } from 'react';
 import { useNavigate, useParams } from 'react-router';
 import { api, body, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -91,6 +91,7 @@ function Editor({
 }): ReactNode {
   const [form] = Form.useForm<Fields>();
   const navigate = useNavigate();
+  const [placed, setPlaced] = useState(false);
   const locked = current !== undefined;
   const preview = useMutation({
     mutationFn: async (values: Fields) => {
@@ -99,7 +100,7 @@ function Editor({
       const { cpi } = await body(http.POST('/v1/identifiers:encode', { body: fields }));
       return body(http.POST('/v1/identifiers:decode', { body: { cpi } }));
     },
-    onError: (error) => showFieldErrors(form, error),
+    onError: (error) => setPlaced(showFieldErrors(form, error)),
   });
   const save = useMutation({
     mutationFn: (cpi: string) =>
@@ -172,7 +173,7 @@ function Editor({
           <Anatomy description={preview.data.description} />
         </Panel>
       )}
-      <ErrorAlert error={preview.error ?? save.error} />
+      <ErrorAlert error={save.error ?? (placed ? null : preview.error)} />
       <div className="row">
         <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
           {t.preview}

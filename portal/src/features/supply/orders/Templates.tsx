@@ -1,6 +1,6 @@
 /** The templates from which orders take their instructions, approval and times. */
 
-import { Form, Input, InputNumber, Select } from 'antd';
+import { Form, Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { api, http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -8,8 +8,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { duration, MISSING } from '@/ui/format';
-import { required } from '@/ui/forms';
+import { MISSING } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { words } from '../shared';
@@ -23,14 +22,16 @@ const t = texts({
   ],
   add: ['Add a template', '添加模板'],
   edit: ['Edit the template', '编辑模板'],
-  anyPool: ['* stands for all pools.', '* 表示所有资源池。'],
   approval: ['Needs approval', '需要审批'],
   assignee: ['Assignee', '默认处理人'],
   lead: ['Initial lead time', '初始交付时间'],
   deadline: ['Deadline', '处理时限'],
   escalation: ['Escalation after', '升级时限'],
   hours: ['Working hours', '工作时间'],
-  hourUnit: ['h', '小时'],
+  timeFormat: [
+    'Write hours or minutes with their unit, such as 16 h or 30 min.',
+    '请填写带单位的小时数或分钟数，如 16 小时或 30 分钟。',
+  ],
   zone: ['Time zone', '时区'],
   holidays: ['Holidays', '节假日'],
   notify: ['Mail to', '邮件通知'],
@@ -46,30 +47,55 @@ const t = texts({
 });
 
 type Layer = Schema['TemplateLayer'];
-type Values = Omit<Schema['TemplateSettings'], 'checklist'> & { pool: string; kind: string; checklist?: string };
+type Values = Omit<Schema['TemplateSettings'], 'checklist'> & {
+  pool: string;
+  kind: string;
+  checklist?: string;
+  times: Partial<Record<string, string>>;
+};
 
-function Hours({ name, label, inherited }: { name: string; label: string; inherited?: number }): ReactNode {
-  const inHours = (seconds?: number | null): number | undefined =>
-    seconds ? Number((seconds / 3600).toFixed(4)) : undefined;
+const UNITS: Partial<Record<string, number>> = { s: 1, m: 60, min: 60, h: 3600, 秒: 1, 分: 60, 分钟: 60, 小时: 3600 };
+
+/** Working time. It has no days, because a working day's length varies. */
+function workingTime(seconds: number): string {
+  if (seconds % 3600 === 0) return `${seconds / 3600} h`;
+  return seconds % 60 === 0 ? `${seconds / 60} min` : `${seconds} s`;
+}
+
+function secondsOf(text: string): number | undefined {
+  const [, count, unit = ''] = /^(\d+(?:\.\d+)?)\s*(\D+)$/.exec(text.normalize('NFKC').trim().toLowerCase()) ?? [];
+  return Math.round(Number(count) * (UNITS[unit] ?? NaN)) || undefined;
+}
+
+const TIMES = ['lead_time_s', 'escalation_s', 'deadline_s'] as const;
+
+function TimeField({ name, label, inherited }: { name: string; label: string; inherited?: number }): ReactNode {
+  const validator = (_rule: unknown, text?: string): Promise<void> =>
+    !text || secondsOf(text) ? Promise.resolve() : Promise.reject(new Error(t.timeFormat));
   return (
-    <Form.Item
-      name={name}
-      label={label}
-      getValueProps={(seconds?: number) => ({ value: inHours(seconds) })}
-      normalize={(hours: number | null) => (hours ? Math.round(hours * 3600) : null)}
-    >
-      <InputNumber min={0} suffix={t.hourUnit} placeholder={inHours(inherited)?.toString()} style={{ width: '100%' }} />
+    <Form.Item name={['times', name]} label={label} rules={[{ validator }]} validateTrigger="onBlur">
+      <Input placeholder={inherited ? workingTime(inherited) : undefined} />
     </Form.Item>
   );
 }
 
 function Editor({ layer }: { layer?: Layer }): ReactNode {
   const inherited = layer?.effective;
-  const save = ({ pool, kind, checklist, ...values }: Values): Promise<unknown> => {
-    const all = { ...layer?.settings, ...values, checklist: checklist?.split('\n').filter((line) => line.trim()) };
+  const pools = api.useQuery('get', '/v1/pool-definitions', { params: { query: { limit: 1000 } } }).data?.items ?? [];
+  const manual = pools
+    .filter((pool) => pool.definition.backend === 'manual')
+    .map(({ name }) => ({ value: name, label: name }));
+  const save = ({ pool, kind, checklist, times, ...values }: Values): Promise<unknown> => {
+    const seconds = Object.fromEntries(TIMES.map((name) => [name, secondsOf(times[name] ?? '')]));
+    const all = {
+      ...layer?.settings,
+      ...values,
+      ...seconds,
+      checklist: checklist?.split('\n').filter((line) => line.trim()),
+    };
     // An empty field means "inherit".
     const given = Object.entries(all).filter(([, value]) => value != null && `${value}` !== '');
-    const params = { path: { pool: pool.trim(), kind }, query: { revision: layer?.revision ?? 0 } };
+    const params = { path: { pool, kind }, query: { revision: layer?.revision ?? 0 } };
     return http.PUT('/v1/order-templates/{pool}/{kind}', { params, body: Object.fromEntries(given) });
   };
   const list = (name: string, label: string, placeholder: string): ReactNode => (
@@ -88,6 +114,9 @@ function Editor({ layer }: { layer?: Layer }): ReactNode {
       width={720}
       initialValues={{
         ...settings,
+        times: Object.fromEntries(
+          TIMES.map((name) => [name, layer?.settings[name] ? workingTime(layer.settings[name]) : '']),
+        ),
         pool: layer?.pool ?? '*',
         kind: layer?.kind ?? '*',
         checklist: layer?.settings.checklist?.join('\n'),
@@ -95,8 +124,8 @@ function Editor({ layer }: { layer?: Layer }): ReactNode {
       onSubmit={save}
     >
       <div className="fields">
-        <Form.Item name="pool" label={common.pool} tooltip={t.anyPool} rules={required()}>
-          <Input disabled={Boolean(layer)} />
+        <Form.Item name="pool" label={common.pool}>
+          <Select disabled={Boolean(layer)} showSearch options={[{ value: '*', label: common.all }, ...manual]} />
         </Form.Item>
         <Form.Item name="kind" label={words.kind}>
           <Select
@@ -113,9 +142,9 @@ function Editor({ layer }: { layer?: Layer }): ReactNode {
             ]}
           />
         </Form.Item>
-        <Hours name="lead_time_s" label={t.lead} inherited={inherited?.lead_time_s} />
-        <Hours name="escalation_s" label={t.escalation} inherited={inherited?.escalation_s} />
-        <Hours name="deadline_s" label={t.deadline} inherited={inherited?.deadline_s} />
+        <TimeField name="lead_time_s" label={t.lead} inherited={inherited?.lead_time_s} />
+        <TimeField name="escalation_s" label={t.escalation} inherited={inherited?.escalation_s} />
+        <TimeField name="deadline_s" label={t.deadline} inherited={inherited?.deadline_s} />
         <Form.Item name="working_hours" label={t.hours}>
           <Input placeholder="Mon-Fri 09:00-18:00" />
         </Form.Item>
@@ -174,8 +203,8 @@ export function Templates(): ReactNode {
           { title: words.kind, cell: (row) => (row.kind === '*' ? common.all : kindLabel(row.kind)) },
           { title: t.approval, cell: (row) => (row.effective.needs_approval ? common.yes : common.no) },
           { title: t.assignee, secondary: true, cell: (row) => row.effective.assignee ?? MISSING },
-          { title: t.lead, align: 'right', cell: (row) => duration(row.effective.lead_time_s * 1000) },
-          { title: t.deadline, align: 'right', cell: (row) => duration(row.effective.deadline_s * 1000) },
+          { title: t.lead, align: 'right', cell: (row) => workingTime(row.effective.lead_time_s) },
+          { title: t.deadline, align: 'right', cell: (row) => workingTime(row.effective.deadline_s) },
           { title: t.hours, cell: (row) => `${row.effective.working_hours} (${row.effective.time_zone})` },
           writes && { title: common.actions, cell: (row) => <Actions layer={row} /> },
         ]}

@@ -16,6 +16,7 @@ import { Documents } from './Documents';
 import {
   CompanyFields,
   ContactFields,
+  enterpriseCode,
   names,
   PartnerState,
   SponsorFields,
@@ -112,7 +113,12 @@ function Edit({ partner }: { partner: Partner }): ReactNode {
   const save = (values: Partial<Partner>): Promise<unknown> =>
     http.PATCH('/v1/partners/{partner}', {
       params: { path: { partner: partner.name } },
-      body: { ...values, contacts: typedContacts(values.contacts ?? []), revision: partner.revision },
+      body: {
+        ...values,
+        enterprise: values.enterprise && enterpriseCode(values.enterprise),
+        contacts: typedContacts(values.contacts ?? []),
+        revision: partner.revision,
+      },
     });
   return (
     <DialogButton

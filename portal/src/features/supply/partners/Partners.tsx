@@ -16,7 +16,15 @@ import { Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
 import { usePaging } from '@/ui/url';
 import { PartnerLink } from '../shared';
-import { CompanyFields, ContactFields, names, PartnerState, SponsorFields, typedContacts } from './fields';
+import {
+  CompanyFields,
+  ContactFields,
+  enterpriseCode,
+  names,
+  PartnerState,
+  SponsorFields,
+  typedContacts,
+} from './fields';
 
 const t = texts({
   title: ['Partners', '合作伙伴'],
@@ -44,7 +52,11 @@ function Apply(): ReactNode {
   const sponsor = useAccess().can('partners');
   const navigate = useNavigate();
   const apply = async (values: Schema['PartnerApplication']): Promise<void> => {
-    const application = { ...values, enterprise: values.enterprise.trim(), contacts: typedContacts(values.contacts) };
+    const application = {
+      ...values,
+      enterprise: enterpriseCode(values.enterprise),
+      contacts: typedContacts(values.contacts),
+    };
     await navigate((await body(http.POST('/v1/partners', { body: application }))).name);
   };
   const label = sponsor ? t.add : t.apply;
@@ -53,7 +65,7 @@ function Apply(): ReactNode {
       label={label}
       button={{ type: 'primary' }}
       title={label}
-      confirm={t.submit}
+      confirm={sponsor ? common.add : t.submit}
       width={760}
       initialValues={{ contacts: [{ name: '' }] }}
       onSubmit={apply}

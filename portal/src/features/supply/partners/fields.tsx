@@ -15,7 +15,7 @@ type Contact = Schema['PartnerContact'];
 export const names = texts({
   legalName: ['Registered name', '企业名称'],
   enterprise: ['Enterprise code', '企业代码'],
-  enterpriseHelp: ['C and a unified social credit code, or L and an LEI.', 'C 加统一社会信用代码，或 L 加 LEI。'],
+  enterpriseHelp: ['A unified social credit code or an LEI.', '统一社会信用代码或 LEI。'],
   qualified: ['Qualified until', '资质有效期至'],
   contact: ['Contact', '联系人'],
   contacts: ['Contacts', '联系人'],
@@ -58,6 +58,13 @@ export function typedContacts(contacts: Contact[]): Contact[] {
     email: email?.trim() || null,
     phone: phone?.trim() || null,
   }));
+}
+
+/** Adds the letter for its kind to a bare social credit code (18 characters) or LEI (20). */
+export function enterpriseCode(typed: string): string {
+  const code = typed.normalize('NFKC').replace(/\s/g, '').toUpperCase();
+  if (/^\d\w{17}$/.test(code)) return `C${code}`;
+  return /^\w{18}\d\d$/.test(code) ? `L${code}` : code;
 }
 
 export function CompanyFields(): ReactNode {

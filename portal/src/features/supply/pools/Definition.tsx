@@ -15,6 +15,7 @@ import { bytes, dateTime, milli, MISSING, money, number } from '@/ui/format';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { PartnerLink, words } from '../shared';
+import { Notes } from './Changes';
 import { fieldLabel, names, sourceLabel, State, type Definition } from './labels';
 import { valueColumns, valueKey } from './Values';
 
@@ -98,6 +99,7 @@ function DefinitionPage({ pool }: { pool: Definition }): ReactNode {
       actions={actions}
     >
       {pool.blocked && <Alert type="warning" showIcon title={names.blocked} description={pool.blocked} />}
+      <Notes notes={pool.notes} />
       {pool.revision === 0 && <Alert type="info" showIcon title={t.fixed} />}
       <Panel>
         <Facts

@@ -85,7 +85,8 @@ function Fields({ schema, row, locked }: { schema: FormSchema; row?: number; loc
       {schema['x-order']?.map((name) => {
         const field = schema.properties?.[name];
         if (!field || field.items) return null;
-        const needed = name === 'backend' || schema.required?.includes(name);
+        // Without storage, a pool would refuse every task that keeps the default scratch space.
+        const needed = name === 'backend' || name === 'storage' || schema.required?.includes(name);
         return (
           <Form.Item
             key={name}
@@ -112,7 +113,7 @@ function exactSize(size: number): string {
     ['MB', 1e6],
   ] as const;
   const [unit, factor] = units.find(([, one]) => size % one === 0) ?? ['B', 1];
-  return size === 0 ? '' : `${size / factor} ${unit}`;
+  return size === 0 ? '0' : `${size / factor} ${unit}`;
 }
 
 function valuesOf({ name, definition }: Definition): Values {
@@ -145,6 +146,7 @@ function valuesOf({ name, definition }: Definition): Values {
 
 function Editor({ schema, current }: { schema: FormSchema; current?: Definition }): ReactNode {
   const [form] = Form.useForm<Values>();
+  const [placed, setPlaced] = useState(false);
   const [review, setReview] = useState(false);
   const { message } = App.useApp();
   const navigate = useNavigate();
@@ -157,7 +159,7 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
     );
   const preview = useMutation({
     mutationFn: (values: Values) => post(values, true),
-    onError: (error) => showFieldErrors(form, error),
+    onError: (error) => setPlaced(showFieldErrors(form, error)),
   });
   const save = useMutation({
     mutationFn: (values: Values) => post(values, false),
@@ -222,7 +224,7 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
           <Changes pools={preview.data.pools} />
         </Panel>
       )}
-      <ErrorAlert error={preview.error ?? save.error} />
+      <ErrorAlert error={save.error ?? (placed ? null : preview.error)} />
       <div className="row">
         <Button type={preview.data ? 'default' : 'primary'} htmlType="submit" loading={preview.isPending}>
           {names.preview}

@@ -48,7 +48,7 @@ const t = texts({
 });
 
 const costState = labels({
-  confirmed: ['Signed by both regions', '双方已确认'],
+  confirmed: ['Signed by buyer and provider', '双方已确认'],
   interim: ['Estimate', '估算值'],
   running: ['Estimate', '估算值'],
   unconfirmed: ['Not yet confirmed', '尚待确认'],

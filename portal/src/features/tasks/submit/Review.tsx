@@ -9,6 +9,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
+import { useQueryParams } from '@/ui/url';
 import type { Task } from '../task';
 import { PlanDialog, type Proposal } from './PlanDialog';
 import type { Problem, Validation } from './useValidation';
@@ -42,6 +43,7 @@ export function Review({
   onSubmitted,
 }: ReviewProps): ReactNode {
   const id = useId();
+  const [params] = useQueryParams();
   const { problems, document } = validation;
   const [proposal, setProposal] = useState<Proposal>();
   const asking = useMutation({
@@ -71,7 +73,11 @@ export function Review({
         <div className="problems" role="status">
           {problems.map((problem, index) => (
             <button key={index} type="button" className="tone-danger" onClick={() => onLocate(problem)}>
-              <strong>{[problem.line && t.line(problem.line), problem.field].filter(Boolean).join(' · ')}</strong>
+              <strong>
+                {[params.mode === 'yaml' && problem.line && t.line(problem.line), problem.field]
+                  .filter(Boolean)
+                  .join(' · ')}
+              </strong>
               {problem.message}
             </button>
           ))}
