@@ -88,7 +88,7 @@ pub enum DefinitionCommand {
         revision: Option<u64>,
     },
     /// Submits a new pool or a change for review.
-    #[command(after_help = "Example:\n  causeway pool submit a100 --servers 6 --note \"a second rack\"")]
+    #[command(after_help = "Example:\n  causeway pool submit a100 --servers 6 --note 'a second rack'")]
     Submit {
         /// The pool.
         pool: String,

@@ -386,14 +386,14 @@ async fn the_log_of_an_earlier_run_is_read_by_its_number_while_the_task_goes_on(
 #[tokio::test]
 async fn a_log_read_that_fails_midway_aborts_the_body() {
     let node = node();
-    *node.tasks.log.lock().expect("not poisoned") = (vec![b'x'; 200_000], true);
+    *node.tasks.log.lock().expect("not poisoned") = (vec![b'x'; 5_000_000], true);
     let read = async || {
         let answer = get(&node, &format!("/v1/tasks/{}/logs", node.task)).await;
         assert_eq!(answer.status(), 200);
-        axum::body::to_bytes(answer.into_body(), 1 << 20).await
+        axum::body::to_bytes(answer.into_body(), 8 << 20).await
     };
-    assert_eq!(read().await.expect("whole").len(), 200_000);
-    node.tasks.log_broken_at.store(100_000, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(read().await.expect("whole").len(), 5_000_000);
+    node.tasks.log_broken_at.store(3_000_000, std::sync::atomic::Ordering::Relaxed);
     assert!(read().await.is_err());
 }
 
