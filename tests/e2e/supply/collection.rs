@@ -86,7 +86,7 @@ async fn submissions_forms_and_pushes_are_reviewed_and_settled_by_precedence() {
     admin.fails("pool submission approve 3", 5, "may no longer use");
     admin.ok("partner change acme --backends fake");
     admin.ok("pool submission approve 3");
-    assert!(!items(&admin.ok("report capacity --by pool")).is_empty());
+    super::shows(&ring.client(0).unwrap(), "/v1/reports/capacity?by=pool", r#""pool":"gpu""#).await;
     assert!(items(&ann.ok("report capacity --by pool")).is_empty());
     let stale = admin.ok("pool submission show 1");
     assert!(
