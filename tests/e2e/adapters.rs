@@ -5,7 +5,8 @@ mod dialling;
 use cpi::ids::ContentDigest;
 use e2e::bench::plugins::Programs;
 use e2e::ring::{
-    PATIENCE, Ring, RingOptions, binary, ended, files_below, history, holds, items, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, binary, ended, files_below, history, holds, items, output, shell_task, submit,
+    until,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -105,18 +106,20 @@ async fn pools_of_plugins_run_tasks_out_of_process_and_stop_with_the_node() {
     let fake = binary("causeway-adapter-fake").expect("is built");
     let ring = start(own() + &plugin("toy", &fake, "{}") + &dearer(&chips_of("toy"))).await;
     let client = ring.client(0).expect("runs");
-    until(PATIENCE, || async { is_up(&ring, "own").await && is_up(&ring, "toy").await }).await.expect("both come up");
+    until(WAIT_TIMEOUT, || async { is_up(&ring, "own").await && is_up(&ring, "toy").await })
+        .await
+        .expect("both come up");
 
     let document = shell_task("hello", "echo to the log; printf 'from %s' \"$CAUSEWAY_TASK\" > out", &[]);
     let id = id_of(&submit(&client, &document, "hello").await.expect("is accepted"));
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["place"]["pool"]), (&json!("succeeded"), &json!("main")), "{done}");
     assert_eq!(output(&client, &done, "out").await.expect("is here"), format!("from {id}").as_bytes());
     let logs = e2e::ring::causeway(&ring.nodes[0].data_dir, &["task", "logs", &id]).expect("starts");
     assert_eq!(String::from_utf8_lossy(&logs.stdout), "to the log\n");
 
     let id = id_of(&submit(&client, &chip_task("played"), "played").await.expect("is accepted"));
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["place"]["pool"]), (&json!("succeeded"), &json!("played")), "{done}");
 
     let pids = [plugin_pids(&ring, "causeway-adapter-local"), plugin_pids(&ring, "causeway-adapter-fake")].concat();
@@ -129,7 +132,7 @@ async fn pools_of_plugins_run_tasks_out_of_process_and_stop_with_the_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
     let mut ring = start(own()).await;
-    until(PATIENCE, || is_up(&ring, "own")).await.expect("comes up");
+    until(WAIT_TIMEOUT, || is_up(&ring, "own")).await.expect("comes up");
     let runs = ring.nodes[0].data_dir.join("runs");
     // Each start of a run appends a line.
     let script = "echo started >> out; while [ ! -e go ]; do sleep 0.05; done";
@@ -148,7 +151,7 @@ async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
             }
             all
         };
-        until(PATIENCE, running).await.expect("all run");
+        until(WAIT_TIMEOUT, running).await.expect("all run");
 
         let before: BTreeSet<i32> = plugin_pids(&ring, "causeway-adapter-local").into_iter().collect();
         assert_eq!(before.len(), 1);
@@ -161,7 +164,7 @@ async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
             let now = plugin_pids(&ring, "causeway-adapter-local");
             now.iter().any(|pid| !before.contains(pid)) && is_up(&ring, "own").await
         };
-        until(PATIENCE, again).await.expect("it is started again");
+        until(WAIT_TIMEOUT, again).await.expect("it is started again");
         println!("up again {:?} after the kill (node too: {with_node})", killed.elapsed());
         assert!(with_node || killed.elapsed() < Duration::from_secs(5), "{:?}", killed.elapsed());
 
@@ -173,7 +176,7 @@ async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
         }
         let client = ring.client(0).expect("runs");
         for id in &tasks {
-            let done = ended(&client, id, PATIENCE).await.expect("ends");
+            let done = ended(&client, id, WAIT_TIMEOUT).await.expect("ends");
             assert_eq!(done["state"], "succeeded", "{done}");
             assert_eq!(output(&client, &done, "out").await.expect("is here"), b"started\n");
             let history = history(&client, id).await.expect("a history");
@@ -197,16 +200,18 @@ async fn a_missing_plugin_only_affects_its_pool_until_it_is_installed() {
         let all = plan["refusals"].as_array().cloned().unwrap_or_default();
         all.iter().map(|one| one["reason"].clone()).find(|reason| reason["code"] == "adapter_down")
     };
-    until(PATIENCE, || async { refusal().await.is_some_and(|reason| reason.to_string().contains("cannot be read")) })
-        .await
-        .expect("the pool says what is wrong");
+    until(WAIT_TIMEOUT, || async {
+        refusal().await.is_some_and(|reason| reason.to_string().contains("cannot be read"))
+    })
+    .await
+    .expect("the pool says what is wrong");
     // The other pool still works, and is chosen although it is more expensive.
     let id = id_of(&submit(&client, &shell_task("other", "printf x > out", &[]), "other").await.expect("is accepted"));
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     std::fs::copy(&program, &later).expect("is installed");
     let id = id_of(&submit(&client, &chip_task("late"), "late").await.expect("is accepted"));
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["place"]["pool"]), (&json!("succeeded"), &json!("played")), "{done}");
     ring.kill_and_restart(0).await.expect("comes back");
 }
@@ -242,15 +247,15 @@ async fn a_vault_secret_does_not_leak() {
         let plan = client.post("/v1/plans", chip_task("refused")).await.unwrap_or_default();
         plan.to_string().contains("platform/token")
     };
-    until(PATIENCE, down).await.expect("without its credential the plugin is down, and says which one is missing");
+    until(WAIT_TIMEOUT, down).await.expect("without its credential the plugin is down, and says which one is missing");
     // An oversized secret is rejected, not truncated.
     let refused = vault(&ring, &["vault", "put", "platform/token"], &[b'x'; 8193]);
     assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("8192"), "{refused:?}");
     let put = vault(&ring, &["vault", "put", "platform/token", "--trim"], format!("{CANARY}\n").as_bytes());
     assert!(put.status.success(), "{put:?}");
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("comes up without a restart of the node");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up without a restart of the node");
     let id = id_of(&submit(&client, &chip_task("with"), "with").await.expect("is accepted"));
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     // Without a terminal to confirm on, removal needs `--yes`.
     assert!(vault(&ring, &["vault", "put", "platform/old"], b"old").status.success());
@@ -342,7 +347,7 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
     request["path"] = json!("/bin/true");
     std::fs::write(&document, request.to_string()).expect("writes");
     assert!(run(&ring, &["adapter", "register", &file], 1).contains("expected a file below"));
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("comes up");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
 
     let client = ring.client(0).expect("runs");
     let first_three = vec![("limit", Some("3".to_owned()))];
@@ -356,9 +361,9 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
         let plan = client.post("/v1/plans", chip_task("offered")).await.unwrap_or_default();
         plan["offers"].as_array().is_some_and(|offers| !offers.is_empty())
     };
-    until(PATIENCE, offered).await.expect("its pool is offered");
+    until(WAIT_TIMEOUT, offered).await.expect("its pool is offered");
     let id = id_of(&submit(&client, &chip_task("one"), "one").await.expect("is accepted"));
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["place"]["pool"], "played");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["place"]["pool"], "played");
     assert!(run(&ring, &["adapter", "test", "toy", "--starts-runs"], 5).contains("pool drain"));
     run(&ring, &["pool", "drain", "played", "--timeout", "30s"], 0);
     let suite = run(&ring, &["adapter", "test", "toy", "--starts-runs", "--timeout", "100s"], 0);
@@ -384,20 +389,20 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
     // The node runs its own copy of the binary.
     std::fs::remove_file(&second).expect("is there");
     ring.kill_and_restart(0).await.expect("comes back");
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("it is still registered");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("it is still registered");
     assert!(run(&ring, &["adapter", "show", "toy"], 0).contains(&sha256(&first).to_string()), "a rollback is possible");
     let now = ring.client(0).expect("runs").get("/v1/adapters/toy", vec![]).await.expect("answers");
     let (wanted, before) = (&now["plugin"]["sha256"], &now["plugin"]["previous_sha256"]);
     assert_eq!((wanted, before), (&json!(second_sha256), &json!(sha256(&first).to_string())), "{now}");
     let client = ring.client(0).expect("runs");
     let id = id_of(&submit(&client, &chip_task("two"), "two").await.expect("is accepted"));
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["place"]["pool"], "played");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["place"]["pool"], "played");
     let gone = || async {
         let removed = e2e::ring::causeway(&ring.nodes[0].data_dir, &["adapter", "remove", "toy", "--yes"]);
         removed.is_ok_and(|output| output.status.success())
     };
     // A finished run's lease may briefly wait for the origin's acknowledgement.
-    until(PATIENCE, gone).await.expect("it is taken away");
+    until(WAIT_TIMEOUT, gone).await.expect("it is taken away");
     let pools = client.get("/v1/pools", vec![]).await.expect("answers");
     assert!(items(&pools).iter().all(|pool| pool["name"] != "played"), "{pools}");
     run(&ring, &["adapter", "show", "toy"], 3);
@@ -409,13 +414,13 @@ async fn a_swap_persists_until_the_config_names_another_program() {
     let copy = |version| programs.copy("causeway-adapter-fake", version).expect("copies");
     let (first, second, third) = (copy(1), copy(2), copy(3));
     let mut ring = start(own() + &plugin("toy", &first, "{}") + &chips_of("toy") + &programs.section()).await;
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("comes up");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
     run(&ring, &["adapter", "swap", "toy", &second.display().to_string()], 0);
     let runs =
         |ring: &Ring, program: &Path| run(ring, &["adapter", "show", "toy"], 0).contains(&sha256(program).to_string());
 
     ring.kill_and_restart(0).await.expect("comes back");
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("comes up");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
     assert!(runs(&ring, &second), "the swap holds");
 
     let config = ring.nodes[0].config.clone();
@@ -424,6 +429,6 @@ async fn a_swap_persists_until_the_config_names_another_program() {
     assert!(text.contains(&from), "{text}");
     std::fs::write(&config, text.replace(&from, &to)).expect("writes");
     ring.kill_and_restart(0).await.expect("comes back");
-    until(PATIENCE, || is_up(&ring, "toy")).await.expect("comes up");
+    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
     assert!(runs(&ring, &third) && !runs(&ring, &second), "the configuration counts again");
 }

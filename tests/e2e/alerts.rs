@@ -2,7 +2,7 @@
 //! 127.0.0.1 is a trusted proxy.
 
 use crate::operations::receiver;
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, command, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, items, until};
 use node::drivers::operations::sign;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -128,7 +128,7 @@ async fn guessing_is_throttled_and_reported_without_locking_the_user_out() {
         let all = items(&admin.get("/v1/alerts", Vec::new()).await.unwrap());
         all.len() == 3 && all.iter().all(|alert| alert["delivery"] == "delivered")
     };
-    until(PATIENCE, delivered).await.unwrap();
+    until(WAIT_TIMEOUT, delivered).await.unwrap();
     let received = received.lock().unwrap().clone();
     assert!(received.len() >= 4, "{received:?}");
     let mut published = log;
@@ -200,7 +200,7 @@ async fn a_client_that_exceeds_its_limits_gets_429_and_others_do_not() {
     // The CLI waits for the bucket to refill, also between the requests of an upload.
     let file = ring.folder().join("empty");
     let target = node::cli::Target { url: host.base.clone(), key: Some(ann.clone().into()), ca_file: None, node: None };
-    let client = node::cli::Client::new(target, PATIENCE).unwrap();
+    let client = node::cli::Client::new(target, WAIT_TIMEOUT).unwrap();
     std::fs::write(&file, "").unwrap();
     let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855".parse().unwrap();
     assert!(!client.has_artifact(empty).await.unwrap());
@@ -233,5 +233,5 @@ async fn one_user_cannot_take_all_streams() {
     }
     assert_eq!(host.get("/v1/watch", &bob).await.status(), 200);
     drop(open);
-    until(PATIENCE, || async { host.get("/v1/watch", &ann).await.status() == 200 }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { host.get("/v1/watch", &ann).await.status() == 200 }).await.unwrap();
 }

@@ -1,7 +1,7 @@
 //! Runs the procedures of `docs/audit.md` on real processes.
 
 use consensus::store::{RecordBatch, Records, Table};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, identifier, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, until};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -37,7 +37,7 @@ fn verify(ring: &Ring, at: usize, arguments: &[&str]) -> Value {
 /// Waits until the other node responds and holds a checkpoint of the newest record.
 async fn covered(ring: &Ring, at: usize) -> Value {
     let is_covered = |report: Value| report["uncovered"] == 0 && report["peers"][0]["error"].is_null();
-    until(PATIENCE, || std::future::ready(is_covered(verify(ring, at, &[])))).await.unwrap();
+    until(WAIT_TIMEOUT, || std::future::ready(is_covered(verify(ring, at, &[])))).await.unwrap();
     verify(ring, at, &[])
 }
 

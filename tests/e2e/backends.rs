@@ -3,7 +3,7 @@
 
 use cpi::ids::ContentDigest;
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, Ring, RingOptions, binary, causeway, ended, history, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, history, output, shell_task, submit, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -277,7 +277,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
             let plan = client.post("/v1/plans", document.clone()).await.unwrap_or_default();
             plan["feasible"] == true
         };
-        if until(PATIENCE, feasible).await.is_err() {
+        if until(WAIT_TIMEOUT, feasible).await.is_err() {
             let plan = client.post("/v1/plans", document.clone()).await;
             panic!("nobody offers a place for {}: {plan:?}\n{}", case.name, ring.nodes[1].last_words());
         }
@@ -352,7 +352,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
             let says = platform_says(case.on, &task);
             !says.iter().any(|line| line.contains("RUNNING") || line.contains("PENDING") || line.contains("COMPLETING"))
         };
-        until(PATIENCE, over)
+        until(WAIT_TIMEOUT, over)
             .await
             .unwrap_or_else(|_| panic!("{} goes on: {:?}", case.name, platform_says(case.on, &task)));
     }
@@ -402,7 +402,7 @@ async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
     }
     std::fs::write(marks.join("early"), "").expect("writes");
     let over = || async { runs.iter().all(|(_, gate, id, ..)| *gate == "late" || marks_of(id).contains("ended")) };
-    until(PATIENCE, over).await.expect("runs go on without their nodes");
+    until(WAIT_TIMEOUT, over).await.expect("runs go on without their nodes");
     for (at, _) in providers {
         ring.nodes[at].start().expect("starts");
     }
@@ -410,7 +410,7 @@ async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
         ring.ready(at).await.expect("comes back");
         let provider = ring.client(at).expect("runs");
         let up = || async { provider.get(path, vec![]).await.is_ok_and(|shown| shown["adapter"]["ready"] == true) };
-        until(PATIENCE, up).await.expect("its plugin comes back");
+        until(WAIT_TIMEOUT, up).await.expect("its plugin comes back");
     }
     for (_, _, id, ..) in runs.iter().filter(|(_, gate, ..)| *gate == "early") {
         ended(&client, id, LONG).await.expect("an end that nobody saw is found");

@@ -1,7 +1,7 @@
 //! Runs the procedures of `docs/backup.md` on real processes.
 
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
@@ -52,7 +52,7 @@ fn raft_id(ring: &Ring, at: usize) -> u64 {
 async fn run_task(ring: &Ring, at: usize, name: &str, region: &str) -> Value {
     let client = ring.client(at).unwrap();
     let task = submit(&client, &shell_task(name, &format!("echo {name} | tee out"), &[region]), name).await.unwrap();
-    let task = ended(&client, task["id"].as_str().unwrap(), PATIENCE).await.unwrap();
+    let task = ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded", "{task}");
     task
 }
@@ -95,7 +95,7 @@ async fn a_founder_a_voter_and_a_learner_are_restored() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
     let learners = || async { status(&ring, 0).await["learners"].as_array().cloned().unwrap_or_default() };
-    until(PATIENCE, || async { learners().await.len() == 1 }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { learners().await.len() == 1 }).await.unwrap();
     let member = learners().await.remove(0);
     let learner = (1..4).find(|at| member == format!("m{}", at + 1)).unwrap();
     let voter = (1..4).find(|at| *at != learner).unwrap();
@@ -123,7 +123,7 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
     let task = submit(&client, &shell_task("open", "sleep 5; date +%N > out", &["r2"]), "open").await.unwrap();
     let id = task["id"].as_str().unwrap();
     let file = back_up(&ring, 1, &[]);
-    let task = ended(&client, id, PATIENCE).await.unwrap();
+    let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded");
     let result = output(&client, &task, "out").await.unwrap();
 
@@ -131,7 +131,7 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
     restore(&ring, 1, &file);
     start(&mut ring, 1).await;
     let client = ring.client(1).unwrap();
-    let again = ended(&client, id, PATIENCE).await.unwrap();
+    let again = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(again["state"], "succeeded", "{again}");
     let folder = ring.folder().join("fetched");
     succeed(&ring, 1, &["task", "artifacts", id, "--output", text(&folder)]);
@@ -159,7 +159,7 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
             std::fs::remove_dir_all(data_dir.join(name)).unwrap();
         }
         ring.nodes[0].start().unwrap();
-        until(PATIENCE, || std::future::ready(ring.nodes[0].ended().unwrap().is_some())).await.unwrap();
+        until(WAIT_TIMEOUT, || std::future::ready(ring.nodes[0].ended().unwrap().is_some())).await.unwrap();
         assert!(ring.nodes[0].last_words().contains("Raft log is missing"), "{}", ring.nodes[0].last_words());
     }
 

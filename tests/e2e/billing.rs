@@ -1,7 +1,7 @@
 //! Billing with real nodes: buyer and provider hold the same signed amounts, whatever is restarted.
 
 use crate::governance::shows;
-use e2e::ring::{PATIENCE, Ring, RingOptions, binary, causeway, command, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, items, shell_task, submit, until};
 use node::cli::Client;
 use node::lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ async fn receipt_where(ring: &Ring, at: usize, task: &str, wanted: impl Fn(&Valu
         *found.lock().unwrap() = page["items"][0].clone();
         wanted(&page["items"][0])
     };
-    until(PATIENCE, has_it).await.unwrap_or_else(|_| panic!("r{at} shows {}", found.lock().unwrap()));
+    until(WAIT_TIMEOUT, has_it).await.unwrap_or_else(|_| panic!("r{at} shows {}", found.lock().unwrap()));
     found.into_inner().unwrap()
 }
 
@@ -104,7 +104,7 @@ async fn buyer_and_provider_hold_the_same_signed_amount_across_restarts() {
     let mut ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
     let client = ring.client(0).unwrap();
     let short = start(&client, "short", "sleep 0.3", "r1").await;
-    let wall_ms = ended(&client, &short, PATIENCE).await.unwrap()["usage"]["wall_ms"].as_u64().unwrap();
+    let wall_ms = ended(&client, &short, WAIT_TIMEOUT).await.unwrap()["usage"]["wall_ms"].as_u64().unwrap();
     let first = agreed(&ring, &short).await;
     assert_eq!(first as u64, (PRICE_HOUR_MICRO * wall_ms).div_ceil(3_600_000));
     let status = cli(&ring, 0, &["task", "status", &short]);
@@ -118,7 +118,7 @@ async fn buyer_and_provider_hold_the_same_signed_amount_across_restarts() {
     }
     receipt_where(&ring, 1, &long, |receipt| receipt["agreed_micro"].as_i64() > interim["agreed_micro"].as_i64()).await;
     ring.client(0).unwrap().post(&format!("/v1/tasks/{long}/cancel"), json!({})).await.unwrap();
-    let task = ended(&ring.client(0).unwrap(), &long, PATIENCE).await.unwrap();
+    let task = ended(&ring.client(0).unwrap(), &long, WAIT_TIMEOUT).await.unwrap();
     let second = agreed(&ring, &long).await;
     let most = (PRICE_HOUR_MICRO * task["usage"]["wall_ms"].as_u64().unwrap()).div_ceil(3_600_000);
     assert!((interim["agreed_micro"].as_i64().unwrap()..=most as i64).contains(&second), "{second} for {task}");
@@ -219,7 +219,7 @@ async fn runs_stay_unconfirmed(ring: &Ring) {
     for (origin, provider) in [(0, "r1"), (1, "r0")] {
         let client = ring.client(origin).unwrap();
         let task = start(&client, "unsigned", "sleep 0.3", provider).await;
-        assert_eq!(ended(&client, &task, PATIENCE).await.unwrap()["state"], "succeeded");
+        assert_eq!(ended(&client, &task, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
         let shown = receipt(ring, 0, &task, "unconfirmed").await;
         assert!(shown["amount_micro"].as_u64() > Some(0) && shown["agreed_micro"] == 0, "{shown}");
         cli(ring, origin, &["task", "status", &task]);

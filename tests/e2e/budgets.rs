@@ -1,7 +1,7 @@
 //! Budgets of projects and tasks, enforced by real nodes.
 
 use crate::tariffs::{cli, file, prints};
-use e2e::ring::{PATIENCE, Ring, RingOptions, command, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
 use node::cli::Client;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ async fn raise_price(ring: &Ring, at: usize) {
     let signal = json!({ "chip_hour_micro": 3_600_000_000_u64, "cpu_core_hour_micro": 0, "memory_gib_hour_micro": 0 });
     ring.client(at).unwrap().post("/v1/pools/main/signal", signal).await.unwrap();
     let is_listed = |page: Value| items(&page).iter().any(|pool| pool["chip_hour_micro"] == 3_600_000_000_u64);
-    until(PATIENCE, || async { ring.client(0).unwrap().get("/v1/pools", vec![]).await.is_ok_and(is_listed) })
+    until(WAIT_TIMEOUT, || async { ring.client(0).unwrap().get("/v1/pools", vec![]).await.is_ok_and(is_listed) })
         .await
         .unwrap();
 }
@@ -26,12 +26,13 @@ async fn start(client: &Client, document: &Value, key: &str) -> String {
 }
 
 async fn wait_for(client: &Client, path: &str, condition: impl Fn(&Value) -> bool) {
-    let met = until(PATIENCE, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
+    let met =
+        until(WAIT_TIMEOUT, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
     assert!(met.is_ok(), "{:?}", client.get(path, vec![]).await);
 }
 
 async fn stopped_by(client: &Client, task: &str, budget: &str) {
-    let task = ended(client, task, PATIENCE).await.unwrap();
+    let task = ended(client, task, WAIT_TIMEOUT).await.unwrap();
     assert!(task["state"] == "cancelled" && task["reason"]["detail"].as_str().unwrap().contains(budget), "{task}");
 }
 
@@ -103,7 +104,7 @@ async fn neither_another_currency_nor_retries_escape_a_budget() {
     set("--currency EUR --hard --amount 100");
     wait_for(&client, "/v1/alerts", |page| page["items"][0]["kind"] == "budget_currency").await;
     let refused = start(&client, &sleeper, "refused").await;
-    assert_eq!(ended(&client, &refused, PATIENCE).await.unwrap()["reason"]["code"], "budget_exceeded");
+    assert_eq!(ended(&client, &refused, WAIT_TIMEOUT).await.unwrap()["reason"]["code"], "budget_exceeded");
     prints(&ring, 0, &format!("task explain {refused}"), 0, "may only spend EUR");
     set("--currency EUR --hard --amount 0");
     stopped_by(&client, &earlier, "0.000000 EUR for 2").await;

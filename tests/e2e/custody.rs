@@ -1,7 +1,8 @@
 //! Custody with real processes: a task survives the loss of its origin and has exactly one result.
 
 use e2e::ring::{
-    PATIENCE, Ring, RingOptions, causeway, ended, files_below, history, holds, input, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, history, holds, input, output, shell_task, submit,
+    until,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ async fn kept_task_ending(ring: &Ring, script: &str) -> (String, Vec<usize>) {
     assert_eq!((custodians.len(), custodians[0]), (3, 0), "{task}");
     let id = task["id"].as_str().expect("it has an id").to_owned();
     let path = format!("/v1/tasks/{id}");
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
         .await
         .expect("it runs");
     (id, custodians)
@@ -79,7 +80,7 @@ async fn a_task_outlives_its_origin_and_its_disk() {
 
     let path = format!("/v1/tasks/{id}");
     let clients = [ring.client(custodians[1]).expect("runs"), ring.client(custodians[2]).expect("runs")];
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let task = clients[0].get(&path, vec![]).await.unwrap_or_default();
         task["holder"].as_str().is_some_and(|holder| holder != "r0")
     })
@@ -88,7 +89,7 @@ async fn a_task_outlives_its_origin_and_its_disk() {
     release(&ring, 1);
     let mut digests = Vec::new();
     for client in &clients {
-        let done = ended(client, &id, PATIENCE).await.expect("ends");
+        let done = ended(client, &id, WAIT_TIMEOUT).await.expect("ends");
         assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(client, &id).await);
         assert_eq!((&done["origin"], &done["runs"]), (&json!("r0"), &json!(1)), "the run was kept: {done}");
         digests.push(done["artifacts"][0]["digest"].clone());
@@ -96,7 +97,9 @@ async fn a_task_outlives_its_origin_and_its_disk() {
         assert_eq!(events.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{events:?}");
         let honest = |event: &String| event.starts_with("resumed ") && event.contains("may be missing");
         assert!(events.iter().any(honest), "it says whose last lines it may lack: {events:?}");
-        until(PATIENCE, || async { output(client, &done, "out").await.is_ok() }).await.expect("its result comes here");
+        until(WAIT_TIMEOUT, || async { output(client, &done, "out").await.is_ok() })
+            .await
+            .expect("its result comes here");
         assert_eq!(output(client, &done, "out").await.expect("is here"), b"one result");
     }
     assert_eq!(digests[0], digests[1], "one result");
@@ -110,19 +113,19 @@ async fn a_returning_origin_recovers_its_task_with_one_result() {
     ring.nodes[0].kill().expect("dies");
     let other = ring.client(custodians[1]).expect("runs");
     let holder = |task: Value| task["holder"].as_str().map(str::to_owned).unwrap_or_default();
-    until(PATIENCE, || async { holder(other.get(&path, vec![]).await.unwrap_or_default()) != "r0" })
+    until(WAIT_TIMEOUT, || async { holder(other.get(&path, vec![]).await.unwrap_or_default()) != "r0" })
         .await
         .expect("another custodian adopts it");
     ring.nodes[0].start().expect("starts again");
     ring.ready(0).await.expect("comes back");
     let client = ring.client(0).expect("runs");
-    until(PATIENCE, || async { holder(client.get(&path, vec![]).await.unwrap_or_default()) == "r0" })
+    until(WAIT_TIMEOUT, || async { holder(client.get(&path, vec![]).await.unwrap_or_default()) == "r0" })
         .await
         .expect("its task is handed back");
     release(&ring, 1);
     let done = ended(&client, &id, Duration::from_secs(90)).await.expect("ends");
     assert_eq!((&done["state"], &done["runs"]), (&json!("succeeded"), &json!(1)), "{done}");
-    until(PATIENCE, || async { output(&client, &done, "out").await.is_ok() }).await.expect("its result comes here");
+    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() }).await.expect("its result comes here");
     assert_eq!(output(&client, &done, "out").await.expect("is here"), b"one result");
 }
 
@@ -131,16 +134,16 @@ async fn a_partitioned_origin_does_not_produce_a_second_result() {
     let ring = Ring::start(options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
     freeze(&ring, 0, true);
-    until(PATIENCE, || async { !["r0", ""].contains(&holder(&ring, custodians[1], &id).await.as_str()) })
+    until(WAIT_TIMEOUT, || async { !["r0", ""].contains(&holder(&ring, custodians[1], &id).await.as_str()) })
         .await
         .expect("another custodian adopts it");
     release(&ring, 1);
     let other = ring.client(custodians[1]).expect("runs");
-    let there = ended(&other, &id, PATIENCE).await.expect("ends without its origin");
+    let there = ended(&other, &id, WAIT_TIMEOUT).await.expect("ends without its origin");
     assert_eq!((&there["state"], &there["runs"]), (&json!("succeeded"), &json!(1)), "{there}");
     freeze(&ring, 0, false);
     let client = ring.client(0).expect("runs");
-    let here = ended(&client, &id, PATIENCE).await.expect("its origin learns of the end");
+    let here = ended(&client, &id, WAIT_TIMEOUT).await.expect("its origin learns of the end");
     assert_eq!((&here["state"], &here["runs"]), (&json!("succeeded"), &json!(1)), "{here}");
     assert_eq!(here["artifacts"][0]["digest"], there["artifacts"][0]["digest"], "one result");
     let events = history(&client, &id).await.expect("a history");
@@ -163,10 +166,10 @@ async fn a_lost_custodian_is_replaced_and_the_replacement_adopts_the_task() {
         let all = task["custodians"].as_array().cloned().unwrap_or_default();
         all.iter().filter_map(|region| region.as_str().map(str::to_owned)).collect()
     };
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| !set(&task).contains(&name)) })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| !set(&task).contains(&name)) })
         .await
         .expect("another member takes its place");
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| set(&task).len() == 3) })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| set(&task).len() == 3) })
         .await
         .expect("three again");
     let kept = set(&client.get(&path, vec![]).await.expect("is there"));
@@ -176,15 +179,15 @@ async fn a_lost_custodian_is_replaced_and_the_replacement_adopts_the_task() {
     // dead.
     let name = format!("r{new}");
     let keeper = ring.client(new).expect("runs");
-    until(PATIENCE, || async { keeper.get(&path, vec![]).await.is_ok_and(|task| set(&task).contains(&name)) })
+    until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(|task| set(&task).contains(&name)) })
         .await
         .expect("the new one keeps it");
     ring.nodes[0].kill().expect("dies");
-    until(PATIENCE, || async { !["r0", ""].contains(&holder(&ring, new, &id).await.as_str()) })
+    until(WAIT_TIMEOUT, || async { !["r0", ""].contains(&holder(&ring, new, &id).await.as_str()) })
         .await
         .expect("it is adopted among the new set");
     release(&ring, 1);
-    let done = ended(&ring.client(new).expect("runs"), &id, PATIENCE).await.expect("ends");
+    let done = ended(&ring.client(new).expect("runs"), &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["runs"]), (&json!("succeeded"), &json!(1)), "{done}");
 }
 
@@ -196,10 +199,10 @@ async fn a_partitioned_custodian_catches_up_and_local_tasks_are_not_replicated()
     freeze(&ring, away, true);
     release(&ring, 1);
     let client = ring.client(0).expect("runs");
-    let done = ended(&client, &id, PATIENCE).await.expect("two disks are enough");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("two disks are enough");
     assert_eq!(done["state"], "succeeded", "{done}");
     freeze(&ring, away, false);
-    let late = ended(&ring.client(away).expect("runs"), &id, PATIENCE).await.expect("it catches up");
+    let late = ended(&ring.client(away).expect("runs"), &id, WAIT_TIMEOUT).await.expect("it catches up");
     assert_eq!(late["artifacts"][0]["digest"], done["artifacts"][0]["digest"]);
     assert_eq!(holder(&ring, away, &id).await, "r0", "nobody adopted what has ended");
 
@@ -208,7 +211,7 @@ async fn a_partitioned_custodian_catches_up_and_local_tasks_are_not_replicated()
     let alone = submit(&client, &document, "alone").await.expect("is accepted");
     assert_eq!((&alone["durability"], &alone["custodians"]), (&json!("local"), &json!(["r0"])), "{alone}");
     let id = alone["id"].as_str().expect("it has an id");
-    assert_eq!(ended(&client, id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,14 +225,16 @@ async fn inputs_and_results_are_not_on_any_disk_in_plaintext_after_the_task_ends
     let mut document = shell_task("sealed", "tr a-z A-Z < in > out; head -n 9 out", &["r1"]);
     document["inputs"] = json!([input(&client, "in", content.as_bytes()).await.expect("is taken")]);
     let task = submit(&client, &document, "sealed").await.expect("is accepted");
-    let done = ended(&client, task["id"].as_str().expect("an id"), PATIENCE).await.expect("ends");
+    let done = ended(&client, task["id"].as_str().expect("an id"), WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
     assert!(output(&client, &done, "out").await.expect("is here") == content.to_uppercase().as_bytes());
     let custodians = task["custodians"].as_array().expect("a list");
     let other = custodians.iter().filter_map(Value::as_str).find(|name| !["r0", "r1"].contains(name)).expect("a third");
     let other = ring.nodes.iter().position(|node| node.region == other).expect("of this ring");
     let keeper = ring.client(other).expect("runs");
-    until(PATIENCE, || async { output(&keeper, &done, "out").await.is_ok() }).await.expect("its result comes there");
+    until(WAIT_TIMEOUT, || async { output(&keeper, &done, "out").await.is_ok() })
+        .await
+        .expect("its result comes there");
 
     let folder = ring.folder().to_owned();
     let shown = || {
@@ -238,7 +243,7 @@ async fn inputs_and_results_are_not_on_any_disk_in_plaintext_after_the_task_ends
         files.filter(|file| [INPUT, &result].iter().any(|marker| holds(&read(file), marker))).collect::<Vec<_>>()
     };
     // The run's directory is removed once the origin has the result.
-    until(PATIENCE, || std::future::ready(shown().is_empty())).await.unwrap_or_else(|_| panic!("{:?}", shown()));
+    until(WAIT_TIMEOUT, || std::future::ready(shown().is_empty())).await.unwrap_or_else(|_| panic!("{:?}", shown()));
     for node in &mut ring.nodes {
         node.stop().await.expect("stops");
     }
@@ -266,19 +271,21 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
     let id = task["id"].as_str().expect("it has an id");
     let path = format!("/v1/tasks/{id}");
     let is_copied = |task: Value| task["inputs_kept"] == "copied";
-    until(PATIENCE, || async { keeper.get(&path, vec![]).await.is_ok_and(is_copied) }).await.expect("one has them");
+    until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(is_copied) }).await.expect("one has them");
     assert_eq!(origin.get(&path, vec![]).await.expect("is there")["inputs_kept"], "unconfirmed");
     freeze(&ring, 2, false);
     for client in [&origin, &keeper] {
         let waits_copied = |task: Value| task["inputs_kept"] == "copied" && task["state"] == "pending";
-        until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(waits_copied) }).await.expect("is copied");
+        until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(waits_copied) })
+            .await
+            .expect("is copied");
     }
 
     ring.nodes[0].kill().expect("dies");
     pool("uncordon");
-    let done = ended(&keeper, id, PATIENCE).await.expect("ends");
+    let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
-    until(PATIENCE, || async { output(&keeper, &done, "out").await.is_ok() }).await.expect("its result comes here");
+    until(WAIT_TIMEOUT, || async { output(&keeper, &done, "out").await.is_ok() }).await.expect("its result comes here");
     assert_eq!(output(&keeper, &done, "out").await.expect("is here"), b"4242");
 }
 
@@ -291,16 +298,20 @@ async fn a_replaced_origin_receives_the_outcome_and_the_result() {
     ring.nodes[0].kill().expect("dies");
     for at in &custodians[1..] {
         let keeper = ring.client(*at).expect("runs");
-        until(PATIENCE, || async { keeper.get(&path, vec![]).await.is_ok_and(without) }).await.expect("is replaced");
+        until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(without) })
+            .await
+            .expect("is replaced");
     }
     ring.nodes[0].start().expect("starts again");
     ring.ready(0).await.expect("comes back");
     let origin = ring.client(0).expect("runs");
-    until(PATIENCE, || async { origin.get(&path, vec![]).await.is_ok_and(without) }).await.expect("it hears of that");
+    until(WAIT_TIMEOUT, || async { origin.get(&path, vec![]).await.is_ok_and(without) })
+        .await
+        .expect("it hears of that");
     release(&ring, 1);
-    let done = ended(&origin, &id, PATIENCE).await.expect("ends");
+    let done = ended(&origin, &id, WAIT_TIMEOUT).await.expect("ends");
     assert!(done["state"] == "succeeded" && done["ended_at"].is_string(), "{done}");
-    until(PATIENCE, || async { output(&origin, &done, "out").await.is_ok() }).await.expect("its result comes here");
+    until(WAIT_TIMEOUT, || async { output(&origin, &done, "out").await.is_ok() }).await.expect("its result comes here");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -312,18 +323,18 @@ async fn an_origin_that_missed_the_end_serves_all_results() {
     let (id, custodians) = kept_task_ending(&ring, &script).await;
     ring.nodes[0].kill().expect("dies");
     let other = ring.client(custodians[1]).expect("runs");
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let task = other.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap_or_default();
         task["custodians"].as_array().is_some_and(|regions| !regions.contains(&json!("r0")))
     })
     .await
     .expect("it loses its seat");
     release(&ring, 1);
-    assert_eq!(ended(&other, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&other, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
     ring.nodes[0].start().expect("starts again");
     ring.ready(0).await.expect("comes back");
     let client = ring.client(0).expect("runs");
-    ended(&client, &id, PATIENCE).await.expect("it learns the end");
+    ended(&client, &id, WAIT_TIMEOUT).await.expect("it learns the end");
 
     let folder = ring.folder().join("results");
     let arguments = ["task", "artifacts", &id, "--output", folder.to_str().expect("text")];

@@ -2,7 +2,9 @@
 //!
 //! The node runs on a small tmpfs. If mounting is not permitted, the test prints that it was skipped.
 
-use e2e::ring::{Disk, PATIENCE, Ring, RingOptions, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{
+    Disk, Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until,
+};
 use node::cli::CliError;
 use serde_json::json;
 use std::fs::File;
@@ -78,11 +80,11 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     let document = shell_task("before", "printf fine > out", &[]);
     let task = submit(&client, &document, "before").await.expect("there is room");
     let id = task["id"].as_str().expect("an id").to_owned();
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     // Below `free_bytes_min`, every kind of new work is rejected. The node releases its ballast as the disk fills, so
     // fill that space too.
-    until(PATIENCE, || {
+    until(WAIT_TIMEOUT, || {
         fill(&folder, 512 << 10);
         std::future::ready(!folder.join("ballast").exists() && free(&folder) <= 512 << 10)
     })
@@ -91,7 +93,7 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     let task = refused_at(&folder, async |n| submit(&client, &document, &format!("full-{n}")).await).await;
     let claim = async |n| client.post("/v1/identifiers", json!({ "cpi": identifier(0, n) })).await;
     let refused = refused_at(&folder, claim).await;
-    until(PATIENCE, || {
+    until(WAIT_TIMEOUT, || {
         fill(&folder, 512 << 10);
         async {
             let state = client.readiness().await.expect("answers");
@@ -110,7 +112,9 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     ring.nodes[0].kill().expect("dies");
     fill(&folder, 0);
     ring.nodes[0].start().expect("a process");
-    until(PATIENCE, || std::future::ready(matches!(ring.nodes[0].ended(), Ok(Some(_))))).await.expect("it gives up");
+    until(WAIT_TIMEOUT, || std::future::ready(matches!(ring.nodes[0].ended(), Ok(Some(_)))))
+        .await
+        .expect("it gives up");
     let words = ring.nodes[0].last_words();
     let said = words.contains("cannot be written") || words.contains("is full");
     assert!(said, "it says what is wrong: {words}");
@@ -127,16 +131,18 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     let again =
         submit(&client, &document, &format!("full-{task}")).await.expect("the refused one can be handed in now");
     let id = again["id"].as_str().expect("an id").to_owned();
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     // The ballast is recreated when there is space, and lets a node start on a full disk.
-    until(PATIENCE, || std::future::ready(folder.join("ballast").is_file())).await.expect("the ballast is made again");
+    until(WAIT_TIMEOUT, || std::future::ready(folder.join("ballast").is_file()))
+        .await
+        .expect("the ballast is made again");
     ring.nodes[0].kill().expect("dies");
     fill(&folder, 0);
     ring.nodes[0].start().expect("a process");
-    ring.nodes[0].wait_up(PATIENCE).await.expect("it starts on what the ballast held");
+    ring.nodes[0].wait_up(WAIT_TIMEOUT).await.expect("it starts on what the ballast held");
     // Startup cleanup may have freed enough space, so keep filling.
-    until(PATIENCE, || {
+    until(WAIT_TIMEOUT, || {
         fill(&folder, 0);
         std::future::ready(!folder.join("ballast").exists())
     })
@@ -176,21 +182,21 @@ async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
     // The duration identifies this test's process.
     let seconds = format!("500.{}", std::process::id());
     let running = start("running", &format!("sleep {seconds}; printf kept > out")).await;
-    until(PATIENCE, || std::future::ready(sleeper(&seconds).is_some())).await.expect("it runs");
+    until(WAIT_TIMEOUT, || std::future::ready(sleeper(&seconds).is_some())).await.expect("it runs");
 
     fill(&folder, 20 << 20);
     for node in &ring.nodes {
         let list = || causeway(&node.data_dir, &["pool", "list"]).expect("starts").stdout;
         let is_shown =
             || String::from_utf8_lossy(&list()).lines().any(|row| row.starts_with("r1") && row.contains("disk_full"));
-        until(PATIENCE, || std::future::ready(is_shown())).await.expect("`pool list` shows the full disk");
+        until(WAIT_TIMEOUT, || std::future::ready(is_shown())).await.expect("`pool list` shows the full disk");
     }
     let waiting = start("waiting", "printf later > out").await;
     let path = format!("/v1/tasks/{waiting}");
     let waits = || async {
         origin.get(&path, vec![]).await.is_ok_and(|task| task["reason"]["code"] == "disk_full" && task["runs"] == 0)
     };
-    until(PATIENCE, waits).await.expect("the task waits and names the cause");
+    until(WAIT_TIMEOUT, waits).await.expect("the task waits and names the cause");
 
     fill(&folder, 20 << 20);
     nix::sys::signal::kill(sleeper(&seconds).expect("it still runs"), nix::sys::signal::Signal::SIGKILL).expect("ends");
@@ -199,11 +205,11 @@ async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
             std::fs::read_to_string(&ring.nodes[1].log).is_ok_and(|log| log.contains("no space for run results")),
         )
     };
-    until(PATIENCE, keeps).await.expect("the results wait");
+    until(WAIT_TIMEOUT, keeps).await.expect("the results wait");
 
     std::fs::remove_file(folder.join("filler")).expect("ours");
     for (id, expected) in [(running, "kept"), (waiting, "later")] {
-        let task = ended(&origin, &id, PATIENCE).await.expect("ends");
+        let task = ended(&origin, &id, WAIT_TIMEOUT).await.expect("ends");
         assert_eq!(output(&origin, &task, "out").await.expect("it has its output"), expected.as_bytes());
     }
 }

@@ -4,7 +4,7 @@
 use consensus::negotiation::Attempt;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
-use e2e::ring::{PATIENCE, Ring, RingOptions, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, shell_task, submit, until};
 use netsim::invariants::{Fact, Invariants};
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ async fn a_provider_that_forgets_its_leases_is_detected() {
     let ring = ring("flawed").await;
     fill(&ring).await;
     let found = || async { violations(&ring).await.iter().any(|what| what.starts_with("no_overcommit")) };
-    until(PATIENCE, found).await.expect("two runs on one server are seen");
+    until(WAIT_TIMEOUT, found).await.expect("two runs on one server are seen");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,6 +81,6 @@ async fn the_check_passes_without_the_injected_bug() {
         }
         (running, turned_away) == (1, 1)
     };
-    until(PATIENCE, decided).await.expect("one of them runs, the other waits and says why");
+    until(WAIT_TIMEOUT, decided).await.expect("one of them runs, the other waits and says why");
     assert_eq!(violations(&ring).await, Vec::<String>::new());
 }

@@ -2,7 +2,7 @@
 
 use crate::joining::newcomer;
 use e2e::registry::{status, voters};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, enterprise, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, items, until};
 use node::lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::process::Output;
@@ -31,7 +31,7 @@ pub(crate) async fn get(ring: &Ring, at: usize, path: &str) -> Value {
 
 /// Waits until the response of node `at` has `wanted` at the JSON pointer `field`.
 pub(crate) async fn shows(ring: &Ring, at: usize, path: &str, field: &str, wanted: Value) {
-    let waited = until(PATIENCE, || async { get(ring, at, path).await.pointer(field) == Some(&wanted) }).await;
+    let waited = until(WAIT_TIMEOUT, || async { get(ring, at, path).await.pointer(field) == Some(&wanted) }).await;
     assert!(waited.is_ok(), "r{at} {path}{field} is not {wanted}: {}", get(ring, at, path).await);
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn replicated(ring: &Ring, at: usize) {
     let applied = async |at| status(ring, at).await["applied_index"].as_u64();
     let index = applied(at).await.expect("responds");
     for other in 0..ring.nodes.len() {
-        until(PATIENCE, || async { applied(other).await >= Some(index) }).await.expect("replicated");
+        until(WAIT_TIMEOUT, || async { applied(other).await >= Some(index) }).await.expect("replicated");
     }
 }
 
@@ -52,7 +52,7 @@ async fn invite(ring: &Ring, at: usize, code: &str) -> Value {
 async fn join_fails(node: &NodeProcess, invitation: &Value, expected: &str) {
     let (token, config) = (invitation["token"].as_str().unwrap(), node.config.display().to_string());
     let join = || node.run(&["member", "join", token, "--config", &config, "--wait", "100ms"]).unwrap_err().to_string();
-    let failed = until(PATIENCE, || async { join().contains(expected) }).await;
+    let failed = until(WAIT_TIMEOUT, || async { join().contains(expected) }).await;
     assert!(failed.is_ok(), "expected {expected:?}: {}", join());
 }
 
@@ -178,7 +178,7 @@ async fn a_location_that_differs_from_the_registry_is_reported_and_corrected_by_
     ring.kill_and_restart(1).await.unwrap();
     let correction = "causeway member relocate r1 --city UDEFRA --country DE";
     let logged = || async { std::fs::read_to_string(&ring.nodes[1].log).unwrap().contains(correction) };
-    until(PATIENCE, logged).await.expect("the log says how to correct it");
+    until(WAIT_TIMEOUT, logged).await.expect("the log says how to correct it");
     let finding = doctor(&ring, 1, "location");
     assert!(finding["verdict"] == "WRONG" && finding["mend"].as_str().unwrap().contains(correction), "{finding}");
 
@@ -188,12 +188,12 @@ async fn a_location_that_differs_from_the_registry_is_reported_and_corrected_by_
     // The member's update of its addresses changes its revision, which supersedes a concurrent vote.
     let cast = |at: usize| causeway(&ring.nodes[at].data_dir, &vote).unwrap();
     let is_not_counted = || async { stderr(&cast(1)).contains("0 of 1") };
-    until(PATIENCE, is_not_counted).await.expect("a member does not decide its own location");
+    until(WAIT_TIMEOUT, is_not_counted).await.expect("a member does not decide its own location");
     let is_decided = || async {
         cast(0);
         ring.client(0).unwrap().get("/v1/members/r1", vec![]).await.unwrap()["country"] == "DE"
     };
-    until(PATIENCE, is_decided).await.expect("the other member decides");
+    until(WAIT_TIMEOUT, is_decided).await.expect("the other member decides");
     shows(&ring, 1, "/v1/members/r1", "/country", json!("DE")).await;
     assert_eq!(doctor(&ring, 1, "location"), Value::Null);
 }

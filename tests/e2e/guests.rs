@@ -1,7 +1,7 @@
 //! What one region can do with another region's tasks and data.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, until};
 use node::cli::{CliError, Client};
 use serde_json::{Value, json};
 
@@ -12,7 +12,8 @@ async fn start(client: &Client, document: &Value) -> String {
 
 async fn wait_for(client: &Client, id: &str, condition: impl Fn(&Value) -> bool) {
     let path = format!("/v1/tasks/{id}");
-    let met = until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| condition(&task)) }).await;
+    let met =
+        until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| condition(&task)) }).await;
     assert!(met.is_ok(), "{:?}", client.get(&path, vec![]).await);
 }
 
@@ -42,7 +43,7 @@ async fn a_digest_alone_does_not_read_another_regions_data() {
         let mut document = copy_task(size, &entry, "local");
         document["resources"]["storage"] = json!("32 MiB");
         let id = start(&owner, &document).await;
-        assert_eq!(ended(&owner, &id, PATIENCE).await.unwrap()["state"], "succeeded");
+        assert_eq!(ended(&owner, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
 
         // Zeros under the secret's digest satisfy the other origin's own check.
         let hex = ContentDigest::of(&secret).hex();
@@ -51,14 +52,14 @@ async fn a_digest_alone_does_not_read_another_regions_data() {
         std::fs::write(&forged, vec![0; secret.len()]).unwrap();
         for durability in ["local", "quorum"] {
             let id = start(&other, &copy_task(&format!("{size}-{durability}"), &entry, durability)).await;
-            let task = ended(&other, &id, PATIENCE).await.unwrap();
+            let task = ended(&other, &id, WAIT_TIMEOUT).await.unwrap();
             assert_eq!((&task["reason"]["code"], &task["artifacts"]), (&json!("input_corrupt"), &json!([])), "{task}");
         }
 
         // An origin that has the content can use it.
         std::fs::remove_file(forged).unwrap();
         input(&other, "in", &secret).await.unwrap();
-        let task = ended(&other, &start(&other, &document).await, PATIENCE).await.unwrap();
+        let task = ended(&other, &start(&other, &document).await, WAIT_TIMEOUT).await.unwrap();
         assert!(output(&other, &task, "out").await.unwrap() == secret);
     }
     let metrics = reqwest::get(format!("{}/metrics", ring.client(1).unwrap().base())).await.unwrap();
@@ -91,7 +92,7 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
 
     ring.nodes[0].kill().unwrap();
     let adopter = std::cell::Cell::new(0);
-    let adopted = until(PATIENCE, || async {
+    let adopted = until(WAIT_TIMEOUT, || async {
         for at in [1, 2] {
             if clients[at].post(&cancel, json!({})).await.is_ok() {
                 adopter.set(at);
@@ -102,7 +103,7 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
     });
     adopted.await.expect("one custodian adopts the task");
     let (client, region) = (&clients[adopter.get()], format!("r{}", adopter.get()));
-    assert_eq!(ended(client, &id, PATIENCE).await.unwrap()["state"], "cancelled");
+    assert_eq!(ended(client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "cancelled");
     let events = items(&client.get(&format!("/v1/tasks/{id}/events"), vec![]).await.unwrap());
     assert!(events.iter().all(|event| event["actor_region"].is_string()), "{events:?}");
     for (kind, region) in [("submitted", "r0"), ("cancel_requested", &region)] {
@@ -143,5 +144,5 @@ async fn an_evicted_guest_runs_elsewhere_without_using_an_attempt() {
         let log = std::fs::read_to_string(ring.nodes[first].data_dir.join("audit.log")).unwrap_or_default();
         log.lines().any(|line| line.contains(&format!("/v1/guests/{id}/evict")) && line.contains("maintenance"))
     };
-    until(PATIENCE, || std::future::ready(is_audited())).await.expect("the eviction is in the audit log");
+    until(WAIT_TIMEOUT, || std::future::ready(is_audited())).await.expect("the eviction is in the audit log");
 }

@@ -1,6 +1,6 @@
 //! What operators and users are told when a node cannot isolate runs, or cannot return an output.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, output, shell_task, submit, until};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,7 +19,7 @@ async fn a_node_that_requires_isolation_and_lacks_it_runs_only_its_own_tasks() {
     let client = ring.client(1).unwrap();
     for region in ["r0", "r1"] {
         let task = submit(&client, &shell_task("own", "echo > out", &[region]), region).await.unwrap();
-        let task = ended(&client, task["id"].as_str().unwrap(), PATIENCE).await.unwrap();
+        let task = ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
         assert_eq!((&task["state"], &task["place"]["region"]), (&json!("succeeded"), &json!(region)), "{task}");
     }
 
@@ -30,7 +30,7 @@ async fn a_node_that_requires_isolation_and_lacks_it_runs_only_its_own_tasks() {
         let plan = String::from_utf8_lossy(&plan.stdout);
         ["policy_refused", "require_isolation", "CPU limit"].iter().all(|part| plan.contains(part))
     };
-    until(PATIENCE, declined).await.unwrap();
+    until(WAIT_TIMEOUT, declined).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 mod catching_up;
 
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, Ring, RingOptions, binary, causeway, enterprise, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, enterprise, items, until};
 use node::cli::Client;
 use node::lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     let (first, second) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
     let set = causeway(&ring.nodes[0].data_dir, &["member", "policy", "--admission-approvals", "2"]).expect("starts");
     assert!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         second.get("/v1/policy", vec![]).await.is_ok_and(|policy| policy["admission_approvals"] == 2)
     })
     .await
@@ -57,7 +57,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     // The member that did not invite also sees the pending join and its enterprise codes.
     let waiting = vec![("state", Some("waiting".to_owned()))];
     let seen = async || items(&second.get("/v1/members", waiting.clone()).await.unwrap_or_default());
-    until(PATIENCE, || async { !seen().await.is_empty() }).await.expect("the other member is told");
+    until(WAIT_TIMEOUT, || async { !seen().await.is_empty() }).await.expect("the other member is told");
     let view: Value = seen().await.remove(0);
     assert_eq!(view["region"], "r2", "{view}");
     assert_eq!(view["approvals"], json!({ "have": 1, "need": 2 }), "{view}");
@@ -79,7 +79,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     let request = json!({ "request": view["request"] });
     let approved = second.post("/v1/members/r2/approve", request).await.expect("approves");
     assert_eq!(approved["state"], "active", "the second approval admits: {approved}");
-    until(PATIENCE, || {
+    until(WAIT_TIMEOUT, || {
         let over = ended(&mut joining);
         async move { over }
     })
@@ -88,7 +88,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     assert!(joining.wait().expect("ended").success());
     let members = first.get("/v1/members", vec![]).await.expect("answers");
     assert!(items(&members).iter().any(|member| member["region"] == "r2" && member["state"] == "active"), "{members}");
-    until(PATIENCE, || async { seen().await.is_empty() }).await.expect("nobody waits any more");
+    until(WAIT_TIMEOUT, || async { seen().await.is_empty() }).await.expect("nobody waits any more");
 
     let unknown = causeway(&ring.nodes[1].data_dir, &["member", "approve", "r9"]).expect("starts");
     assert_eq!(unknown.status.code(), Some(3), "nobody of that name: {}", String::from_utf8_lossy(&unknown.stderr));
@@ -108,7 +108,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     assert!(policy(&ring, 0, "2").status.success());
     for at in 1..4 {
         let client = ring.client(at).expect("runs");
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             client.get("/v1/policy", vec![]).await.is_ok_and(|policy| policy["admission_approvals"] == 2)
         })
         .await
@@ -122,7 +122,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     // The registry has three voters. Two of them expel the non-voter; one of the two is then killed.
     let voters: Vec<usize> = {
         let client = ring.client(0).expect("runs");
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             client.get("/v1/registry", vec![]).await.is_ok_and(|r| r["voters"].as_array().is_some_and(|v| v.len() == 3))
         })
         .await
@@ -140,7 +140,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     let said = String::from_utf8_lossy(&first.stderr).into_owned();
     assert!(said.contains(&format!("{region} expelled: 1 of 2 members agreed; 1 is missing")), "{said}");
     let witnessing = ring.client(witness).expect("runs");
-    until(PATIENCE, || async { member(&witnessing, &region).await["motions"][0]["have"] == 1 })
+    until(WAIT_TIMEOUT, || async { member(&witnessing, &region).await["motions"][0]["have"] == 1 })
         .await
         .expect("gossiped");
     assert_eq!(member(&witnessing, &region).await["state"], "active", "one vote is not enough");
@@ -150,7 +150,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
         ring.nodes[at].kill().expect("dies");
     }
     let lonely = ring.client(out).expect("runs");
-    until(PATIENCE, || async { member(&lonely, &format!("r{dying}")).await["connection"] == "away" })
+    until(WAIT_TIMEOUT, || async { member(&lonely, &format!("r{dying}")).await["connection"] == "away" })
         .await
         .expect("gone");
     assert_eq!(member(&witnessing, &region).await["connection"], "connected");
@@ -158,21 +158,21 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     assert!(second.status.success(), "{}", String::from_utf8_lossy(&second.stderr));
     let view = member(&witnessing, &region).await;
     assert_eq!((&view["state"], &view["motions"][0]["decided"]), (&json!("expelled"), &json!(true)), "{view}");
-    until(PATIENCE, || async { member(&lonely, &format!("r{witness}")).await["connection"] == "away" })
+    until(WAIT_TIMEOUT, || async { member(&lonely, &format!("r{witness}")).await["connection"] == "away" })
         .await
         .expect("it gets nothing in");
 
     // The expulsion survives a restart. Returning nodes learn of it and commit it.
     ring.nodes[witness].kill().expect("dies");
     ring.nodes[witness].start().expect("starts");
-    let witnessing = ring.nodes[witness].wait_up(PATIENCE).await.expect("comes up");
+    let witnessing = ring.nodes[witness].wait_up(WAIT_TIMEOUT).await.expect("comes up");
     assert_eq!(member(&witnessing, &region).await["state"], "expelled", "also after a restart");
     for at in [dying, away] {
         ring.nodes[at].start().expect("starts");
     }
     for at in [dying, away, witness] {
-        let client = ring.nodes[at].wait_up(PATIENCE).await.expect("comes up");
-        until(PATIENCE, || async {
+        let client = ring.nodes[at].wait_up(WAIT_TIMEOUT).await.expect("comes up");
+        until(WAIT_TIMEOUT, || async {
             let view = member(&client, &region).await;
             view["state"] == "expelled" && view["motions"] == json!([])
         })

@@ -1,7 +1,7 @@
 //! Runs `causeway lab up` as a user does: the full job, a restart on the same data, and an interrupted run.
 
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, binary, causeway, kill_runs_below, processes_below, until};
+use e2e::ring::{WAIT_TIMEOUT, binary, causeway, kill_runs_below, processes_below, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::os::unix::fs::PermissionsExt as _;
@@ -121,7 +121,7 @@ impl Lab {
     /// Waits for the process to exit. Returns its exit code and all output.
     async fn end(mut self) -> (Option<i32>, String) {
         while self.line().await.is_some() {}
-        let status = tokio::time::timeout(PATIENCE, self.child.wait()).await.expect("it ends after its last words");
+        let status = tokio::time::timeout(WAIT_TIMEOUT, self.child.wait()).await.expect("it ends after its last words");
         (status.expect("it is ours").code(), self.said)
     }
 }
@@ -135,7 +135,7 @@ async fn the_ring_runs_its_job_resumes_and_cleans_up_when_interrupted() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("all checks passed: 3 tasks ran in the expected regions"), "{said}");
     assert!(said.contains("was fulfilled by the scripted engineer"), "{said}");
-    until(PATIENCE, nothing_left).await.expect("no process outlives the ring");
+    until(WAIT_TIMEOUT, nothing_left).await.expect("no process outlives the ring");
 
     let mut again = copy.start("short.toml", "1").expect("starts");
     again.until_it_says("/login#code=").await;
@@ -158,7 +158,7 @@ async fn the_ring_runs_its_job_resumes_and_cleans_up_when_interrupted() {
     ] {
         let arguments: Vec<&str> = list.split(' ').chain(["-o", "name"]).collect();
         let is_filled = || async { !causeway(&origin, &arguments).expect("runs").stdout.is_empty() };
-        until(PATIENCE, is_filled).await.unwrap_or_else(|_| panic!("`{list}` shows nothing"));
+        until(WAIT_TIMEOUT, is_filled).await.unwrap_or_else(|_| panic!("`{list}` shows nothing"));
     }
     again.interrupt();
     let (code, said) = again.end().await;
@@ -172,5 +172,5 @@ async fn the_ring_runs_its_job_resumes_and_cleans_up_when_interrupted() {
     cut.interrupt();
     let (code, said) = cut.end().await;
     assert_eq!(code, Some(1), "its job had not ended:\n{said}");
-    until(PATIENCE, nothing_left).await.expect("neither nodes nor runs are left");
+    until(WAIT_TIMEOUT, nothing_left).await.expect("neither nodes nor runs are left");
 }

@@ -1,7 +1,7 @@
 //! Metering with real nodes: machines and reservations are charged to their project, and receipts show raw usage.
 
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit, until};
 use node::cli::{Client, Extra};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ async fn get_when(client: &Client, path: &str, wanted: impl Fn(&Value) -> bool) 
         *found.lock().unwrap() = reply.clone();
         wanted(&reply)
     };
-    until(PATIENCE, has_it).await.unwrap_or_else(|_| panic!("{path} shows {}", found.lock().unwrap()));
+    until(WAIT_TIMEOUT, has_it).await.unwrap_or_else(|_| panic!("{path} shows {}", found.lock().unwrap()));
     found.into_inner().unwrap()
 }
 
@@ -142,7 +142,7 @@ async fn a_receipt_shows_allocated_time_and_the_bytes_that_left_the_region() {
         document["resources"] = json!({ "cpu": "2", "memory": "3 GiB", "storage": "1 GiB" });
         document["volumes"] = json!([{ "name": "scratch", "size": "4 GiB", "path": "scratch" }]);
         let id = submit(&client, &document, name).await.unwrap()["id"].clone();
-        assert_eq!(ended(&client, id.as_str().unwrap(), PATIENCE).await.unwrap()["state"], "succeeded");
+        assert_eq!(ended(&client, id.as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
         let metered = confirmed(&client, &id, 1).await.remove(0)["metered"].take();
         let time = metered["running_ms"].as_u64().unwrap();
         let fields = ["core_ms", "memory_gib_ms", "chip_ms", "storage_gib_ms", "result_bytes", "egress_bytes"];

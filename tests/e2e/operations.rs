@@ -3,7 +3,7 @@
 
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::bench::plugins::{Programs, entry};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, items, until};
 use futures::StreamExt as _;
 use node::cli::{CliError, Client, Extra};
 use node::drivers::operations::{SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};
@@ -43,7 +43,7 @@ async fn over(client: &Client, operation: &Value) -> Value {
         let now = client.get(&path, vec![]).await.unwrap_or_default();
         matches!(now["state"].as_str(), Some("done" | "failed"))
     };
-    until(PATIENCE, ended).await.expect("it is over");
+    until(WAIT_TIMEOUT, ended).await.expect("it is over");
     client.get(&path, vec![]).await.expect("answers")
 }
 
@@ -132,7 +132,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, told).await.expect("who watches is told of the end");
+    tokio::time::timeout(WAIT_TIMEOUT, told).await.expect("who watches is told of the end");
 
     let machines = || {
         let listed = causeway(&ring.nodes[0].data_dir, &["resource", "machines", "-o", "name"]).expect("runs");
@@ -177,7 +177,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
             serde_json::from_slice::<Value>(body).is_ok_and(|view| view["id"] == made["id"] && view["state"] == "done")
         })
     };
-    until(PATIENCE, told).await.expect("the webhook is told of the end");
+    until(WAIT_TIMEOUT, told).await.expect("the webhook is told of the end");
     let heard = heard.lock().expect("kept");
     assert!(heard.len() >= 2);
     for (timestamp, signature, body) in heard.iter() {
@@ -212,7 +212,7 @@ async fn capacity_is_reserved_refused_when_exhausted_and_released() {
         let pool = items(&pools).iter().find(|pool| pool["name"] == "vms").cloned().unwrap_or_default();
         pool["classes"][0]["free"]["cpu_milli"] == 0
     };
-    until(PATIENCE, full).await.expect("the region offers nothing that somebody else has");
+    until(WAIT_TIMEOUT, full).await.expect("the region offers nothing that somebody else has");
     // Repeat through the CLI. Released capacity can be reserved again, but only once.
     let file = ring.folder().join("capacity.yaml");
     std::fs::write(&file, wanted.to_string()).expect("writes");
@@ -270,7 +270,7 @@ async fn keep_sending(requests: &[reqwest::RequestBuilder], status: u16, enough:
         }
         enough(begun.elapsed())
     };
-    until(PATIENCE, send).await.expect("it is enough");
+    until(WAIT_TIMEOUT, send).await.expect("it is enough");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -301,7 +301,7 @@ async fn a_callback_triggers_a_poll_and_repeated_forged_or_late_ones_change_noth
     let made = begin(&client, wanted.clone(), "slow").await.expect("is accepted");
     let path = format!("/v1/operations/{}", made["id"].as_str().expect("an id"));
     let now = || async { client.get(&path, vec![]).await.expect("answers") };
-    let built = until(PATIENCE, || async { !cloud.lock().servers.is_empty() }).await;
+    let built = until(WAIT_TIMEOUT, || async { !cloud.lock().servers.is_empty() }).await;
     assert!(built.is_ok(), "{}", now().await);
     // Exclude the plugin's periodic polls, which query the whole site.
     let looks = || -> u64 {

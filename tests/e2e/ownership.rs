@@ -1,7 +1,7 @@
 //! Two projects on real nodes: neither sees, uses or can detect what belongs to the other.
 
 use cpi::ids::{ContentDigest, TaskId};
-use e2e::ring::{PATIENCE, Ring, RingOptions, command, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, output, shell_task, submit, until};
 use futures::{Stream, StreamExt as _};
 use node::cli::{CliError, Client, Extra, StreamEvent, Target};
 use reqwest::Method;
@@ -48,7 +48,7 @@ impl User {
 
 pub(crate) fn client_with(url: &str, credential: &str) -> Client {
     let target = Target { url: url.to_owned(), key: Some(credential.to_owned().into()), ca_file: None, node: None };
-    Client::new(target, PATIENCE).unwrap()
+    Client::new(target, WAIT_TIMEOUT).unwrap()
 }
 
 pub(crate) fn text(value: &Value) -> String {
@@ -72,7 +72,7 @@ pub(crate) async fn download(client: &Client, path: &str) -> Result<Vec<u8>, Cli
 
 /// Waits until the server ends a stream.
 pub(crate) async fn ends(stream: impl Stream) {
-    tokio::time::timeout(PATIENCE, stream.count()).await.expect("the stream ends");
+    tokio::time::timeout(WAIT_TIMEOUT, stream.count()).await.expect("the stream ends");
 }
 
 /// The data of a stream's events, up to the first one that is `last`.
@@ -82,7 +82,7 @@ async fn read_until(
 ) -> Vec<Value> {
     let mut all = Vec::new();
     while !all.last().is_some_and(&last) {
-        all.push(tokio::time::timeout(PATIENCE, stream.next()).await.unwrap().unwrap().unwrap().data);
+        all.push(tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await.unwrap().unwrap().unwrap().data);
     }
     all
 }
@@ -155,17 +155,17 @@ async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
     document["inputs"] = json!([input(&ann, "in", b"private input").await.unwrap()]);
     let id = text(&submit(&ann, &document, "key").await.unwrap()["id"]);
     let second = text(&submit(&ann, &document, "second").await.unwrap()["id"]);
-    let task = ended(&ann, &id, PATIENCE).await.unwrap();
-    ended(&ann, &second, PATIENCE).await.unwrap();
+    let task = ended(&ann, &id, WAIT_TIMEOUT).await.unwrap();
+    ended(&ann, &second, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&task["project"], &task["principal"]), (&json!("vision"), &json!("ann")));
     assert_eq!(output(&ann, &task, "out").await.unwrap(), b"private inputprivate input");
     let files = [&document["inputs"][0], &task["artifacts"][0], &task["ended_runs"][0]["logs"][0]];
     let digests = files.map(|file| text(&file["digest"]));
     let custodian = ring.client(1).unwrap();
-    let copy = ended(&custodian, &id, PATIENCE).await.unwrap();
+    let copy = ended(&custodian, &id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&copy["project"], &copy["principal"]), (&json!("vision@r0"), &json!("ann@r0")));
     for digest in &digests {
-        until(PATIENCE, || async { custodian.has_artifact(digest.parse().unwrap()).await.unwrap() }).await.unwrap();
+        until(WAIT_TIMEOUT, || async { custodian.has_artifact(digest.parse().unwrap()).await.unwrap() }).await.unwrap();
     }
 
     for user in [&bob, &namesake, &regional] {

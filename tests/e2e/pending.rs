@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
 use e2e::registry::{arrives, commit, status};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, identifier, identifier_of, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, identifier_of, items, until};
 use futures::TryStreamExt as _;
 use node::cli::{CliError, Client, Extra};
 use node::relay::{LineSettings, Relay, Route};
@@ -46,7 +46,7 @@ async fn voters(ring: &Ring, at: usize) -> Vec<usize> {
 }
 
 async fn three_vote(ring: &Ring) {
-    until(PATIENCE, || async { voters(ring, 0).await.len() == 3 }).await.expect("three members vote");
+    until(WAIT_TIMEOUT, || async { voters(ring, 0).await.len() == 3 }).await.expect("three members vote");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,11 +68,11 @@ async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
 
     // The other live node sees the registration, hides it from the default search, and keeps it across a kill.
     let other = ring.client(witness).expect("runs");
-    until(PATIENCE, || async { is(&other, key, "pending").await }).await.expect("it is gossiped");
+    until(WAIT_TIMEOUT, || async { is(&other, key, "pending").await }).await.expect("it is gossiped");
     ring.nodes[owner].kill().expect("dies");
     ring.nodes[witness].kill().expect("dies");
     ring.nodes[witness].start().expect("starts");
-    let other = ring.nodes[witness].wait_up(PATIENCE).await.expect("comes up");
+    let other = ring.nodes[witness].wait_up(WAIT_TIMEOUT).await.expect("comes up");
     let view = seen(&other, key).await.expect("kept on disk");
     assert_eq!((&view["state"], &view["owner_region"]), (&json!("pending"), &json!(format!("r{owner}"))), "{view}");
     let found = async |state: Option<&str>| {
@@ -86,9 +86,9 @@ async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
         ring.nodes[at].start().expect("starts");
     }
     for at in [witness, away[0], away[1]] {
-        let client = ring.nodes[at].wait_up(PATIENCE).await.expect("comes up");
+        let client = ring.nodes[at].wait_up(WAIT_TIMEOUT).await.expect("comes up");
         until(HEALED, || async { is(&client, key, "active").await }).await.expect("committed");
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             let query = vec![("state", Some("pending".to_owned()))];
             client.get("/v1/identifiers", query).await.is_ok_and(|page| page["items"] == json!([]))
         })
@@ -96,8 +96,8 @@ async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
         .expect("nothing is pending any more");
     }
     ring.nodes[owner].start().expect("starts");
-    let client = ring.nodes[owner].wait_up(PATIENCE).await.expect("comes up");
-    until(PATIENCE, || async {
+    let client = ring.nodes[owner].wait_up(WAIT_TIMEOUT).await.expect("comes up");
+    until(WAIT_TIMEOUT, || async {
         let status = client.get("/v1/registry", vec![]).await.unwrap_or_default();
         is(&client, key, "active").await && status["pending"] == 0
     })
@@ -189,7 +189,7 @@ async fn a_partitioned_nodes_registration_is_committed_after_healing() {
     commit(&world.ring, leader, &before).await.expect("committed");
     arrives(&world.ring, lonely, &before).await.expect("replicated");
     let is_dated = || async { status(&world.ring, lonely).await["as_of"].is_string() };
-    until(PATIENCE, is_dated).await.expect("it knows how fresh it is");
+    until(WAIT_TIMEOUT, is_dated).await.expect("it knows how fresh it is");
     world.cut(lonely, true);
     let alone = world.ring.client(lonely).expect("runs");
     let texts: Vec<String> = (0..5).map(|n| identifier(lonely, 700 + n)).collect();

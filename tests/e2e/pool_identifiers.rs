@@ -1,6 +1,6 @@
 //! Automatic identifiers of pools, in a federation that starts with dictionary release 1.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, until};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn reconfigure(ring: &mut Ring, original: &str, pool: &str) {
     std::fs::write(&node.config, format!("{original}\n{pool}\n[identifiers]\nautomatic = true\nsettle_ms = 0\n"))
         .unwrap();
     node.start().unwrap();
-    node.wait_up(PATIENCE).await.unwrap();
+    node.wait_up(WAIT_TIMEOUT).await.unwrap();
 }
 
 /// Waits until the first node lists an active identifier that contains `part`, and returns it.
@@ -29,7 +29,7 @@ async fn registered(ring: &Ring, part: &str) -> Value {
         let all = items(&client.get("/v1/identifiers", vec![]).await.unwrap_or_default());
         all.into_iter().find(|one| one["state"] == "active" && one["cpi"].as_str().unwrap().contains(part))
     };
-    let found = until(PATIENCE, || async { find().await.is_some() }).await;
+    let found = until(WAIT_TIMEOUT, || async { find().await.is_some() }).await;
     found.unwrap_or_else(|_| panic!("no identifier has {part}\n{}", ring.nodes[0].last_words()));
     find().await.unwrap()
 }
@@ -56,7 +56,7 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     // Changes without a quorum queue nothing, and only the last one is written.
     let has_three_voters =
         async || get(&ring, "/v1/registry").await["voters"].as_array().is_some_and(|all| all.len() == 3);
-    until(PATIENCE, has_three_voters).await.unwrap();
+    until(WAIT_TIMEOUT, has_three_voters).await.unwrap();
     for node in &mut ring.nodes[1..] {
         node.kill().unwrap();
     }
@@ -75,7 +75,7 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     reconfigure(&mut ring, &original, &pool("AMEP9554", 4)).await;
     registered(&ring, "-AMEP9554-").await;
     let is_retired = || async { get(&ring, &format!("/v1/identifiers/{key}")).await["state"] == "retired" };
-    until(PATIENCE, is_retired).await.unwrap();
+    until(WAIT_TIMEOUT, is_retired).await.unwrap();
     reconfigure(&mut ring, &original, &pool("MYOWNCPU", 4)).await;
     assert_ne!(registered(&ring, "-GENCPU-").await["key"], key);
     assert_eq!(registered(&ring, &identifier(0, 0)).await["revision"], 1);

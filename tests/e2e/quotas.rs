@@ -1,6 +1,6 @@
 //! Quotas of projects and partner regions, set with the CLI and enforced by real nodes.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, input, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit, until};
 use node::cli::{CliError, Client, Target};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -50,7 +50,8 @@ fn refusal(answer: Result<Value, CliError>) -> (u16, String) {
 }
 
 async fn wait_for(client: &Client, path: &str, condition: impl Fn(&Value) -> bool) {
-    let met = until(PATIENCE, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
+    let met =
+        until(WAIT_TIMEOUT, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
     assert!(met.is_ok(), "{:?}", client.get(path, vec![]).await);
 }
 
@@ -118,7 +119,7 @@ async fn uploads_and_results_count_against_stored_bytes() {
 
     let document = shell_task("writer", "head -c 8192 /dev/zero > out", &[]);
     let id = id_of(submit(&client, &document, "first").await);
-    assert_eq!(ended(&client, &id, PATIENCE).await.unwrap()["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     wait_for(&client, path, |quota| quota["stored_bytes"]["used"] == 14 << 10).await;
 
     ring.kill_and_restart(0).await.unwrap();
@@ -153,7 +154,7 @@ async fn members_read_only_their_own_quota_and_a_removed_project_leaves_none() {
     admin.post("/v1/grants", json!({ "role": "admin", "user": "ada", "project": "vision" })).await.unwrap();
     let token = admin.post("/v1/tokens", json!({ "user": "ada" })).await.unwrap()["token"].as_str().unwrap().to_owned();
     let target = Target { url: admin.base().to_owned(), key: Some(token.into()), ca_file: None, node: None };
-    let member = Client::new(target, PATIENCE).unwrap();
+    let member = Client::new(target, WAIT_TIMEOUT).unwrap();
     let seen = items(&member.get("/v1/quotas", vec![]).await.unwrap());
     assert_eq!(seen, [member.get("/v1/quotas/projects/vision", vec![]).await.unwrap()]);
     assert_eq!((&seen[0]["weight"], &seen[0]["running_tasks"]), (&json!(3), &json!({ "used": 0, "limit": 1 })));

@@ -1,7 +1,7 @@
 //! Runs the procedures of `docs/recovery.md` on real processes, after the registry has permanently lost its quorum.
 
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, identifier, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, items, shell_task, submit, until};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -39,7 +39,7 @@ async fn the_last_of_three_nodes_recovers_the_registry() {
 
     // A write that is acknowledged without a quorum is kept until there is one again.
     let client = ring.client(1).expect("runs");
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let answer = client.post("/v1/identifiers", json!({ "cpi": meanwhile })).await;
         answer.is_ok_and(|answer| answer["state"] == "pending")
     })
@@ -71,7 +71,7 @@ async fn the_last_of_three_nodes_recovers_the_registry() {
     let client = ring.client(1).expect("runs");
     let task = submit(&client, &shell_task("after", "echo yes > out", &["r2"]), "after").await.expect("accepted");
     let id = task["id"].as_str().expect("an id").to_owned();
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,12 +102,12 @@ async fn a_survivor_follows_the_recovery_and_resubmits_missing_entries() {
     let (exit, said) = at_stopped(&ring, founder, &["recover", "--yes"]);
     assert_eq!(exit, 4, "two must want it: {said}");
     ring.nodes[founder].start().expect("starts");
-    ring.nodes[founder].wait_up(PATIENCE).await.expect("answers");
+    ring.nodes[founder].wait_up(WAIT_TIMEOUT).await.expect("answers");
     let region = ring.nodes[founder].region.clone();
     for at in [survivor, founder] {
         let dir = ring.nodes[at].data_dir.clone();
         let votes = at == founder;
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             let (exit, answer) = run(&dir, &["registry", "recover", "--vote", &region]);
             exit == 0 && (!votes || answer["have"] == 2)
         })
@@ -121,7 +121,7 @@ async fn a_survivor_follows_the_recovery_and_resubmits_missing_entries() {
     ring.nodes[founder].start().expect("starts");
     ring.ready(founder).await.expect("goes on");
 
-    until(PATIENCE, || async { status(&ring, survivor).await["epoch"] == 1 })
+    until(WAIT_TIMEOUT, || async { status(&ring, survivor).await["epoch"] == 1 })
         .await
         .unwrap_or_else(|_| panic!("it does not follow:\n{}", ring.nodes[survivor].last_words()));
     assert_eq!(ring.nodes[survivor].pid(), pid, "the process of before");

@@ -2,7 +2,7 @@
 //! group.
 
 use e2e::history::{Operation, check};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, enterprise, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, identifier, items, until};
 use node::cli::{Client, Extra};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ async fn status(client: &Client) -> Value {
 
 async fn voters(ring: &Ring, at: usize, count: usize) {
     let client = ring.client(at).expect("runs");
-    until(PATIENCE, || async { status(&client).await["voters"].as_array().is_some_and(|v| v.len() == count) })
+    until(WAIT_TIMEOUT, || async { status(&client).await["voters"].as_array().is_some_and(|v| v.len() == count) })
         .await
         .unwrap_or_else(|_| panic!("{count} members vote:\n{}", ring.nodes[at].last_words()));
 }
@@ -26,7 +26,7 @@ async fn voters(ring: &Ring, at: usize, count: usize) {
 async fn commit(ring: &Ring, at: usize, text: &str) -> Duration {
     let client = ring.client(at).expect("runs");
     let begin = Instant::now();
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let answer = client.post("/v1/identifiers", json!({ "cpi": text })).await;
         // A 202 response only means durable on this node; wait for the commit.
         answer.is_ok_and(|answer| answer["state"] == "active")
@@ -40,7 +40,7 @@ async fn arrives(ring: &Ring, at: usize, text: &str) {
     let client = ring.client(at).expect("runs");
     let key = cpi::identifier::Cpi::parse(text).expect("valid").stable_key();
     let path = format!("/v1/identifiers/{key}");
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok() })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok() })
         .await
         .unwrap_or_else(|_| panic!("r{at} never has {text}:\n{}", ring.nodes[at].last_words()));
 }
@@ -76,7 +76,7 @@ async fn a_node_that_lost_its_log_rejoins_under_a_new_raft_id_and_votes_again() 
     voters(&ring, other, 3).await;
     let region = ring.nodes[lost].region.clone();
     let client = ring.client(other).expect("runs");
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let members = client.get("/v1/members", vec![]).await.unwrap_or_default();
         let role = |m: &Value| m["role"].as_str().map(str::to_owned).unwrap_or_default();
         items(&members).iter().any(|m| m["region"] == region && ["voter", "leader"].contains(&role(m).as_str()))
@@ -114,7 +114,7 @@ async fn a_replica_behind_the_purged_log_catches_up_from_a_snapshot() {
     // Write until two snapshots are ahead of the offline replica. The second purges the log before the first.
     let mut first = None;
     let mut number = 1_000;
-    until(PATIENCE, || async { status(&client).await["leader"].is_string() }).await.expect("somebody leads");
+    until(WAIT_TIMEOUT, || async { status(&client).await["leader"].is_string() }).await.expect("somebody leads");
     let begin = Instant::now();
     let last = loop {
         let cpis: Vec<String> = (number..number + 500).map(|number| identifier(at, number)).collect();
@@ -131,7 +131,7 @@ async fn a_replica_behind_the_purged_log_catches_up_from_a_snapshot() {
         {
             break last;
         }
-        assert!(begin.elapsed() < PATIENCE, "no snapshot is made: {made:?}\n{}", ring.nodes[leader].last_words());
+        assert!(begin.elapsed() < WAIT_TIMEOUT, "no snapshot is made: {made:?}\n{}", ring.nodes[leader].last_words());
     };
     commit(&ring, at, &identifier(at, 900)).await;
 
@@ -143,7 +143,7 @@ async fn a_replica_behind_the_purged_log_catches_up_from_a_snapshot() {
     // The replica continues from the log, and its state matches the others'.
     commit(&ring, away, &identifier(away, 901)).await;
     let (here, there) = (ring.client(away).expect("runs"), ring.client(at).expect("runs"));
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let (here, there) = (status(&here).await, status(&there).await);
         here["applied_index"] == there["applied_index"] && here["state_hash"] == there["state_hash"]
     })
@@ -163,7 +163,7 @@ async fn writes_resume_after_the_leader_dies_with_distant_voters() {
         log.lines().rfind(|line| line.contains("Raft starts again")).is_some_and(|line| line.contains("rank: Some("))
     };
     for at in 0..3 {
-        until(PATIENCE, || async { in_turn(at) }).await.unwrap_or_else(|_| {
+        until(WAIT_TIMEOUT, || async { in_turn(at) }).await.unwrap_or_else(|_| {
             panic!("the timers of r{at} stay as they are:\n{}", ring.nodes[at].last_words());
         });
     }
@@ -206,7 +206,7 @@ async fn writes_resume_after_the_leader_dies_with_distant_voters() {
             }
         }
     };
-    let took = tokio::time::timeout(PATIENCE, resumed).await.unwrap_or_else(|_| {
+    let took = tokio::time::timeout(WAIT_TIMEOUT, resumed).await.unwrap_or_else(|_| {
         panic!("writes do not resume:\n{}", ring.nodes[other].last_words());
     });
     println!("round trips of 200 ms: a write took {usual:?}, and {took:?} once the leader was killed");
@@ -233,7 +233,7 @@ async fn members_outside_raft_replicate_from_neighbours_and_report_staleness() {
         let found = all.iter().filter(|(_, role)| *role == "follower").map(|(region, _)| region.clone());
         found.collect::<Vec<_>>()
     };
-    until(PATIENCE, || async { followers().await.len() == 2 }).await.unwrap_or_else(|_| {
+    until(WAIT_TIMEOUT, || async { followers().await.len() == 2 }).await.unwrap_or_else(|_| {
         panic!("three vote and two follow:\n{}", ring.nodes[0].last_words());
     });
     let followers: Vec<usize> = {
@@ -256,7 +256,7 @@ async fn members_outside_raft_replicate_from_neighbours_and_report_staleness() {
     for at in followers.iter().copied() {
         arrives(&ring, at, &identifier(writer, 301)).await;
         let client = ring.client(at).expect("runs");
-        until(PATIENCE, || async { status(&client).await["age_ms"].as_u64().is_some_and(|age| age < 10_000) })
+        until(WAIT_TIMEOUT, || async { status(&client).await["age_ms"].as_u64().is_some_and(|age| age < 10_000) })
             .await
             .unwrap_or_else(|_| panic!("r{at} does not know how fresh it is:\n{}", ring.nodes[at].last_words()));
     }
@@ -281,7 +281,7 @@ const CONFLICT: i32 = 5;
 /// Repeats a CLI command at node `at` until it exits with `code`.
 async fn operator_gets(ring: &Ring, at: usize, command: &[&str], code: i32) {
     let run = || causeway(&ring.nodes[at].data_dir, command).expect("starts");
-    until(PATIENCE, || async { run().status.code() == Some(code) })
+    until(WAIT_TIMEOUT, || async { run().status.code() == Some(code) })
         .await
         .unwrap_or_else(|_| panic!("{command:?} at r{at} does not end with {code}: {:?}", run()));
 }
@@ -291,7 +291,7 @@ async fn a_member_is_granted_an_enterprise_code_and_takes_over_an_expelled_membe
     let ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.expect("starts");
     voters(&ring, 0, 3).await;
     let first = ring.client(0).expect("runs");
-    until(PATIENCE, || async { status(&first).await["ring_version"].as_u64() >= Some(3) })
+    until(WAIT_TIMEOUT, || async { status(&first).await["ring_version"].as_u64() >= Some(3) })
         .await
         .expect("all nodes can do it");
     let (left, new) = (identifier(1, 100), identifier(1, 101));
@@ -305,7 +305,7 @@ async fn a_member_is_granted_an_enterprise_code_and_takes_over_an_expelled_membe
     operator_gets(&ring, 1, &grant, 0).await;
     commit(&ring, 2, &new).await;
     let codes = json!([own, granted]);
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         first.get("/v1/members/r2", vec![]).await.is_ok_and(|view| view["enterprise_codes"] == codes)
     })
     .await
@@ -317,7 +317,7 @@ async fn a_member_is_granted_an_enterprise_code_and_takes_over_an_expelled_membe
     commit(&ring, 2, &left).await;
     let key = cpi::identifier::Cpi::parse(&left).expect("valid").stable_key();
     let path = format!("/v1/identifiers/{key}");
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let view = first.get(&path, vec![]).await.unwrap_or_default();
         view["owner_region"] == "r2" && view["revision"] == 2
     })
@@ -399,7 +399,7 @@ impl Calls {
             history.iter().filter(|call| call.writes && call.answer.is_some()).count()
         };
         let wanted = count() + more;
-        until(PATIENCE, || async { count() >= wanted }).await.expect("writes go on");
+        until(WAIT_TIMEOUT, || async { count() >= wanted }).await.expect("writes go on");
     }
 }
 
@@ -430,7 +430,7 @@ async fn reads_and_writes_are_linearizable_across_a_leader_restart() {
     }
     for at in 0..3 {
         let client = ring.client(at).expect("runs");
-        until(PATIENCE, || async { calls.read(&client).await.is_some() }).await.expect("every node answers");
+        until(WAIT_TIMEOUT, || async { calls.read(&client).await.is_some() }).await.expect("every node answers");
     }
     let history = calls.history.lock().expect("never poisoned").clone();
     check(&history).expect("no answer contradicts another");

@@ -5,7 +5,7 @@ use cpi::dictionary::{Dictionary, ReleaseDocument};
 use cpi::identifier::{Cpi, NewerCpi};
 use cpi::ids::StableKey;
 use e2e::registry::{arrives, commit, status};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, enterprise, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, identifier, items, until};
 use node::cli::Client;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -113,7 +113,7 @@ async fn a_dictionary_release_takes_effect_without_failing_requests() {
     let published = tokio::task::spawn_blocking(move || causeway(&data_dir, &["dict", "publish", &document]));
     let published = published.await.expect("ends").expect("runs");
     assert!(published.status.success(), "{published:?}");
-    let took = tokio::time::timeout(PATIENCE, reloading).await.expect("the release arrives").expect("ends");
+    let took = tokio::time::timeout(WAIT_TIMEOUT, reloading).await.expect("the release arrives").expect("ends");
     commit(&ring, 2, &new).await.expect("the new code registers");
     arrives(&ring, 1, &new).await.expect("replicated");
     stop.store(true, Ordering::Relaxed);
@@ -126,7 +126,7 @@ async fn a_dictionary_release_takes_effect_without_failing_requests() {
     assert!(client.post("/v1/identifiers", json!({ "cpi": identifier(1, 103) })).await.is_err());
     let resolved = client.post("/v1/identifiers:resolve", json!({ "cpi": ended })).await.expect("resolves");
     assert_eq!(resolved["identifier"]["cpi"], ended);
-    until(PATIENCE, || async { plan().status.code() == Some(1) }).await.unwrap_or_else(|_| panic!("{:?}", plan()));
+    until(WAIT_TIMEOUT, || async { plan().status.code() == Some(1) }).await.unwrap_or_else(|_| panic!("{:?}", plan()));
     let late = plan();
     assert!(String::from_utf8_lossy(&late.stdout).contains("r2"), "who has the chip offers it: {late:?}");
 }
@@ -147,7 +147,7 @@ async fn identifiers_of_later_versions_are_stored_and_resolved_unchanged() {
     let unnamed = client.post("/v1/identifiers", json!({ "cpi": newer.as_str() })).await;
     assert!(unnamed.is_err(), "nobody here can tell its key: {unnamed:?}");
     let risen = || async { status(&ring, 0).await["ring_version"].as_u64() >= Some(2) };
-    until(PATIENCE, risen).await.unwrap_or_else(|_| {
+    until(WAIT_TIMEOUT, risen).await.unwrap_or_else(|_| {
         panic!("the ring version does not rise:\n{}", ring.nodes[0].last_words());
     });
     let register = ["id", "register", newer.as_str(), "--key", &key];
@@ -156,13 +156,13 @@ async fn identifiers_of_later_versions_are_stored_and_resolved_unchanged() {
     let other = ring.client(2).expect("runs");
     for question in [json!({ "key": key }), json!({ "cpi": newer.as_str() })] {
         let resolve = || async { other.post("/v1/identifiers:resolve", question.clone()).await.unwrap_or_default() };
-        until(PATIENCE, || async { resolve().await["identifier"]["cpi"] == newer.as_str() })
+        until(WAIT_TIMEOUT, || async { resolve().await["identifier"]["cpi"] == newer.as_str() })
             .await
             .unwrap_or_else(|_| panic!("r2 does not resolve {question}:\n{}", ring.nodes[2].last_words()));
         assert!(resolve().await["description"].is_null(), "nothing is invented");
     }
     // All replicas have the same state, and it passes verification.
-    until(PATIENCE, || async {
+    until(WAIT_TIMEOUT, || async {
         let (here, there) = (status(&ring, 0).await, status(&ring, 2).await);
         here["applied_index"] == there["applied_index"] && here["state_hash"] == there["state_hash"]
     })

@@ -1,7 +1,9 @@
 //! Measures and reports with real nodes: both parties compute the same figures, and reports equal the ledger.
 
 use crate::governance::shows;
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, command, ended, enterprise, items, shell_task, submit, until};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, enterprise, items, shell_task, submit, until,
+};
 use serde_json::{Value, json};
 
 /// Intelligent computing with known figures, and general computing on an unknown CPU.
@@ -45,7 +47,7 @@ fn report(ring: &Ring, at: usize, line: &str) -> Vec<Value> {
 /// Waits until `field` has the values `wanted` in a report's rows.
 async fn reports(ring: &Ring, at: usize, line: &str, field: &str, wanted: Value) {
     let values = || json!(report(ring, at, line).iter().map(|row| &row[field]).collect::<Vec<_>>());
-    let waited = until(PATIENCE, || async { values() == wanted }).await;
+    let waited = until(WAIT_TIMEOUT, || async { values() == wanted }).await;
     assert!(waited.is_ok(), "r{at} {line}: {field} is {}, not {wanted}", values());
 }
 
@@ -56,7 +58,7 @@ async fn run(ring: &Ring, project: &str, script: &str, resources: (&str, Value))
     document["resources"][resources.0] = resources.1;
     let task = submit(&client, &document, &format!("{project}-{}", script.len())).await.unwrap();
     let task = task["id"].as_str().unwrap();
-    ended(&client, task, PATIENCE).await.unwrap();
+    ended(&client, task, WAIT_TIMEOUT).await.unwrap();
     let mut shown = Vec::new();
     for at in [0, 1] {
         shows(ring, at, &format!("/v1/receipts?task={task}"), "/items/0/state", json!("confirmed")).await;
@@ -144,12 +146,12 @@ async fn capacity_that_is_cordoned_or_down_is_connected_but_not_pooled() {
     let figure = |ring: &Ring, region: &str, name: &str| {
         report(ring, 0, &format!("capacity --only region={region}")).first().and_then(|row| row[name].as_f64())
     };
-    until(PATIENCE, || async { figure(&ring, "r1", "chip_utilisation") > Some(0.0) }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { figure(&ring, "r1", "chip_utilisation") > Some(0.0) }).await.unwrap();
     let own =
         ["chips", "chip_pooling_rate", "chip_utilisation", "pflops_fp16_micro"].map(|name| figure(&ring, "r0", name));
     assert_eq!(own, [8.0, 1.0, 0.0, 7_912_000.0].map(Some));
     cli(&ring, 0, "pool cordon main");
-    until(PATIENCE, || async { figure(&ring, "r0", "core_pooling_rate") < Some(1.0) }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { figure(&ring, "r0", "core_pooling_rate") < Some(1.0) }).await.unwrap();
 
     // After its restart, r0 has no digest of r1.
     ring.nodes[1].kill().unwrap();
@@ -161,5 +163,5 @@ async fn capacity_that_is_cordoned_or_down_is_connected_but_not_pooled() {
         let page = client.get(path, Vec::new()).await.unwrap_or_default();
         page["items"][0]["chip_pooling_rate"].as_f64().is_some_and(|rate| rate < 1.0)
     };
-    until(PATIENCE, is_down).await.unwrap();
+    until(WAIT_TIMEOUT, is_down).await.unwrap();
 }

@@ -2,7 +2,7 @@
 //! with reasons.
 
 use e2e::ring::{
-    PATIENCE, Ring, RingOptions, causeway, command, ended, history, identifier, items, output, shell_task, submit,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, history, identifier, items, output, shell_task, submit,
     until,
 };
 use node::cli::Extra;
@@ -29,7 +29,7 @@ async fn a_task_runs_in_the_required_region_and_returns_its_result() {
     let document = shell_task("hello", "echo to the log; printf 'from %s' \"$CAUSEWAY_TASK\" > out", &["r2"]);
     let task = submit(&client, &document, "once").await.expect("is accepted");
     let id = id_of(&task);
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["place"]["region"]), (&json!("succeeded"), &json!("r2")), "{done}");
     assert_eq!(output(&client, &done, "out").await.expect("is here"), format!("from {id}").as_bytes());
 
@@ -52,7 +52,7 @@ async fn a_task_gets_its_volume_and_the_size_counts_as_storage() {
     let mut document = shell_task("spills", "echo much > tmp/spill/file && cat tmp/spill/file > out", &[]);
     document["volumes"] = json!([{ "name": "spill", "size": "2 GiB", "path": "tmp/spill" }]);
     let task = submit(&client, &document, "once").await.expect("is accepted");
-    let done = ended(&client, &id_of(&task), PATIENCE).await.expect("ends");
+    let done = ended(&client, &id_of(&task), WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
     assert_eq!(output(&client, &done, "out").await.expect("is here"), b"much\n");
     document["volumes"][0]["size"] = json!("900 TiB");
@@ -71,7 +71,7 @@ async fn a_submissions_trace_id_appears_in_the_providers_log() {
     let document = shell_task("traced", "printf done > out", &["r1"]);
     let extra = Extra { body: Some(document), headers, ..Extra::default() };
     let task = client.call(Method::POST, "/v1/tasks", extra).await.expect("is accepted");
-    ended(&client, &id_of(&task), PATIENCE).await.expect("ends");
+    ended(&client, &id_of(&task), WAIT_TIMEOUT).await.expect("ends");
     let log = std::fs::read_to_string(&ring.nodes[1].log).expect("the node's log");
     let line = log.lines().find(|line| line.contains("starting run")).expect("it ran here");
     assert!(line.contains(trace) && line.contains(&id_of(&task)), "{line}");
@@ -103,7 +103,7 @@ async fn the_leader_is_killed_and_writes_resume_within_five_seconds() {
         let other = (leader + 1) % 3;
         // Voters are added one at a time, and failover needs three.
         let client = ring.client(leader).expect("runs");
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             let status = client.get("/v1/registry", vec![]).await.unwrap_or_default();
             status["voters"].as_array().is_some_and(|voters| voters.len() == 3)
         })
@@ -134,7 +134,7 @@ async fn the_leader_is_killed_and_writes_resume_within_five_seconds() {
         ring.ready(leader).await.expect("comes back");
         let back = ring.client(leader).expect("runs");
         let key = cpi::identifier::Cpi::parse(&identifier(other, number)).expect("valid").stable_key();
-        until(PATIENCE, || async { back.get(&format!("/v1/identifiers/{key}"), vec![]).await.is_ok() })
+        until(WAIT_TIMEOUT, || async { back.get(&format!("/v1/identifiers/{key}"), vec![]).await.is_ok() })
             .await
             .expect("what was committed meanwhile arrives");
     }
@@ -147,7 +147,7 @@ async fn a_run_outlives_its_node_and_its_origin() {
     let document = shell_task("long", "echo begun; while [ ! -e go ]; do sleep 0.1; done; printf done > out", &["r1"]);
     let id = id_of(&submit(&client, &document, "long").await.expect("accepted"));
     let running = format!("/v1/tasks/{id}");
-    until(PATIENCE, || async { client.get(&running, vec![]).await.is_ok_and(|task| task["state"] == "running") })
+    until(WAIT_TIMEOUT, || async { client.get(&running, vec![]).await.is_ok_and(|task| task["state"] == "running") })
         .await
         .expect("it runs");
 
@@ -155,7 +155,7 @@ async fn a_run_outlives_its_node_and_its_origin() {
     ring.kill_and_restart(0).await.expect("the origin comes back");
     let client = ring.client(0).expect("runs");
     release(&ring, 1, "");
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&client, &id).await);
     assert_eq!(done["runs"], 1, "the run was found again, not repeated: {done}");
     assert_eq!(output(&client, &done, "out").await.expect("here"), b"done");
@@ -185,14 +185,14 @@ async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds() {
     let id = id_of(&submit(&client, &document, "tries").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
     for (run, code) in [(1, "75"), (2, "75"), (3, "0")] {
-        until(PATIENCE, || async {
+        until(WAIT_TIMEOUT, || async {
             client.get(&path, vec![]).await.is_ok_and(|task| task["runs"] == run && task["state"] == "running")
         })
         .await
         .expect("it runs");
         release(&ring, 1, code);
     }
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
     let runs = done["ended_runs"].as_array().expect("a list");
     let codes: Vec<_> = runs.iter().map(|run| run["exit_code"].as_i64()).collect();
@@ -222,14 +222,14 @@ async fn remote_logs_stream_within_two_seconds() {
     // The first lines are older if the reader attached after the run started.
     let (mut ages_ms, began): (Vec<i64>, _) = (Vec::new(), Instant::now());
     while ages_ms.last().is_none_or(|age_ms| *age_ms >= 2000) {
-        assert!(began.elapsed() < PATIENCE, "all lines are shown late: {ages_ms:?}");
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("a line while it runs");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "all lines are shown late: {ages_ms:?}");
+        let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.expect("a line while it runs");
         let line = line.expect("reads").expect("the log goes on");
         let written_ms: i64 = line.parse().expect("ms since 1970");
         ages_ms.push(jiff::Timestamp::now().as_millisecond() - written_ms);
     }
     release(&ring, 1, "");
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
 }
 
@@ -245,7 +245,7 @@ async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
         shell_task("lost", "echo \"$CAUSEWAY_FENCE\"; [ -e slow ] || sleep 3; printf done > out", &["r1", "r2"]);
     let id = id_of(&submit(&client, &document, "lost").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
         .await
         .expect("it runs");
     let task = client.get(&path, vec![]).await.expect("answers");
@@ -266,11 +266,11 @@ async fn cancel_really_stops_the_run() {
     let document = shell_task("endless", "trap '' TERM; while true; do sleep 0.1; done", &["r1"]);
     let id = id_of(&submit(&client, &document, "endless").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
-    until(PATIENCE, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
+    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
         .await
         .expect("it runs");
     client.post(&format!("{path}/cancel"), json!({})).await.expect("is taken");
-    let done = ended(&client, &id, PATIENCE).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["reason"]["code"]), (&json!("cancelled"), &json!("cancelled")), "{done}");
     let runs = ring.nodes[1].data_dir.join("runs");
     let left = std::fs::read_dir("/proc")
@@ -325,7 +325,7 @@ async fn an_unwritable_directory_is_reported_at_startup() {
     std::fs::rename(&records, &aside).expect("moves");
     std::fs::write(&records, "not a folder").expect("writes");
     ring.nodes[0].start().expect("starts");
-    let refused = ring.nodes[0].wait_up(PATIENCE).await.expect_err("it must not come up").to_string();
+    let refused = ring.nodes[0].wait_up(WAIT_TIMEOUT).await.expect_err("it must not come up").to_string();
     assert!(refused.contains("records"), "{refused}");
     std::fs::remove_file(&records).expect("removes");
     std::fs::rename(&aside, &records).expect("moves back");
@@ -340,6 +340,6 @@ async fn an_unknown_config_key_fails_startup_and_suggests_the_nearest() {
     let text = std::fs::read_to_string(&ring.nodes[0].config).expect("reads");
     std::fs::write(&ring.nodes[0].config, text.replace("listen = \"127", "lisen = \"127")).expect("writes");
     ring.nodes[0].start().expect("starts");
-    let refused = ring.nodes[0].wait_up(PATIENCE).await.expect_err("it must not come up").to_string();
+    let refused = ring.nodes[0].wait_up(WAIT_TIMEOUT).await.expect_err("it must not come up").to_string();
     assert!(refused.contains("http.lisen") && refused.contains("http.listen"), "{refused}");
 }

@@ -3,7 +3,7 @@
 use crate::governance::{get, replicated, run, shows};
 use e2e::ports::Port;
 use e2e::registry::{arrives, commit, voters};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
 use node::identity::KeyFiles;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ async fn has_rotated(ring: &Ring, at: usize, old: &Value) {
         let keys = get(ring, at, "/v1/keys").await;
         keys["state"] == "current" && keys["signing_key"] != *old
     };
-    until(PATIENCE, finished).await.unwrap_or_else(|_| panic!("{}", ring.nodes[at].last_words()));
+    until(WAIT_TIMEOUT, finished).await.unwrap_or_else(|_| panic!("{}", ring.nodes[at].last_words()));
     let new = signing_key(ring, at).await;
     for other in (0..ring.nodes.len()).filter(|other| ring.nodes[*other].pid().is_some()) {
         shows(ring, other, &format!("/v1/members/r{at}"), "/signing_keys", json!([new])).await;
@@ -39,7 +39,7 @@ async fn start_task(ring: &Ring, origin: usize, provider: usize, name: &str, scr
 
 async fn succeeds(ring: &Ring, origin: usize, id: &str) {
     let client = ring.client(origin).unwrap();
-    let task = ended(&client, id, PATIENCE).await.unwrap();
+    let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded", "{task}");
     assert_eq!(output(&client, &task, "out").await.unwrap(), b"done\n");
 }
@@ -82,11 +82,11 @@ async fn tasks_votes_and_registrations_survive_a_rotation_and_the_old_keys_are_r
     let log = ring.nodes[2].log.clone();
     ring.nodes[1].start().unwrap();
     let refused = || async { std::fs::read_to_string(&log).unwrap().matches("non-member connected").count() > before };
-    until(PATIENCE, refused).await.expect("the old transport key belongs to no member");
+    until(WAIT_TIMEOUT, refused).await.expect("the old transport key belongs to no member");
     shows(&ring, 2, "/v1/members/r1", "/connection", json!("away")).await;
-    ring.nodes[1].wait_up(PATIENCE).await.unwrap();
+    ring.nodes[1].wait_up(WAIT_TIMEOUT).await.unwrap();
     let reported = || async { std::fs::read_to_string(&ring.nodes[1].log).unwrap().contains("keys were retired") };
-    until(PATIENCE, reported).await.expect("the node says why it is refused");
+    until(WAIT_TIMEOUT, reported).await.expect("the node says why it is refused");
 }
 
 /// The founder is the only voter and cannot dial the other member, which must find its new peer id by itself.

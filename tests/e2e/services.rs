@@ -4,7 +4,7 @@
 mod places;
 
 use e2e::openapi::{Api, Request, RequestGenerator};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, input, items, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit};
 use node::cli::{CliError, Client};
 use node::http::NodeFile;
 use node::http::auth::read_key;
@@ -76,7 +76,7 @@ async fn pages_show_every_task_once_newest_first_and_survive_a_restart() {
     for number in 0..5 {
         let name = if number % 2 == 0 { "even" } else { "odd" };
         let id = id_of(&submit(&client, &task(name), &format!("k{number}")).await.expect("accepted"));
-        ended(&client, &id, PATIENCE).await.expect("ends");
+        ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
         submitted.insert(0, id);
     }
     for restarted in [false, true] {
@@ -131,7 +131,7 @@ async fn a_drained_region_takes_no_tasks_until_it_is_uncordoned() {
     );
     assert!(run(&folder, &["region", "uncordon"]).contains("open"));
     let id = id_of(&submit(&client, &task("taken"), "taken").await.expect("accepted"));
-    assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     run(&folder, &["pool", "drain", "main", "--timeout", "20s"]);
     let plan = client.post("/v1/plans", task("refused")).await.expect("a plan");
@@ -180,7 +180,7 @@ async fn the_metrics_page_matches_the_exported_metrics() {
     let ring = one_node().await;
     let client = ring.client(0).expect("runs");
     let id = id_of(&submit(&client, &task("one"), "one").await.expect("accepted"));
-    ended(&client, &id, PATIENCE).await.expect("ends");
+    ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     let file = NodeFile::read(&ring.nodes[0].data_dir.join("node.json")).expect("it runs");
     let key = read_key(&file.api_key_file).expect("a key");
     let request = reqwest::Client::new().get(format!("{}/metrics", file.url)).bearer_auth(&*key);
@@ -254,7 +254,7 @@ impl ApiCaller {
 async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
     let client = ring.client(0).expect("runs");
     let task = id_of(&submit(&client, &task("there"), "there").await.expect("accepted"));
-    ended(&client, &task, PATIENCE).await.expect("ends");
+    ended(&client, &task, WAIT_TIMEOUT).await.expect("ends");
     let text = e2e::ring::identifier(0, 1);
     let registered = client.post("/v1/identifiers", serde_json::json!({ "cpi": text })).await.expect("registered");
     let key = registered["key"].as_str().expect("a key").to_owned();
@@ -379,7 +379,7 @@ async fn the_test_vectors_decode_with_and_without_a_node() {
     let (client, latest) = (ring.client(0).expect("runs"), cpi::dictionary::Dictionary::latest().release());
     let is_active =
         || async { client.get("/v1/dictionary", vec![]).await.is_ok_and(|active| active["release"] == latest) };
-    e2e::ring::until(PATIENCE, is_active).await.expect("the node loads the release");
+    e2e::ring::until(WAIT_TIMEOUT, is_active).await.expect("the node loads the release");
     for (at, vector) in e2e::fuzz::VECTORS.iter().enumerate() {
         let asked =
             causeway(&ring.nodes[0].data_dir, &["id", "decode", vector, "-o", "json"]).expect("the program runs");
@@ -439,7 +439,7 @@ async fn a_large_input_updates_the_bandwidth_estimate_but_a_cached_result_does_n
     let long = input(&client, "in", &vec![0; 4 << 20]).await.expect("is taken");
     let learned = async |document: &Value, key| {
         let id = id_of(&submit(&client, document, key).await.expect("accepted"));
-        assert_eq!(ended(&client, &id, PATIENCE).await.expect("ends")["state"], "succeeded");
+        assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
         client.get(&format!("/v1/tasks/{id}/explain"), vec![]).await.expect("answers")["learned"][0].clone()
     };
     // The result is large enough for the provider to prove that it has it, instead of sending it.

@@ -1,6 +1,8 @@
 //! Settlement with real nodes: from runs to statements, invoices, exports, payments and netting.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, command, ended, identifier, items, shell_task, submit, until};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, identifier, items, shell_task, submit, until,
+};
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 
@@ -70,7 +72,7 @@ fn assert_refused(output: Output, code: i32, message: &str) {
 async fn listed(ring: &Ring, at: usize, list: &str, count: usize) -> Vec<Value> {
     let client = ring.client(at).unwrap();
     let get = || async { items(&client.get(&format!("/v1/{list}"), vec![]).await.unwrap_or_default()) };
-    let waited = until(PATIENCE, || async { get().await.len() == count }).await;
+    let waited = until(WAIT_TIMEOUT, || async { get().await.len() == count }).await;
     let found = get().await;
     assert!(waited.is_ok(), "r{at} lists {list}: {found:?}");
     found
@@ -82,7 +84,7 @@ async fn buy(ring: &Ring, buyer: usize, provider: usize, project: &str, seconds:
     let document = shell_task("work", &format!("sleep {seconds}; touch out"), &[&format!("r{provider}")]);
     let task = submit(&client, &document, &format!("{provider}-{project}")).await.unwrap();
     let task = task["id"].as_str().unwrap();
-    ended(&client, task, PATIENCE).await.unwrap();
+    ended(&client, task, WAIT_TIMEOUT).await.unwrap();
     listed(ring, provider, &format!("receipts?task={task}&state=confirmed"), 1).await.remove(0)
 }
 

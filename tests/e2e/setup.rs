@@ -2,7 +2,7 @@
 //! environment, and every node listens on loopback.
 
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, binary, items, kill_runs_below, until};
+use e2e::ring::{WAIT_TIMEOUT, binary, items, kill_runs_below, until};
 use serde_json::Value;
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -118,7 +118,7 @@ async fn three_regions_run_a_task_across_regions_after_at_most_eight_commands() 
     let mut progress = BufReader::new(joining.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(progress.any(|line| line.contains("waiting for approval: 1 of 2")));
     let typed = dalian.commands.get();
-    until(PATIENCE, || async { !items(&dalian.json("member list --pending")).is_empty() }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { !items(&dalian.json("member list --pending")).is_empty() }).await.unwrap();
     // That polling stands for the time that an operator takes to reach the other terminal.
     dalian.commands.set(typed);
     dalian.expect(0, "member approve frankfurt", "");
@@ -133,14 +133,16 @@ async fn three_regions_run_a_task_across_regions_after_at_most_eight_commands() 
 
     assert_eq!(shenzhen.json("member get frankfurt")["country"], "DE");
     assert_eq!(std::fs::metadata(shenzhen.path("dalian.token")).unwrap().mode() & 0o777, 0o600);
-    until(PATIENCE, || async { items(&dalian.json("id search")).len() == 3 }).await.expect("each pool is registered");
+    until(WAIT_TIMEOUT, || async { items(&dalian.json("id search")).len() == 3 })
+        .await
+        .expect("each pool is registered");
     assert_eq!(dalian.json("dict get")["release"], 2);
     // A filter matches the derived identifier once the pool's capacity digest lists it.
     let listed = || items(&dalian.json("pool list")).iter().all(|pool| pool["identifiers"][0].is_string());
-    until(PATIENCE, || async { listed() }).await.expect("the digests list the identifiers");
+    until(WAIT_TIMEOUT, || async { listed() }).await.expect("the digests list the identifiers");
     let filtered = r#"{ name: hello, command: [/bin/true], resources: { storage: 1 MiB }, placement: { filter: 'city = "G440300"' } }"#;
     let is_placed = || dalian.run("task run - --wait --timeout 1m", filtered).status.success();
-    until(PATIENCE, || async { is_placed() }).await.expect("the filter matches");
+    until(WAIT_TIMEOUT, || async { is_placed() }).await.expect("the filter matches");
     assert_eq!(items(&dalian.json("task list"))[0]["place"]["region"], "shenzhen");
     let report = frankfurt.json("doctor");
     let capacity = report.as_array().unwrap().iter().find(|finding| finding["check"] == "capacity");

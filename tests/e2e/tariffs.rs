@@ -1,6 +1,6 @@
 //! Tariffs, set with the CLI at a provider: what a buyer is offered, and what it is charged.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit, until};
 use serde_json::{Value, json};
 
 /// Runs the CLI at a node. Returns its exit code and everything that it printed.
@@ -47,12 +47,12 @@ async fn charged(ring: &Ring, listed: u64, max_runtime: &str, key: &str) -> u64 
     let client = ring.client(0).unwrap();
     let is_listed = |pool: &Value| pool["region"] == "r1" && pool["chip_hour_micro"] == listed;
     let pools = || async { client.get("/v1/pools", vec![]).await.is_ok_and(|page| items(&page).iter().any(is_listed)) };
-    until(PATIENCE, pools).await.expect("the digest lists the current rate");
+    until(WAIT_TIMEOUT, pools).await.expect("the digest lists the current rate");
     let task = submit(&client, &document(max_runtime), key).await.unwrap()["id"].as_str().unwrap().to_owned();
-    assert_eq!(ended(&client, &task, PATIENCE).await.unwrap()["state"], "succeeded");
+    assert_eq!(ended(&client, &task, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     let receipt =
         || async { client.get("/v1/receipts", vec![("task", Some(task.clone()))]).await.unwrap()["items"][0].clone() };
-    until(PATIENCE, || async { receipt().await["state"] == "confirmed" }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { receipt().await["state"] == "confirmed" }).await.unwrap();
     receipt().await["price_hour_micro"].as_u64().unwrap()
 }
 

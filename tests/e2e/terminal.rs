@@ -1,6 +1,6 @@
 //! What the CLI prints and returns when tasks, pipes and requests misbehave.
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, command, ended, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, shell_task, submit};
 use serde_json::json;
 use std::io::BufRead as _;
 use std::process::Stdio;
@@ -24,7 +24,7 @@ async fn output_exit_codes_and_metrics_can_be_trusted() {
     document["command"] = json!(["\u{1b}]0;X\u{7}\u{202e}x\nState  succeeded"]);
     let task = submit(&client, &document, "forged").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    ended(&client, id, PATIENCE).await.unwrap();
+    ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     for verb in [
         &["status"][..],
         &["status", "--wait"],

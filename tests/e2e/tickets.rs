@@ -3,7 +3,7 @@
 use crate::custody::{freeze, release};
 use crate::ownership::{User, WAITS, client_with, download, ends, refusal, text};
 use data_encoding::BASE64URL_NOPAD;
-use e2e::ring::{PATIENCE, Ring, RingOptions, binary, ended, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, items, output, shell_task, submit, until};
 use ed25519_dalek::Signer as _;
 use futures::StreamExt as _;
 use node::cli::{Client, Target};
@@ -49,7 +49,7 @@ fn at_custodian(ring: &Ring, ticket: &Value, region: &str, credential: &str) -> 
         file
     });
     let target = Target { url: text(&custodian["url"]), key: Some(credential.to_owned().into()), ca_file, node: None };
-    Client::new(target, PATIENCE).unwrap()
+    Client::new(target, WAIT_TIMEOUT).unwrap()
 }
 
 /// The ticket with another task, signed by node `at` under its own name.
@@ -103,7 +103,7 @@ impl Cli<'_> {
 
 /// The standard output and standard error of a command that must succeed.
 async fn succeeds(command: &mut Command) -> (String, String) {
-    let done = tokio::time::timeout(2 * PATIENCE, command.output()).await.unwrap().unwrap();
+    let done = tokio::time::timeout(2 * WAIT_TIMEOUT, command.output()).await.unwrap().unwrap();
     let [stdout, stderr] = [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     assert!(done.status.success(), "{command:?}: {stderr}");
     (stdout, stderr)
@@ -144,20 +144,22 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
     assert_eq!(ticket["permissions"], json!(["view", "cancel", "logs", "outputs"]));
     assert_eq!(limited["permissions"], json!(["view", "logs"]));
     let (secret, path) = (text(&ticket["ticket"]), format!("/v1/tasks/{done}"));
-    let other_task = ended(&ann, &other, PATIENCE).await.unwrap();
+    let other_task = ended(&ann, &other, WAIT_TIMEOUT).await.unwrap();
 
     for (at, region) in [(1, "r1"), (2, "r2")] {
         let holder = at_custodian(&ring, &ticket, region, &secret);
         let task = holder.get(&path, vec![]).await.unwrap();
-        until(PATIENCE, || async { holder.get(&format!("{path}/artifacts?wait=true"), vec![]).await.is_ok() })
+        until(WAIT_TIMEOUT, || async { holder.get(&format!("{path}/artifacts?wait=true"), vec![]).await.is_ok() })
             .await
             .unwrap();
         assert_eq!(output(&holder, &task, "out").await.unwrap(), b"own");
-        until(PATIENCE, || async { download(&holder, &format!("{path}/logs")).await.is_ok_and(|log| log == b"log\n") })
-            .await
-            .unwrap();
+        until(WAIT_TIMEOUT, || async {
+            download(&holder, &format!("{path}/logs")).await.is_ok_and(|log| log == b"log\n")
+        })
+        .await
+        .unwrap();
         let operator = ring.client(at).unwrap();
-        until(PATIENCE, || async { output(&operator, &other_task, "out").await.is_ok() }).await.unwrap();
+        until(WAIT_TIMEOUT, || async { output(&operator, &other_task, "out").await.is_ok() }).await.unwrap();
         let other_output = format!("/v1/artifacts/{}", text(&other_task["artifacts"][0]["digest"]));
         for hidden in [format!("/v1/tasks/{other}"), other_output] {
             assert_eq!(refusal(download(&holder, &hidden).await).0, 404, "{hidden}");
@@ -214,7 +216,7 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
     // A custodian that does not hold the task forwards the cancellation.
     let holder = at_custodian(&ring, &ticket, "r2", &text(&ticket_of(&ann, &running).await["ticket"]));
     assert_eq!(holder.post(&format!("{path}/cancel"), json!({})).await.unwrap()["cancel_requested"], true);
-    assert_eq!(ended(&ann, &running, PATIENCE).await.unwrap()["state"], "cancelled");
+    assert_eq!(ended(&ann, &running, WAIT_TIMEOUT).await.unwrap()["state"], "cancelled");
     let events = items(&ann.get(&format!("{path}/events"), vec![]).await.unwrap());
     assert!(events.iter().any(|event| event["actor"] == "principal:ann@r0"), "{events:?}");
 

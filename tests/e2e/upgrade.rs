@@ -4,7 +4,7 @@ use crate::governance::{get, replicated, run, shows};
 use consensus::registry::command::RING_VERSION_MAX;
 use e2e::registry::{arrives, status, voters};
 use e2e::ring::{
-    PATIENCE, Ring, RingOptions, binary, causeway, ended, identifier, items, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, identifier, items, output, shell_task, submit, until,
 };
 use node::lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ async fn progress(acknowledged: &[Mutex<Acknowledged>]) {
     let counts = || acknowledged.iter().map(|node| node.lock().unwrap().tasks.len()).collect::<Vec<_>>();
     let before = counts();
     let has_grown = || async { counts().iter().zip(&before).all(|(now, before)| *now >= before + ROUNDS_PER_STAGE) };
-    until(PATIENCE, has_grown).await.unwrap_or_else(|_| panic!("the load stalled at {:?}", counts()));
+    until(WAIT_TIMEOUT, has_grown).await.unwrap_or_else(|_| panic!("the load stalled at {:?}", counts()));
 }
 
 /// Replaces the program of node `at` while a task is running there, and checks that the run survives.
@@ -69,7 +69,7 @@ async fn upgrade(ring: &mut Ring, at: usize) {
     *old = NodeProcess::new(&binary("causeway").unwrap(), &old.region, &old.data_dir, &old.config);
     ring.nodes[at].start().unwrap();
     ring.ready(at).await.unwrap();
-    let task = ended(&ring.client(origin).unwrap(), id, PATIENCE).await.unwrap();
+    let task = ended(&ring.client(origin).unwrap(), id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&task["state"], &task["fence"]), (&json!("succeeded"), &fence), "it ran once: {task}");
 }
 
@@ -131,7 +131,7 @@ async fn a_rolling_upgrade_loses_nothing() {
         let Acknowledged { tasks, identifiers } = acknowledged.into_inner().unwrap();
         let client = ring.client(at).unwrap();
         for (id, name) in &tasks {
-            let task = ended(&client, id, 2 * PATIENCE).await.unwrap();
+            let task = ended(&client, id, 2 * WAIT_TIMEOUT).await.unwrap();
             assert_eq!(task["state"], "succeeded", "{task}");
             assert_eq!(output(&client, &task, "out").await.unwrap(), format!("{name}\n").as_bytes());
         }

@@ -1,6 +1,6 @@
 //! Test helpers that wait for registry commits, replication and voter counts.
 
-use crate::ring::{PATIENCE, Ring, until};
+use crate::ring::{Ring, WAIT_TIMEOUT, until};
 use anyhow::Context as _;
 use cpi::identifier::Cpi;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ pub async fn status(ring: &Ring, at: usize) -> Value {
 /// Waits until the registry has `count` voters.
 pub async fn voters(ring: &Ring, at: usize, count: usize) -> anyhow::Result<()> {
     let votes = || async { status(ring, at).await["voters"].as_array().is_some_and(|voters| voters.len() == count) };
-    until(PATIENCE, votes).await.with_context(|| format!("{count} vote:\n{}", ring.nodes[at].last_words()))
+    until(WAIT_TIMEOUT, votes).await.with_context(|| format!("{count} vote:\n{}", ring.nodes[at].last_words()))
 }
 
 /// Registers `text` at node `at`, retrying until it is committed.
@@ -25,7 +25,7 @@ pub async fn commit(ring: &Ring, at: usize, text: &str) -> anyhow::Result<()> {
         let answer = client.post("/v1/identifiers", json!({ "cpi": text })).await;
         answer.is_ok_and(|answer| answer["state"] == "active")
     };
-    until(PATIENCE, committed)
+    until(WAIT_TIMEOUT, committed)
         .await
         .with_context(|| format!("{text} is not committed:\n{}", ring.nodes[at].last_words()))
 }
@@ -38,5 +38,7 @@ pub async fn arrives(ring: &Ring, at: usize, text: &str) -> anyhow::Result<()> {
         let Ok(client) = ring.client(at) else { return false };
         client.get(&path, vec![]).await.is_ok_and(|answer| answer["cpi"] == text && answer["state"] == "active")
     };
-    until(PATIENCE, there).await.with_context(|| format!("r{at} never has {text}:\n{}", ring.nodes[at].last_words()))
+    until(WAIT_TIMEOUT, there)
+        .await
+        .with_context(|| format!("r{at} never has {text}:\n{}", ring.nodes[at].last_words()))
 }

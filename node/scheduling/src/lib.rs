@@ -10,4 +10,4 @@ mod service;
 mod store;
 
 pub use service::{Scheduling, SchedulingParts};
-pub use store::{LoadError, StoredPolicy};
+pub use store::{LoadError, StoredPolicy, ranking_weights};

@@ -110,37 +110,9 @@ impl StoredPolicy {
     /// The policy as the negotiator takes it.
     pub(crate) fn for_negotiator(&self) -> Policy {
         let policy = policy_of(&self.current);
-        let SchedulingWeights {
-            price,
-            start,
-            data,
-            latency,
-            carbon,
-            keep,
-            fragmentation,
-            affinity,
-            waiting,
-            running,
-            failure,
-            external,
-            credit,
-        } = policy.weights;
         Policy {
-            weights: Weights {
-                price,
-                start,
-                data,
-                latency,
-                carbon,
-                keep,
-                fragmentation,
-                affinity,
-                waiting,
-                running,
-                failure,
-                external,
-            },
-            credit: CreditPolicy { weight: credit, min: policy.credit_min },
+            weights: ranking_weights(&self.current.weights),
+            credit: CreditPolicy { weight: policy.weights.credit, min: policy.credit_min },
             tie_permille: policy.tie_permille,
             own_permille: policy.own_share_permille,
             serve_regions: policy.serve_regions,
@@ -153,6 +125,26 @@ impl StoredPolicy {
             holds_per_origin_max: policy.holds_per_origin_max,
         }
     }
+}
+
+/// The configured weights as the negotiator takes them. It takes the credit weight separately.
+pub fn ranking_weights(section: &WeightsSection) -> Weights {
+    let WeightsSection {
+        price,
+        start,
+        data,
+        latency,
+        carbon,
+        keep,
+        fragmentation,
+        affinity,
+        waiting,
+        running,
+        failure,
+        external,
+        credit: _,
+    } = *section;
+    Weights { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external }
 }
 
 fn policy_of(section: &NegotiationSection) -> SchedulingPolicy {

@@ -7,7 +7,7 @@
 use adapter_builtin::local::OpenLocalError;
 use consensus_core::custody::CustodyConfig;
 use consensus_core::envelope::Federation;
-use consensus_core::negotiation::{CreditPolicy, DigestPace, Input, NegotiationConfig, ProviderPolicy, Weights};
+use consensus_core::negotiation::{CreditPolicy, DigestPace, Input, NegotiationConfig, ProviderPolicy};
 use consensus_core::operation::OperationConfig;
 use consensus_core::registry::{MemberRecord, Standing};
 use consensus_raft::RegistryHandle;
@@ -18,7 +18,7 @@ use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
-use node_config::{AwardMode, NegotiationSection, NodeConfig, WeightsSection};
+use node_config::{AwardMode, NegotiationSection, NodeConfig};
 use node_credit::EvidenceQueue;
 use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
@@ -383,32 +383,13 @@ pub fn negotiation_config(section: &NegotiationSection) -> NegotiationConfig {
             frozen_ms_max: section.frozen_ms_max,
             ..defaults.provider.clone()
         },
-        weights: weights(&section.weights),
+        weights: node_scheduling::ranking_weights(&section.weights),
         ..defaults
     }
 }
 
 fn digest_pace(section: &NegotiationSection) -> DigestPace {
     DigestPace { interval_ms: section.digest_interval_ms, ttl_ms: section.digest_ttl_ms }
-}
-
-fn weights(section: &WeightsSection) -> Weights {
-    let WeightsSection {
-        price,
-        start,
-        data,
-        latency,
-        carbon,
-        keep,
-        fragmentation,
-        affinity,
-        waiting,
-        running,
-        failure,
-        external,
-        credit: _,
-    } = *section;
-    Weights { price, start, data, latency, carbon, keep, fragmentation, affinity, waiting, running, failure, external }
 }
 
 /// Keeps the drivers' snapshot of the members up to date.
@@ -500,6 +481,8 @@ impl IdentifierLookup for Lookup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use consensus_core::negotiation::Weights;
+    use node_config::WeightsSection;
 
     #[test]
     fn the_owner_label_is_unique_per_member_and_survives_a_recovery() {

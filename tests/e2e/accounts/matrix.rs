@@ -4,7 +4,7 @@
 
 use super::user;
 use e2e::openapi::{Api, Operation};
-use e2e::ring::{PATIENCE, Ring, RingOptions, ended, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
 use node::cli::Client;
 use reqwest::{Method, header};
 use serde_json::json;
@@ -30,7 +30,7 @@ impl Project {
         );
         let task = submit(&admin.clone().in_project(Some(name.to_owned())), &document, name).await.unwrap();
         let task = task["id"].as_str().unwrap().to_owned();
-        assert_eq!(ended(admin, &task, PATIENCE).await.unwrap()["state"], "succeeded");
+        assert_eq!(ended(admin, &task, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
         let output = cpi::ids::ContentDigest::of(format!("{name}-private\n").as_bytes()).to_string();
         Self { name, task, output }
     }

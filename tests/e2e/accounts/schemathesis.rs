@@ -1,7 +1,7 @@
 //! Schemathesis calls every route with a viewer's token.
 
 use super::user;
-use e2e::ring::{PATIENCE, Ring, RingOptions, ended, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
 use node::cli::Client;
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ async fn a_viewer_causes_no_server_error_and_changes_nothing() {
     let admin = ring.client(0).unwrap();
     let task = submit(&admin, &shell_task("seen", "echo 1 | tee out", &[]), "seen").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    ended(&admin, id, PATIENCE).await.unwrap();
+    ended(&admin, id, WAIT_TIMEOUT).await.unwrap();
     let config = format!("[[operations]]\ninclude-path-regex = '^/v1/tasks/'\nparameters = {{ id = '{id}' }}\n");
     std::fs::write(ring.folder().join("schemathesis.toml"), config).unwrap();
     let token = user(&admin, "reader", "viewer", None).await;

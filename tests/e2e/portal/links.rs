@@ -1,7 +1,7 @@
 //! One-time login links, and what a browser can do with the session cookie.
 
 use super::{Browser, header, one_node, problem, request, run, text, with_token};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, items, shell_task, until};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ async fn a_link_logs_in_once_and_the_cookie_opens_downloads_streams_and_invoices
     let task = run(&node, shell_task("job", "echo result > out; sleep 0.2", &["r1"])).await;
     let mut received = String::new();
     while !received.contains("\"succeeded\"") {
-        let chunk = tokio::time::timeout(PATIENCE, events.chunk()).await.unwrap().unwrap().unwrap();
+        let chunk = tokio::time::timeout(WAIT_TIMEOUT, events.chunk()).await.unwrap().unwrap().unwrap();
         received.push_str(&String::from_utf8_lossy(&chunk));
     }
     let download = browser.open(&node, &format!("/v1/artifacts/{}", text(&task["artifacts"][0]["digest"]))).await;
@@ -43,10 +43,10 @@ async fn a_link_logs_in_once_and_the_cookie_opens_downloads_streams_and_invoices
     assert_eq!(download.text().await.unwrap(), "result\n");
 
     let first = async |node: &node::cli::Client, path| node.get(path, vec![]).await.unwrap()["items"][0].clone();
-    until(PATIENCE, || async { first(&other, "/v1/receipts").await["state"] == "confirmed" }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { first(&other, "/v1/receipts").await["state"] == "confirmed" }).await.unwrap();
     let period = first(&other, "/v1/statements").await["period"].clone();
     other.post("/v1/statements:close", json!({ "period": period })).await.unwrap();
-    until(PATIENCE, || async { first(&node, "/v1/invoices").await.is_object() }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { first(&node, "/v1/invoices").await.is_object() }).await.unwrap();
     let number = first(&node, "/v1/invoices").await["number"].clone();
     let invoice = browser.open(&node, &format!("/v1/invoices/{}/html", text(&number))).await;
     assert!(invoice.status() == 200 && header(&invoice, "content-type").starts_with("text/html"));
@@ -87,7 +87,7 @@ async fn a_link_gives_no_more_than_the_token_that_asked_for_it() {
 
     let short = ci.post("/v1/login-links", json!({ "ttl_s": 1 })).await.unwrap();
     let expires: jiff::Timestamp = text(&short["expires_at"]).parse().unwrap();
-    until(PATIENCE, || async { jiff::Timestamp::now() > expires }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { jiff::Timestamp::now() > expires }).await.unwrap();
     assert_eq!(Browser::redeem(&ci, &short).await.err(), Some(401));
 
     // At the limit of sessions, a new one would evict the oldest, which is its own issuer.

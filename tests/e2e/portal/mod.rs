@@ -5,7 +5,7 @@ mod links;
 mod policy;
 mod tasks;
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, ended};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended};
 use node::cli::{CliError, Client};
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ fn problem(response: Result<Value, CliError>) -> Value {
 /// Submits a task and returns it once it has ended.
 async fn run(node: &Client, document: Value) -> Value {
     let task = node.post("/v1/tasks", document).await.unwrap();
-    ended(node, text(&task["id"]), PATIENCE).await.unwrap()
+    ended(node, text(&task["id"]), WAIT_TIMEOUT).await.unwrap()
 }
 
 /// A browser's session.
@@ -87,5 +87,6 @@ impl Browser {
 /// A client that presents `token` to `node`.
 fn with_token(node: &Client, token: &Value) -> Client {
     let key = Some(text(&token["token"]).to_owned().into());
-    Client::new(node::cli::Target { url: node.base().to_owned(), key, ca_file: None, node: None }, PATIENCE).unwrap()
+    Client::new(node::cli::Target { url: node.base().to_owned(), key, ca_file: None, node: None }, WAIT_TIMEOUT)
+        .unwrap()
 }

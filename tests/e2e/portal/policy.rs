@@ -1,7 +1,7 @@
 //! Changing the scheduling policy of running nodes.
 
 use super::{problem, run, text};
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, input, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, input, items, shell_task, until};
 use node::cli::{CliError, Client, Extra};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ async fn weights_and_rules_are_previewed_applied_kept_and_reset() {
     let knows_both = || async {
         items(&origin.get("/v1/pools", vec![]).await.unwrap()).iter().any(|pool| pool["carbon_g_per_kwh"] == 10)
     };
-    until(PATIENCE, knows_both).await.unwrap();
+    until(WAIT_TIMEOUT, knows_both).await.unwrap();
     let anywhere = || shell_task("anywhere", "touch out", &[]);
     let cheap = run(&origin, anywhere()).await;
     assert_eq!(cheap["place"]["region"], "r0");
@@ -73,19 +73,19 @@ async fn weights_and_rules_are_previewed_applied_kept_and_reset() {
     assert_eq!(run(&origin, with_input).await["state"], "succeeded");
 
     let foresees = || async { cli(&ring, 1, "scheduling preview refuse_regions=r0").1.contains("2 of 2 recent tasks") };
-    until(PATIENCE, foresees).await.unwrap();
+    until(WAIT_TIMEOUT, foresees).await.unwrap();
     assert_eq!(cli(&ring, 1, "scheduling set refuse_region=r0").0, Some(2));
     assert_eq!(cli(&ring, 1, "scheduling set refuse_regions=r0").0, Some(0));
     let plan = async || origin.post("/v1/plans", shell_task("there", "touch out", &["r1"])).await.unwrap();
     let is_refused = || async { plan().await["refusals"].to_string().contains("does not accept tasks from r0") };
     assert!(is_refused().await);
     ring.kill_and_restart(1).await.unwrap();
-    until(PATIENCE, is_refused).await.unwrap();
+    until(WAIT_TIMEOUT, is_refused).await.unwrap();
     let (_, shown) = cli(&ring, 1, "scheduling show");
     assert!(shown.lines().any(|line| line.starts_with("refuse_regions") && line.contains("stored")), "{shown}");
 
     assert_eq!(cli(&ring, 1, "scheduling reset --yes").0, Some(0));
     let view = ring.client(1).unwrap().get(PATH, vec![]).await.unwrap();
     assert_eq!((&view["revision"], &view["policy"]), (&json!(3), &view["configured"]));
-    until(PATIENCE, || async { plan().await["feasible"] == true }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { plan().await["feasible"] == true }).await.unwrap();
 }

@@ -1,7 +1,7 @@
 //! Placement constraints and audits through the CLI: residency, proofs, plans and carbon.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{PATIENCE, Ring, RingOptions, causeway, ended, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, until};
 use serde_json::{Value, json};
 
 /// Runs a command at node `at`, asserts exit code `code`, and returns stdout and stderr.
@@ -79,7 +79,7 @@ async fn residency_is_enforced_and_can_be_proved_afterwards() {
     assert_eq!(audit(0, &[&datum, "--limit", "1"]), tasks(&proofs[..1]));
     assert_eq!(audit(0, &[&datum, "--limit", "1", "--all"]), tasks(&proofs));
     assert!(audit(0, &[&other]).is_empty());
-    until(PATIENCE, || async { audit(1, &[&datum]) == tasks(&proofs[1..]) }).await.expect("r1 knows what it keeps");
+    until(WAIT_TIMEOUT, || async { audit(1, &[&datum]) == tasks(&proofs[1..]) }).await.expect("r1 knows what it keeps");
     let (table, said) = words(&ring, 0, 0, &["task", "audit", &result]);
     assert!(
         table.lines().any(|line| ["output", "CN-GD", "executor"].iter().all(|word| line.contains(word))),
@@ -105,7 +105,7 @@ async fn a_plan_follows_carbon_signals_and_the_task_reports_its_footprint() {
     for (grams, cleanest) in [([900, 300], 1), ([200, 800], 0)] {
         for (at, grams) in grams.into_iter().enumerate() {
             words(&ring, at, 0, &["pool", "signal", "main", "--carbon", &grams.to_string()]);
-            let heard = until(PATIENCE, || async {
+            let heard = until(WAIT_TIMEOUT, || async {
                 let pools = client.get("/v1/pools", vec![]).await.unwrap_or_default();
                 items(&pools).iter().any(|pool| pool["carbon_g_per_kwh"] == grams)
             });
@@ -114,7 +114,7 @@ async fn a_plan_follows_carbon_signals_and_the_task_reports_its_footprint() {
         let plan = answer(&ring, 0, 1, &["task", "plan", &document]);
         let id = text(&plan["id"]);
         words(&ring, 0, 0, &["task", "run", &document, "--plan", id]);
-        assert_eq!(ended(&client, id, PATIENCE).await.expect("ends")["state"], "succeeded");
+        assert_eq!(ended(&client, id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
         let done = answer(&ring, 0, 0, &["task", "status", id]);
         assert_eq!(done["place"]["region"], format!("r{cleanest}"), "{plan}");
         let carbon = &done["carbon"];

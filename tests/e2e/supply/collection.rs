@@ -1,14 +1,14 @@
 //! The four ways to collect resource data, disputes of identifiers, partners' statements and access modes.
 
 use super::{Cli, large_task, ring, shows, task_is};
-use e2e::ring::{PATIENCE, Ring, RingOptions, binary, causeway, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, identifier, items, until};
 use serde_json::{Value, json};
 
 /// Approves a partner whose only staff member is `user`, and returns that user's token.
 fn partner(admin: &Cli<'_>, name: &str, code: &str, user: &str) -> String {
     admin.ok(&format!("user create {user}"));
     admin.ok(&format!("role grant supplier --user {user}"));
-    let details = format!("--legal-name {name} --enterprise {code} --contact Desk,+86-10-1234");
+    let details = format!("--legal-name {name} --enterprise {code} --contact Sales,+86-10-1234");
     admin.ok(&format!("partner apply {name} {details} --staff {user} --backends fake"));
     std::fs::write(admin.0.folder().join("licence"), name).unwrap();
     admin.ok(&format!("partner upload {name} licence"));
@@ -176,7 +176,7 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     let (cli, peer) = (Cli(&ring, None), ring.client(1).unwrap());
     shows(&peer, &path, r#""disputed":true"#).await;
     let has_three = || async { items(&cli.ok("id disputes")).len() == 3 };
-    until(PATIENCE, has_three).await.unwrap();
+    until(WAIT_TIMEOUT, has_three).await.unwrap();
     observe("NVH800S80", 2);
     shows(&peer, "/v1/identifier-disputes", r#""items":[]"#).await;
     let events = items(&cli.ok("id disputes --events"));
@@ -218,7 +218,7 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_tell_access_modes
         let months = items(&cli.ok(&format!("partner statement {partner}")));
         months.iter().map(|month| month["totals"][0]["amount_micro"].as_i64().unwrap()).sum()
     };
-    until(PATIENCE, || async { earned(&ann, "acme") == 7 }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { earned(&ann, "acme") == 7 }).await.unwrap();
     assert_eq!(earned(&bob, "rival"), second["amount_micro"]);
     let report = items(&admin.ok("report cost --side provider --by partner --total"));
     let report: Vec<_> = report.iter().map(|row| json!([row["group"]["partner"], row["amount_micro"]])).collect();
@@ -248,7 +248,7 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_tell_access_modes
                 row["core_pooling_rate"].as_f64() < Some(0.5) && row["core_utilisation"].as_f64() < Some(0.5)
             })
         };
-        until(PATIENCE, is_counted).await.unwrap();
+        until(WAIT_TIMEOUT, is_counted).await.unwrap();
     }
     for report in ["tasks", "usage", "cost"] {
         assert!(printed(&ring, 1, &format!("report {report} --by access-mode")).contains("deep_integration"));

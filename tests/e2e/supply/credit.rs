@@ -1,7 +1,7 @@
 //! Credit scores, appeals and verification probes, with pools that claim more cores than this machine has.
 
 use super::{Cli, ring, shows};
-use e2e::ring::{PATIENCE, Ring, command, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 
@@ -39,14 +39,14 @@ async fn identifier_of(ring: &Ring, pool: &str, cores: u64) -> String {
         let path = format!("/v1/identifiers/{}", pools.iter().find(is_current)?["identifiers"][0].as_str()?);
         (get(ring, 0, &path).await["state"] == "active").then_some(path)
     };
-    let known = until(PATIENCE, || async { path().await.is_some() }).await;
+    let known = until(WAIT_TIMEOUT, || async { path().await.is_some() }).await;
     assert!(known.is_ok(), "{}", get(ring, 0, "/v1/pools").await);
     path().await.unwrap()
 }
 
 async fn is_cleared(ring: &Ring, at: usize, identifier: &str) {
     let is_clear = |view: Value| view["state"] == "active" && view["disputes"].is_null();
-    until(PATIENCE, || async { is_clear(get(ring, at, identifier).await) }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { is_clear(get(ring, at, identifier).await) }).await.unwrap();
 }
 
 fn utc_day() -> i64 {
@@ -71,7 +71,7 @@ impl Score {
 /// Waits until the third node has a rating of r1 with this score.
 async fn is_rated(ring: &Ring, score: &Score) {
     let ratings = async || get(ring, 2, "/v1/credit/scores/r1").await["ratings"].to_string();
-    let shown = until(PATIENCE, || async { score.follows(r#""score":"#, &ratings().await) }).await;
+    let shown = until(WAIT_TIMEOUT, || async { score.follows(r#""score":"#, &ratings().await) }).await;
     assert!(shown.is_ok(), "no {} in {}", score.exact, ratings().await);
 }
 
@@ -81,7 +81,7 @@ async fn plan_shows(ring: &Ring, prefix: &str, score: &Score) {
     // Too large for the pool that is probed, so that the plan holds none of it.
     task["resources"]["memory"] = "2 GiB".into();
     let plan = async || client.post("/v1/plans", task.clone()).await.unwrap_or_default().to_string();
-    let shown = until(PATIENCE, || async { score.follows(prefix, &plan().await) }).await;
+    let shown = until(WAIT_TIMEOUT, || async { score.follows(prefix, &plan().await) }).await;
     assert!(shown.is_ok(), "no {prefix}{} in {}", score.exact, plan().await);
 }
 
@@ -176,7 +176,7 @@ async fn runs_count_once_if_the_origin_is_killed_as_they_end() {
             let mut document = shell_task("work", "true", &["r1"]);
             document["outputs"] = json!([]);
             let task = submit(&client, &document, &format!("{round}-{number}")).await.unwrap();
-            assert_eq!(ended(&client, task["id"].as_str().unwrap(), PATIENCE).await.unwrap()["state"], "succeeded");
+            assert_eq!(ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
         }
         ring.kill_and_restart(0).await.unwrap();
         ring.all_see_all().await.unwrap();
@@ -197,7 +197,7 @@ fn partners<const N: usize>(ring: &Ring, names: [(&str, &str); N]) -> [String; N
         admin.ok(&format!("user create {name}-staff"));
         admin.ok(&format!("role grant supplier --user {name}-staff"));
         let details =
-            format!("--legal-name {name} --enterprise {code} --contact Desk,+86-10-1234 --staff {name}-staff");
+            format!("--legal-name {name} --enterprise {code} --contact Sales,+86-10-1234 --staff {name}-staff");
         admin.ok(&format!("partner apply {name} {details}"));
         admin.ok(&format!("partner upload {name} licence.txt"));
         admin.ok(&format!("partner approve {name}"));

@@ -2,7 +2,7 @@
 
 use super::Cli;
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, Ring, RingOptions, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, until};
 use serde_json::Value;
 use std::io::BufRead as _;
 use std::process::{Child, Command, Stdio};
@@ -56,7 +56,7 @@ impl Relay {
     pub(super) async fn mail(&self, to: &str, subject: &str) -> String {
         let matches =
             |mail: &Value| mail["to"] == serde_json::json!([to]) && mail["subject"].as_str().unwrap().contains(subject);
-        let found = until(PATIENCE, || async { self.received().iter().any(matches) }).await;
+        let found = until(WAIT_TIMEOUT, || async { self.received().iter().any(matches) }).await;
         assert!(found.is_ok(), "no mail to {to} about {subject:?}: {:#?}", self.received());
         self.received().into_iter().find(matches).unwrap()["body"].as_str().unwrap().to_owned()
     }

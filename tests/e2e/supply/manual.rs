@@ -2,7 +2,7 @@
 
 use super::{Cli, shows, task_is};
 use e2e::ports::Port;
-use e2e::ring::{PATIENCE, Ring, RingOptions, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, input, items, output, shell_task, submit, until};
 use serde_json::{Value, json};
 
 /// The origin, and the provider with the manual pool `rack`.
@@ -52,7 +52,7 @@ async fn orders_are(ring: &Ring, at: usize, subject: &str, expected: &[&str]) ->
         orders.sort();
         orders
     };
-    let is_there = until(PATIENCE, || async { read().await.iter().map(|(brief, _)| brief).eq(expected) }).await;
+    let is_there = until(WAIT_TIMEOUT, || async { read().await.iter().map(|(brief, _)| brief).eq(expected) }).await;
     let mut orders = read().await;
     assert!(is_there.is_ok(), "expected {expected:?}, found {orders:?}");
     orders.pop().unwrap().1
@@ -101,10 +101,10 @@ async fn a_task_gets_one_order_and_one_receipt_although_both_nodes_are_killed_at
         let again = paste(&ring, &command);
         !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("was already used")
     };
-    until(PATIENCE, is_refused).await.unwrap();
+    until(WAIT_TIMEOUT, is_refused).await.unwrap();
     std::fs::write(&go, "").unwrap();
     let origin = ring.client(ORIGIN).unwrap();
-    let done = ended(&origin, &task, PATIENCE).await.unwrap();
+    let done = ended(&origin, &task, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&done["state"], &done["runs"]), (&json!("succeeded"), &json!(1)), "{done}");
     assert_eq!(output(&origin, &done, "out").await.unwrap(), b"BY HAND");
     let logs = e2e::ring::command(&ring.nodes[ORIGIN].data_dir, &["task", "logs", &task]).unwrap().output().unwrap();
@@ -133,7 +133,7 @@ async fn a_rejected_or_overdue_order_sends_its_task_elsewhere_and_a_cancelled_ta
     let mut urgent = without_output("urgent");
     urgent["deadline"] = "1h".into();
     let urgent = run(&ring, &urgent).await;
-    assert_eq!(ended(&origin, &urgent, PATIENCE).await.unwrap()["reason"]["code"], "deadline_too_soon");
+    assert_eq!(ended(&origin, &urgent, WAIT_TIMEOUT).await.unwrap()["reason"]["code"], "deadline_too_soon");
 
     let cancelled = run(&ring, &without_output("cancelled")).await;
     let order = orders_are(&ring, PROVIDER, &cancelled, &["task open"]).await;
@@ -155,7 +155,7 @@ async fn a_rejected_or_overdue_order_sends_its_task_elsewhere_and_a_cancelled_ta
 
     cli(&ring, ORIGIN, "pool add large --backend fake --cores 64 --memory 64G --storage 1T");
     for (task, order) in [(&rejected, "task rejected"), (&overdue, "task overdue")] {
-        let done = ended(&origin, task, PATIENCE).await.unwrap();
+        let done = ended(&origin, task, WAIT_TIMEOUT).await.unwrap();
         assert_eq!((&done["state"], &done["place"]["pool"]), (&json!("succeeded"), &json!("large")), "{done}");
         orders_are(&ring, PROVIDER, task, &[order]).await;
     }

@@ -9,7 +9,7 @@ mod orders;
 mod partners;
 mod pools;
 
-use e2e::ring::{PATIENCE, Ring, RingOptions, command, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, items, shell_task, submit, until};
 use node::cli::Client;
 use serde_json::Value;
 
@@ -59,7 +59,7 @@ async fn large_task(client: &Client, name: &str, script: &str) -> String {
 /// Waits until the response at `path` contains `text`.
 async fn shows(client: &Client, path: &str, text: &str) {
     let read = async || client.get(path, vec![]).await.unwrap_or_default().to_string();
-    if until(PATIENCE, || async { read().await.contains(text) }).await.is_err() {
+    if until(WAIT_TIMEOUT, || async { read().await.contains(text) }).await.is_err() {
         panic!("{path} does not show {text}: {}", read().await);
     }
 }

@@ -3,7 +3,7 @@
 use super::mail::Relay;
 use super::{Cli, large_task, ring, shows};
 use crate::operations::receiver;
-use e2e::ring::{PATIENCE, Ring, command, files_below, holds, items, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, command, files_below, holds, items, until};
 use jiff::ToSpan as _;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ fn user(admin: &Cli<'_>, name: &str, role: &str) -> String {
 
 /// Approves the partner `acme` for five days, with the manual pool `rack`.
 fn add_partner(admin: &Cli<'_>, staff: &str) {
-    let details = "--legal-name 安可算力 --enterprise PACME0001 --contact Desk,desk@example.com";
+    let details = "--legal-name 安可算力 --enterprise PACME0001 --contact Sales,sales@example.com";
     admin.ok(&format!("partner apply acme {details} --staff {staff}"));
     std::fs::write(admin.0.folder().join("licence"), "licence").unwrap();
     let last_day = jiff::Timestamp::now().in_tz("UTC").unwrap().date() + 5.days();
@@ -30,7 +30,7 @@ fn add_partner(admin: &Cli<'_>, staff: &str) {
 /// Waits for the order of a kind for `machine`, and returns its id.
 async fn order_of(cli: &Cli<'_>, machine: &str, kind: &str) -> String {
     let list = || items(&cli.ok(&format!("order list --subject {machine} --kind {kind}")));
-    until(PATIENCE, || async { !list().is_empty() }).await.expect("the order is opened");
+    until(WAIT_TIMEOUT, || async { !list().is_empty() }).await.expect("the order is opened");
     list()[0]["id"].as_str().unwrap().to_owned()
 }
 
@@ -61,7 +61,7 @@ async fn each_user_sees_and_does_only_their_part_of_an_order() {
     let tokens = users.map(|(name, role)| user(&admin, name, role));
     let [ann, bob, eve, rita, carl] = tokens.each_ref().map(|token| Cli(&ring, Some(token)));
     add_partner(&admin, "ann,bob");
-    eve.ok("partner apply rival --legal-name Rival --enterprise PRIVAL001 --contact Desk,+86-10-1234");
+    eve.ok("partner apply rival --legal-name Rival --enterprise PRIVAL001 --contact Sales,+86-10-1234");
     admin.fails("order template set --pool rack --assignee eve", 1, "assignee");
     admin.fails("order template set --pool rack --time-zone Mars", 1, "time_zone");
     admin.fails("order template set --pool rack --lead-time 4", 2, "with its unit");
@@ -197,10 +197,10 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
     relay.start();
     ring.put_secret(0, "webhook/orders", b"signing secret").unwrap();
     let (admin, client) = (Cli(&ring, None), ring.client(0).unwrap());
-    assert!(relay.mail("desk@example.com", "qualification of partner acme ends").await.contains("安可算力"));
-    let body = relay.mail("desk@example.com", &format!("{id} (machine, rack) is open")).await;
+    assert!(relay.mail("sales@example.com", "qualification of partner acme ends").await.contains("安可算力"));
+    let body = relay.mail("sales@example.com", &format!("{id} (machine, rack) is open")).await;
     assert!(["请上架", "8 cores", "+08:00", "causeway order claim"].iter().all(|part| body.contains(part)), "{body}");
-    relay.mail("desk@example.com", "is still waiting").await;
+    relay.mail("sales@example.com", "is still waiting").await;
     // The relay defers the first mail to one supervisor, and rejects all to the other.
     relay.mail("grey@example.com", "was escalated").await;
     shows(&client, "/v1/alerts", "order_escalated").await;
@@ -210,7 +210,7 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
 
     admin.ok("order template set --pool rack --deadline 1s");
     let (_, late) = provision(&admin).await;
-    relay.mail("desk@example.com", &format!("{late} (machine, rack) is overdue")).await;
+    relay.mail("sales@example.com", &format!("{late} (machine, rack) is overdue")).await;
     assert_eq!(admin.ok(&format!("order show {late}"))["state"], "overdue");
 
     // The receiver fails the first request, so that one must be repeated.
@@ -225,5 +225,5 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
     };
     let has_all =
         || ["opened", "reminded", "escalated", "rejected"].iter().all(|event| events().iter().any(|one| one == event));
-    assert!(until(PATIENCE, || async { has_all() }).await.is_ok(), "{:?}", events());
+    assert!(until(WAIT_TIMEOUT, || async { has_all() }).await.is_ok(), "{:?}", events());
 }

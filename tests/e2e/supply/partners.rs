@@ -14,7 +14,7 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     });
     let [ann, bob] = tokens.each_ref().map(|token| Cli(&ring, Some(token)));
     ann.ok("partner apply acme --legal-name Acme --enterprise PACME0001 --contact Sales,sales@example.com");
-    bob.ok("partner apply rival --legal-name Rival --enterprise PRIVAL001 --contact Desk,+86-10-1234");
+    bob.ok("partner apply rival --legal-name Rival --enterprise PRIVAL001 --contact Sales,+86-10-1234");
     admin.fails("partner approve acme", 5, "at least one document");
 
     // Documents are downloads, whatever they contain.

@@ -5,7 +5,7 @@
 use super::compare;
 use super::http::{Load, drive, request};
 use super::resolve::door;
-use crate::ring::{PATIENCE, Ring, RingOptions, identifier, items, shell_task, until};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, identifier, items, shell_task, until};
 use anyhow::{Context as _, anyhow, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node::cli::Client;
@@ -64,13 +64,13 @@ pub async fn run(users: usize, rounds: usize) -> anyhow::Result<Value> {
                     .then(|| request("POST", path, token, &headers[..usize::from(submits)], &body))
             };
             let load =
-                Load { connections: CONNECTIONS, time: if submits { PATIENCE } else { RESOLVE_TIME }, rate: None };
+                Load { connections: CONNECTIONS, time: if submits { WAIT_TIMEOUT } else { RESOLVE_TIME }, rate: None };
             let result = drive(address, load, make).await?;
             ensure!(result.errors == 0, "{name}: {} errors, such as {:?}", result.errors, result.example);
             rates[round][side] = result.per_second();
             // Each side starts on an idle node.
             let open = || admin.get("/v1/tasks", vec![("state", Some("open".to_owned()))]);
-            until(PATIENCE, || async { open().await.is_ok_and(|page| items(&page).is_empty()) }).await?;
+            until(WAIT_TIMEOUT, || async { open().await.is_ok_and(|page| items(&page).is_empty()) }).await?;
         }
         report[name] = compare(&rates, ["api_key_per_second", "token_per_second"]);
     }

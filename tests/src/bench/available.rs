@@ -1,7 +1,7 @@
 //! Availability: the share of requests served while nodes are killed in turn, as seen by a client that knows all three
 //! nodes.
 
-use crate::ring::{PATIENCE as RING_PATIENCE, Ring, RingOptions, binary, identifier, shell_task, submit, until};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT as RING_PATIENCE, binary, identifier, shell_task, submit, until};
 use node::cli::Client;
 use node::lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ const PER_S: f64 = 20.0;
 /// Interval between kills.
 const KILL_EVERY: Duration = Duration::from_secs(8);
 /// Timeout after which the client tries the next node.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of one request.
 struct RequestOutcome {
@@ -42,8 +42,8 @@ async fn call(doors: Arc<Vec<NodeProcess>>, number: u64) -> RequestOutcome {
     let began = Instant::now();
     for turn in 0..doors.len() {
         let door = &doors[(number as usize + turn) % doors.len()];
-        if let Ok(client) = door.client(PATIENCE)
-            && tokio::time::timeout(PATIENCE, ask(&client, number)).await.unwrap_or(false)
+        if let Ok(client) = door.client(WAIT_TIMEOUT)
+            && tokio::time::timeout(WAIT_TIMEOUT, ask(&client, number)).await.unwrap_or(false)
         {
             return RequestOutcome { at_once: turn == 0, at_all: true, took: began.elapsed() };
         }

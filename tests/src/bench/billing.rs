@@ -3,7 +3,7 @@
 //! Each measurement gets a new federation, and the two sides take turns at going first.
 
 use super::{compare, flood};
-use crate::ring::{PATIENCE, Ring, items, until};
+use crate::ring::{Ring, WAIT_TIMEOUT, items, until};
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub async fn run(count: u64, rounds: usize) -> anyhow::Result<Value> {
         let begin = Instant::now();
         if is_billed {
             let is_complete = || async { confirmed_tasks(&ring).await.is_ok_and(|tasks| tasks == [count; 2]) };
-            let _ = until(PATIENCE, is_complete).await;
+            let _ = until(WAIT_TIMEOUT, is_complete).await;
             confirmed_after_s = confirmed_after_s.max(begin.elapsed().as_secs_f64());
         }
         let (tasks, expected) = (confirmed_tasks(&ring).await?, if is_billed { count } else { 0 });

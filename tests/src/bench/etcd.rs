@@ -5,7 +5,7 @@ use super::h2::{CONNECTIONS, Connection};
 use super::http::LoadResult;
 use super::idle::cpu_seconds;
 use super::{tails, writes};
-use crate::ring::{PATIENCE, until};
+use crate::ring::{WAIT_TIMEOUT, until};
 use anyhow::{Context as _, bail};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl Cluster {
         }
         let cluster = Self { nodes, ports, _folder: folder };
         for at in 0..NODES {
-            let up = until(PATIENCE, || async {
+            let up = until(WAIT_TIMEOUT, || async {
                 match Connection::open(local(cluster.ports[at])).await {
                     Ok(connection) => put(&connection, b"warm", b"warm").await.is_ok(),
                     Err(_) => false,

@@ -2,7 +2,7 @@
 
 use super::idle::resident_mib;
 use super::tails;
-use crate::ring::{PATIENCE, Ring, RingOptions, ended, shell_task, submit};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
 use node::cli::Client;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub async fn run(nodes: usize) -> anyhow::Result<Value> {
     let ids = futures::future::try_join_all(handed_in).await?;
     let mut decided_us = Vec::new();
     for (at, (client, id)) in clients.iter().zip(&ids).enumerate() {
-        let task = ended(client, id, PATIENCE).await?;
+        let task = ended(client, id, WAIT_TIMEOUT).await?;
         if task["state"] != "succeeded" || task["place"]["region"] != neighbour(at) {
             bail!("the task of r{at} did not succeed in {}: {task}", neighbour(at));
         }

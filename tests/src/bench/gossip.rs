@@ -6,7 +6,7 @@
 //! Round-trip times are the ones that the nodes measure.
 
 use super::cities;
-use crate::ring::{PATIENCE, Ring, RingOptions, items};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, items};
 use anyhow::{Context as _, anyhow, bail};
 use netsim::wan::Wan;
 use node::cli::Client;
@@ -66,7 +66,7 @@ async fn arrivals(
             let age_ms = pool["age_ms"].as_f64().context("a pool has an age")?;
             arrived.push((at, ms(told) - age_ms));
         }
-        if begin.elapsed() > PATIENCE {
+        if begin.elapsed() > WAIT_TIMEOUT {
             bail!("only {} nodes received the digest of {region}", arrived.len());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -3,7 +3,7 @@
 //! is simulated.
 
 use super::plugins::{entry, up};
-use crate::ring::{PATIENCE, Ring, RingOptions, binary, items, until};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, until};
 use adapters::testkit::cloud::{SimulatedCloud, SimulatedHost};
 use anyhow::Context as _;
 use node::cli::Client;
@@ -56,7 +56,7 @@ pub async fn in_step(client: &Client, cloud: &SimulatedCloud) -> anyhow::Result<
         let classes = pools.iter().filter(|pool| pool["name"] == "vms").filter_map(|pool| pool["classes"].as_array());
         classes.flatten().filter_map(|class| class["free"]["cpu_milli"].as_u64()).sum::<u64>()
     };
-    if until(PATIENCE, || async { offered().await == free }).await.is_err() {
+    if until(WAIT_TIMEOUT, || async { offered().await == free }).await.is_err() {
         let offered = offered().await;
         anyhow::bail!("the node offers {offered} millicores, but {free} are free");
     }

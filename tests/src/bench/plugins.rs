@@ -2,7 +2,7 @@
 
 use super::idle::resident_mib;
 use super::tails;
-use crate::ring::{PATIENCE, Ring, RingOptions, binary, ended, history, items, output, shell_task, submit, until};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, history, items, output, shell_task, submit, until};
 use anyhow::{Context as _, bail, ensure};
 use cpi::ids::ContentDigest;
 use futures::StreamExt as _;
@@ -74,7 +74,7 @@ pub async fn up(ring: &Ring, adapter: &str) -> anyhow::Result<()> {
         let page = client.get("/v1/adapters", vec![]).await.unwrap_or_default();
         items(&page).iter().any(|one| one["name"] == adapter && one["ready"] == true)
     };
-    until(PATIENCE, ready).await.with_context(|| format!("adapter {adapter} does not come up"))
+    until(WAIT_TIMEOUT, ready).await.with_context(|| format!("adapter {adapter} does not come up"))
 }
 
 async fn read(client: &Client, path: &str) -> Result<Vec<u8>, CliError> {
@@ -110,7 +110,7 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
     }
     let page =
         || client.get("/v1/tasks", vec![("state", Some("running".to_owned())), ("limit", Some("1000".to_owned()))]);
-    let all_run = until(PATIENCE * 5, || async { items(&page().await.unwrap_or_default()).len() as u64 == tasks });
+    let all_run = until(WAIT_TIMEOUT * 5, || async { items(&page().await.unwrap_or_default()).len() as u64 == tasks });
     all_run.await.context("not all tasks run")?;
 
     let stop = Arc::new(AtomicBool::new(false));
@@ -170,7 +170,7 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
     load.await?;
 
     for id in &ids {
-        let done = ended(&client, id, PATIENCE * 5).await?;
+        let done = ended(&client, id, WAIT_TIMEOUT * 5).await?;
         ensure!(done["state"] == "succeeded", "a task failed: {done}");
         ensure!(output(&client, &done, "out").await? == b"x\n", "task {id} was started twice");
         let history = history(&client, id).await?;
@@ -210,7 +210,7 @@ pub async fn idle(plugins: u64) -> anyhow::Result<Value> {
         let up = items(&page).iter().filter(|one| one["origin"] == "configured" && one["ready"] == true).count();
         up as u64 == plugins
     };
-    until(PATIENCE, ready).await.context("not all plugins come up")?;
+    until(WAIT_TIMEOUT, ready).await.context("not all plugins come up")?;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let node = resident_mib(ring.nodes[0].pid().context("the node runs")?)?;
     let (mut each, mut names) = (Vec::new(), vec!["own".to_owned()]);

@@ -4,7 +4,7 @@
 //! time, which the five nodes share on one machine.
 
 use super::cities;
-use crate::ring::{PATIENCE, Ring, RingOptions, items, shell_task, submit};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
 use consensus::store::{RecordBatch, Records, Table};
 use netsim::experiment::Experiment;
@@ -133,7 +133,7 @@ async fn measured(rows: &[TaskRow], distances: Vec<Vec<Duration>>) -> anyhow::Re
             if list.iter().all(|task| !task["ended_at"].is_null()) {
                 break list;
             }
-            if wait.elapsed() > 3 * PATIENCE {
+            if wait.elapsed() > 3 * WAIT_TIMEOUT {
                 bail!("tasks of region {at} do not end");
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -6,7 +6,7 @@ use super::http::LoadResult;
 use super::idle::cpu_seconds;
 use super::resolve::door;
 use super::tails;
-use crate::ring::{PATIENCE, Ring, RingOptions, enterprise, until};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, enterprise, until};
 use anyhow::{Context as _, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ async fn register(connection: &Connection, key: &str, at: usize, number: u64) ->
 /// Fails if a node does not start, a write is rejected, or a replica lacks an acknowledged write.
 pub async fn run(clients: usize, seconds: u64) -> anyhow::Result<Value> {
     let ring = Ring::start(RingOptions { nodes: NODES, backend: "fake", ..RingOptions::default() }).await?;
-    let three_vote = until(PATIENCE, || async {
+    let three_vote = until(WAIT_TIMEOUT, || async {
         status(&ring, 0).await["voters"].as_array().is_some_and(|voters| voters.len() == NODES)
     });
     three_vote.await.context("three voters")?;
@@ -116,7 +116,7 @@ pub async fn run(clients: usize, seconds: u64) -> anyhow::Result<Value> {
     }
     let written = all.us.len() as u64;
     for at in 0..NODES {
-        let has_all = until(PATIENCE, || async { status(&ring, at).await["identifiers"] == before + written });
+        let has_all = until(WAIT_TIMEOUT, || async { status(&ring, at).await["identifiers"] == before + written });
         has_all.await.with_context(|| format!("node {at} lacks some of {written} acknowledged writes"))?;
     }
     let entries =

@@ -1,6 +1,6 @@
 //! Records acknowledged writes and tasks, and verifies that none is lost.
 
-use crate::ring::{PATIENCE, Ring, ended, items, output, until};
+use crate::ring::{Ring, WAIT_TIMEOUT, ended, items, output, until};
 use anyhow::{Context as _, anyhow, bail};
 use node::cli::{Client, Extra};
 use serde_json::Value;
@@ -71,7 +71,7 @@ impl Promises {
             for key in keys.clone() {
                 let Some(Registered { owner, texts, certain, .. }) = self.registered.get(key) else { continue };
                 let path = format!("/v1/identifiers/{key}");
-                let known = until(PATIENCE, || async {
+                let known = until(WAIT_TIMEOUT, || async {
                     let Ok(answer) = client.get(&path, vec![]).await else { return false };
                     let text = answer["cpi"].as_str().unwrap_or_default();
                     answer["state"] == "active" && texts[certain - 1..].iter().any(|sent| sent == text)

@@ -3,7 +3,7 @@
 use super::World;
 use super::point::{Point, Stage};
 use super::promises::{SubmittedTask, TaskEvent, events};
-use crate::ring::{PATIENCE, shell_task, submit};
+use crate::ring::{WAIT_TIMEOUT, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
 use cpi::ids::ContentDigest;
 use node::cli::{CliError, Client};
@@ -136,7 +136,7 @@ async fn retry(client: &Client, document: &Value, key: &str) -> anyhow::Result<V
     loop {
         match submit(client, document, key).await {
             Ok(task) => return Ok(task),
-            Err(error) if begin.elapsed() > PATIENCE => bail!("the submission was never acknowledged: {error}"),
+            Err(error) if begin.elapsed() > WAIT_TIMEOUT => bail!("the submission was never acknowledged: {error}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }

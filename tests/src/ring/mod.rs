@@ -31,7 +31,7 @@ use tempfile::TempDir;
 /// Polling interval for conditions.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Default timeout, generous enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test federation. Dropping it kills its nodes.
 #[derive(Debug)]
@@ -117,9 +117,9 @@ impl Ring {
     /// Waits until a node reports ready. Fails on timeout or if the node exits.
     pub fn ready(&mut self, at: usize) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
-            let client = self.nodes[at].wait_up(PATIENCE).await?;
+            let client = self.nodes[at].wait_up(WAIT_TIMEOUT).await?;
             let ready =
-                until(PATIENCE, || async { client.readiness().await.is_ok_and(|state| state["ready"] == true) });
+                until(WAIT_TIMEOUT, || async { client.readiness().await.is_ok_and(|state| state["ready"] == true) });
             match ready.await {
                 Ok(()) => Ok(()),
                 Err(_) => {
@@ -136,7 +136,7 @@ impl Ring {
             let wanted = self.nodes.len();
             for at in 0..wanted {
                 let client = self.client(at)?;
-                let sees = until(PATIENCE, || async {
+                let sees = until(WAIT_TIMEOUT, || async {
                     // The default page size is 50.
                     let whole = || vec![("limit", Some("1000".to_owned()))];
                     let members = client.get("/v1/members", whole()).await.unwrap_or_default();
@@ -191,7 +191,7 @@ impl Ring {
                         return Ok(at);
                     }
                 }
-                if begin.elapsed() > PATIENCE {
+                if begin.elapsed() > WAIT_TIMEOUT {
                     bail!("the registry has no leader");
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -2,7 +2,7 @@
 //! `ip`, `unshare` and `nsenter`.
 
 use super::options::{MeshPlace, config_text};
-use super::{PATIENCE, RingOptions, TURNS, binary, enterprise, kill_runs_below, until};
+use super::{RingOptions, TURNS, WAIT_TIMEOUT, binary, enterprise, kill_runs_below, until};
 use anyhow::{Context as _, ensure};
 use node::lab::process::{NodeProcess, Shell};
 use serde_json::Value;
@@ -130,7 +130,7 @@ impl Network {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             cli.json(command).await.is_ok_and(|value| condition(&value))
         };
-        let Err(error) = until(PATIENCE, holds).await else { return Ok(()) };
+        let Err(error) = until(WAIT_TIMEOUT, holds).await else { return Ok(()) };
         let last = cli.json(command).await.map_or_else(|error| error.to_string(), |value| value.to_string());
         Err(error.context(format!("{command:?} at r{at}: {last}\n{}", self.nodes[at].last_words())))
     }

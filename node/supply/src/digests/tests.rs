@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 const FEDERATION: Federation = Federation { id: [1; 32], epoch: 1 };
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn key(member: u64) -> SigningKey {
     SigningKey::from_bytes(&[member as u8; 32])
@@ -156,7 +156,9 @@ impl Region {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("r{} never hears {what}", self.member))
+        tokio::time::timeout(WAIT_TIMEOUT, heard)
+            .await
+            .unwrap_or_else(|_| panic!("r{} never hears {what}", self.member))
     }
 
     async fn hears_digest(&mut self, of: u64, incarnation: u64) {
