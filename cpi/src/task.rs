@@ -3,10 +3,12 @@
 //! Unknown fields are refused. Amounts may be written with units (`8 GiB`, `500m`, `2h`); see [`crate::units`].
 
 mod document;
+pub mod job;
 mod validate;
 mod wrong_kind;
 
 pub use document::{DOCUMENT_BYTES_MAX, Format, TaskDocumentError, parse_document};
+pub use job::TaskDocument;
 pub use validate::{
     ARGUMENT_BYTES_MAX, FILES_MAX, FieldError, MEMORY_BYTES_MIN, PATH_BYTES_MAX, RANKS_MAX, VARIANTS_MAX, VOLUMES_MAX,
     is_run_path, is_volume_name, validate,

@@ -5,6 +5,7 @@
 
 pub use crate::run_key::RunKey;
 
+use crate::job::{CheckpointFound, RunOptions};
 use crate::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
@@ -13,6 +14,7 @@ use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, Quantity};
+use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -315,6 +317,33 @@ pub trait Adapter: Send + Sync + 'static {
 
     /// Forgets an ended run and removes its folder. Idempotent.
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError>;
+
+    // ---- job features: only for backends with the matching `job_features` ----
+
+    /// Returns the job features that the backend supports.
+    fn job_features(&self) -> JobFeatures {
+        JobFeatures::NONE
+    }
+
+    /// Like `submit`, with options. A backend must honour every option of its `job_features`.
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+        if !options.is_empty() {
+            return Err(AdapterError::unsupported("run a task with these options"));
+        }
+        self.submit(request).await
+    }
+
+    /// Returns the run's latest checkpoint if its sequence number is greater than `after`.
+    async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        let _ = (key, after);
+        Ok(None)
+    }
+
+    /// Describes what a starting run is doing, such as pulling its image or downloading an input.
+    async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        let _ = key;
+        Ok(None)
+    }
 
     // ---- machines: only for backends with the matching `capabilities` ----
 

@@ -2,6 +2,7 @@
 //! that holds backends' credentials.
 
 pub mod contract;
+pub mod job;
 pub mod resources;
 pub mod run_key;
 pub mod sync;

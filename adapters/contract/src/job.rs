@@ -1,0 +1,90 @@
+//! The options of a run beyond its [`RunRequest`](crate::contract::RunRequest), for backends with job features.
+
+use crate::vault::Secret;
+use cpi::ids::ContentDigest;
+use cpi::task::job::{Download, Upload};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The options of a run. Start from `default()`, because fields may be added.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// Time between SIGTERM and SIGKILL at the time limit, in ms.
+    pub grace_ms: Option<u64>,
+    /// Inputs that are archives, in the order in which they are unpacked. Plain inputs are placed first.
+    pub archives: Vec<RunArchive>,
+    /// Inputs that the run fetches itself, after the archives are unpacked.
+    pub downloads: Vec<Download>,
+    /// Outputs that the run sends to an object store.
+    pub uploads: Vec<Upload>,
+    /// The folder to save periodically and at termination.
+    pub checkpoint: Option<RunCheckpoint>,
+    /// Never serialised with the rest, so that storing the options stores no secret.
+    #[serde(skip)]
+    pub secrets: RunSecrets,
+}
+
+impl RunOptions {
+    /// Whether a backend without job features can run the task.
+    pub fn is_empty(&self) -> bool {
+        self.grace_ms.is_none()
+            && self.archives.is_empty()
+            && self.downloads.is_empty()
+            && self.uploads.is_empty()
+            && self.checkpoint.is_none()
+            && self.secrets.values().next().is_none()
+    }
+}
+
+/// A tar archive among the run's inputs. The backend unpacks it and deletes it before the command starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunArchive {
+    /// The `path` of the input.
+    pub input: String,
+    /// The folder to unpack it in, relative to the run's folder; `.` for that folder itself.
+    pub into: String,
+}
+
+/// The folder that holds a run's checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunCheckpoint {
+    /// Relative path in the run's folder.
+    pub path: String,
+    /// The interval between saves, in ms.
+    pub every_ms: u64,
+}
+
+/// A saved checkpoint: a tar archive of the checkpoint folder's contents.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointFound {
+    /// Counts the run's checkpoints from 1.
+    pub sequence: u64,
+    /// Path of the archive on the node's disk.
+    pub source: PathBuf,
+    /// SHA-256 of the archive.
+    pub digest: ContentDigest,
+    /// Size of the archive, in bytes.
+    pub size_bytes: u64,
+}
+
+/// The secrets of a run. A backend keeps them off its disk and masks their values in the logs.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RunSecrets {
+    /// Environment variables of the command.
+    pub env: BTreeMap<String, Secret>,
+    /// `AWS_ACCESS_KEY_ID` and related variables, for downloads and uploads only.
+    pub storage: BTreeMap<String, Secret>,
+    /// `USER:PASSWORD` for the image's registry.
+    pub registry: Option<Secret>,
+}
+
+impl RunSecrets {
+    /// All values.
+    pub fn values(&self) -> impl Iterator<Item = &Secret> {
+        self.env.values().chain(self.storage.values()).chain(&self.registry)
+    }
+}

@@ -1,0 +1,2 @@
+//! The files of a run, shared by the CLI, the node, the `local` backend and the runner: folders, archives, URL transfers
+//! and logs.

@@ -1,0 +1,164 @@
+//! The whole task document: a [`TaskSpec`] and the job options, which regions of release 0.1.0 do not support.
+//!
+//! In JSON both are one flat object. A document without options serialises exactly as its `TaskSpec` does.
+
+mod features;
+mod json;
+
+pub use features::JobFeatures;
+
+use super::TaskSpec;
+use crate::ids::ContentDigest;
+use crate::units::DurationText;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A task document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskDocument {
+    /// The fields that every region supports. Its `outputs` may also name folders (`checkpoints/`) and patterns.
+    pub spec: TaskSpec,
+    /// The other fields.
+    pub job: JobOptions,
+}
+
+impl From<TaskSpec> for TaskDocument {
+    fn from(spec: TaskSpec) -> Self {
+        Self { spec, job: JobOptions::default() }
+    }
+}
+
+impl std::ops::Deref for TaskDocument {
+    type Target = TaskSpec;
+
+    fn deref(&self) -> &TaskSpec {
+        &self.spec
+    }
+}
+
+impl std::ops::DerefMut for TaskDocument {
+    fn deref_mut(&mut self) -> &mut TaskSpec {
+        &mut self.spec
+    }
+}
+
+/// The fields of a task document beyond [`TaskSpec`]. Start from `default()`, because fields may be added.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct JobOptions {
+    /// A folder on the submitter's machine whose contents fill the run's directory. The client uploads it and replaces
+    /// this field with a folder input at `.`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workdir: Option<String>,
+    /// Time between SIGTERM and SIGKILL, at a cancellation and at `max_runtime`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_period: Option<DurationText>,
+    /// Secrets of the project, passed as environment variables of the same names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
+    /// A secret of the project that holds `USER:PASSWORD` for the image's registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_pull_secret: Option<String>,
+    /// A folder that is saved while the task runs and restored when it runs again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<Checkpoint>,
+    /// Runs the task once for each index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub array: Option<TaskArray>,
+    /// Tasks that must succeed first, by id, short id or name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// Uploaded folders. In a document, these are the `inputs` with `folder: true`.
+    #[serde(skip)]
+    pub folders: Vec<FolderInput>,
+    /// The `inputs` whose `from` is an `s3://`, `https://` or `http://` URL.
+    #[serde(skip)]
+    pub downloads: Vec<Download>,
+    /// The `inputs` whose `from` is `task:TASK/OUTPUT`. The origin replaces them with files and folders.
+    #[serde(skip)]
+    pub task_inputs: Vec<TaskInput>,
+    /// The `outputs` that have a `to`.
+    #[serde(skip)]
+    pub uploads: Vec<Upload>,
+}
+
+/// A folder that is saved while the task runs and restored when it runs again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Checkpoint {
+    /// Relative path in the run's directory.
+    pub path: String,
+    /// How often it is saved. Default 30 minutes. It is also saved when the run is terminated.
+    #[serde(default = "default_every")]
+    pub every: DurationText,
+}
+
+fn default_every() -> DurationText {
+    DurationText::from_secs(1800)
+}
+
+/// The elements of an array. Each gets its index in `CAUSEWAY_ARRAY_INDEX`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TaskArray {
+    /// Indices as Slurm writes them: `0-999`, `1,3,5` or `0-100:10`.
+    pub indices: String,
+    /// Maximum number of elements that are in progress at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+}
+
+/// An uploaded folder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FolderInput {
+    /// Relative path in the run's directory, or `.` for the directory itself.
+    pub path: String,
+    /// Content digest of the folder's manifest.
+    pub digest: ContentDigest,
+    /// Total size of the manifest and of everything that it lists, in bytes.
+    pub size_bytes: u64,
+}
+
+/// An input that the run fetches from a URL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Download {
+    /// Relative path in the run's directory.
+    pub path: String,
+    /// The URL. An S3 URL that ends with `/` is a prefix, and becomes a folder.
+    pub from: String,
+    /// The expected content digest of a single file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<ContentDigest>,
+    /// Whether to mark the file as executable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub executable: bool,
+}
+
+/// An input that is an output of an earlier task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskInput {
+    /// Relative path in the run's directory.
+    pub path: String,
+    /// The earlier task, by id, short id or name.
+    pub task: String,
+    /// Its output, as declared there; empty for all of its outputs.
+    pub output: String,
+}
+
+/// An output that the run sends to an object store instead of the origin.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upload {
+    /// A file, folder or pattern in the run's directory.
+    pub path: String,
+    /// An `s3://` URL.
+    pub to: String,
+    /// If true, the task does not fail when nothing matches.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
+}
+
+/// Whether the `from` of an input is a URL.
+pub fn is_url(from: &str) -> bool {
+    ["s3://", "https://", "http://"].iter().any(|scheme| from.starts_with(scheme))
+}

@@ -1,0 +1,77 @@
+//! The job features that a task needs and that a backend supports.
+
+use super::TaskDocument;
+use serde::{Deserialize, Serialize};
+
+/// A set of job features.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct JobFeatures(pub u32);
+
+impl JobFeatures {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+    /// Folders as inputs; folders and patterns as outputs.
+    pub const FOLDERS: Self = Self(1);
+    /// Inputs from URLs and outputs to S3.
+    pub const URLS: Self = Self(1 << 1);
+    /// Secrets.
+    pub const SECRETS: Self = Self(1 << 2);
+    /// Checkpoints.
+    pub const CHECKPOINTS: Self = Self(1 << 3);
+    /// A grace period of the task's choice.
+    pub const GRACE_PERIOD: Self = Self(1 << 4);
+    /// Credentials for the image's registry.
+    pub const IMAGE_PULL_SECRET: Self = Self(1 << 5);
+
+    const NAMES: [(Self, &'static str); 6] = [
+        (Self::FOLDERS, "folders"),
+        (Self::URLS, "URLs"),
+        (Self::SECRETS, "secrets"),
+        (Self::CHECKPOINTS, "checkpoints"),
+        (Self::GRACE_PERIOD, "grace_period"),
+        (Self::IMAGE_PULL_SECRET, "image_pull_secret"),
+    ];
+
+    /// The union.
+    #[must_use]
+    pub const fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// The features that are not in `other`.
+    #[must_use]
+    pub const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    /// Whether every feature of `other` is in this set.
+    pub const fn contains(self, other: Self) -> bool {
+        other.without(self).0 == 0
+    }
+
+    /// The features' names, for messages.
+    pub fn names(self) -> Vec<&'static str> {
+        Self::NAMES.iter().filter(|(feature, _)| self.contains(*feature)).map(|(_, name)| *name).collect()
+    }
+}
+
+impl TaskDocument {
+    /// The features that a backend needs to run this task.
+    pub fn features(&self) -> JobFeatures {
+        let job = &self.job;
+        let is_many = |path: &str| path.ends_with('/') || path.contains(['*', '?']);
+        let has_folders = !job.folders.is_empty() || self.outputs.iter().any(|output| is_many(&output.path));
+        [
+            (has_folders, JobFeatures::FOLDERS),
+            (!job.downloads.is_empty() || !job.uploads.is_empty(), JobFeatures::URLS),
+            (!job.secrets.is_empty(), JobFeatures::SECRETS),
+            (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
+            (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
+            (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),
+        ]
+        .into_iter()
+        .filter(|(is_used, _)| *is_used)
+        .fold(JobFeatures::NONE, |all, (_, feature)| all.with(feature))
+    }
+}

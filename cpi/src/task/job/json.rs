@@ -1,0 +1,78 @@
+//! The canonical JSON form of a [`TaskDocument`]: one flat object, with all kinds of inputs and outputs in their lists.
+
+use super::{JobOptions, TaskDocument, TaskInput, is_url};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde_json::{Map, Value, from_value, json, to_value};
+
+const OPTION_FIELDS: [&str; 7] =
+    ["workdir", "grace_period", "secrets", "image_pull_secret", "checkpoint", "array", "after"];
+
+impl Serialize for TaskDocument {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.job == JobOptions::default() {
+            return self.spec.serialize(serializer);
+        }
+        merge(self).map_err(ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for TaskDocument {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        split(Map::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
+}
+
+fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
+    let job = &document.job;
+    let mut fields: Map<String, Value> = from_value(to_value(&document.spec)?)?;
+    fields.extend(from_value::<Map<String, Value>>(to_value(job)?)?);
+    let mut append = |list: &str, entry: Value| {
+        if let Value::Array(entries) = fields.entry(list).or_insert_with(|| json!([])) {
+            entries.push(entry);
+        }
+    };
+    for folder in &job.folders {
+        let mut entry = to_value(folder)?;
+        entry["folder"] = json!(true);
+        append("inputs", entry);
+    }
+    for download in &job.downloads {
+        append("inputs", to_value(download)?);
+    }
+    for TaskInput { path, task, output } in &job.task_inputs {
+        append("inputs", json!({ "path": path, "from": format!("task:{task}/{output}") }));
+    }
+    for upload in &job.uploads {
+        append("outputs", to_value(upload)?);
+    }
+    Ok(fields)
+}
+
+fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
+    let options = OPTION_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
+    let mut job: JobOptions = from_value(Value::Object(options))?;
+    if let Some(Value::Array(inputs)) = fields.get_mut("inputs") {
+        for entry in std::mem::take(inputs) {
+            let from = entry["from"].as_str().unwrap_or_default();
+            // With a digest, `from` only records where the client read the file.
+            let task = from.strip_prefix("task:").filter(|_| entry["digest"].is_null());
+            if entry["folder"] == true {
+                job.folders.push(from_value(entry)?);
+            } else if is_url(from) && entry["size_bytes"].is_null() {
+                job.downloads.push(from_value(entry)?);
+            } else if let Some(source) = task {
+                let (task, output) = source.split_once('/').unwrap_or((source, ""));
+                let path = String::deserialize(&entry["path"])?;
+                job.task_inputs.push(TaskInput { path, task: task.to_owned(), output: output.to_owned() });
+            } else {
+                inputs.push(entry);
+            }
+        }
+    }
+    if let Some(Value::Array(outputs)) = fields.get_mut("outputs") {
+        for entry in outputs.extract_if(.., |entry| !entry["to"].is_null()) {
+            job.uploads.push(from_value(entry)?);
+        }
+    }
+    Ok(TaskDocument { spec: from_value(Value::Object(fields))?, job })
+}
