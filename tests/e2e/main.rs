@@ -19,6 +19,7 @@ mod flaws;
 mod governance;
 mod guests;
 mod isolation;
+mod jobs;
 mod joining;
 mod lab;
 mod machine_billing;

@@ -1,0 +1,1 @@
+//! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
