@@ -33,7 +33,7 @@ OLD_COMMIT ?= 151be17
 PYTHON ?= python3.12
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build release runner package ring test unit check fix bench evaluate sim sim-long fuzz chaos sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench evaluate sim sim-long fuzz chaos sdk backends \
 	backends-down upgrade-test schemathesis focus portal test-portal clean
 
 help: ## this list
@@ -42,6 +42,11 @@ help: ## this list
 setup: ## install the system packages and the RocksDB library that the build needs
 	@scripts/setup.sh
 	@scripts/rocksdb.sh
+
+tools: setup $(PORTAL) ## install everything else that `make test` and `make check` need
+	@scripts/setup.sh test
+	@scripts/setup.sh lint
+	@$(NPM) >/dev/null
 
 build: setup ## all programs, with light optimisation
 	$(CARGO) build --workspace --bins
