@@ -12,7 +12,6 @@ use cpi::ids::{Fence, LeaseId, MemberId, TaskId};
 use cpi::reason::{Fault, Reason};
 use cpi::resource::Quantity;
 use cpi::run::RunId;
-use cpi::task::TaskSpec;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,7 +137,7 @@ fn terms(lease: LeaseId, target: &Target, price_hour_micro: u64, currency: &str)
 fn platform_volume_bytes(lease: &LeaseRecord) -> Option<u64> {
     // This runs on the placement path, and few tasks have volumes.
     let document = str::from_utf8(&lease.document).ok().filter(|text| text.contains("\"volumes\""))?;
-    let task: TaskSpec = serde_json::from_str(document).ok()?;
+    let task = consensus_core::negotiation::read_document(document.as_bytes()).ok()?;
     let mut variants = std::iter::once(&task.resources).chain(task.variants.iter().map(|variant| &variant.resources));
     let each = variants.nth(lease.target.variant.into())?.storage.0.saturating_add(task.volume_bytes());
     each.saturating_mul(task.ranks.into()).checked_sub(lease.quantity.storage_bytes)

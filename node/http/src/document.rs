@@ -120,7 +120,7 @@ fn add_examples(operation: &mut Value, name: &str, schemas: &Value) {
 fn cpi_schemas() -> Vec<(String, Value)> {
     let mut out = Vec::new();
     let roots = [
-        ("TaskSpec", schemars::schema_for!(cpi::task::TaskSpec).to_value()),
+        ("TaskSpec", schemars::schema_for!(cpi::task::job::TaskDocument).to_value()),
         ("PoolSpec", schemars::schema_for!(cpi::resource::PoolSpec).to_value()),
         ("ClassStatus", schemars::schema_for!(cpi::resource::ClassStatus).to_value()),
         ("RegionPlace", schemars::schema_for!(cpi::resource::RegionPlace).to_value()),

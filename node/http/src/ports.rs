@@ -11,6 +11,7 @@ use cpi::dictionary::Dictionary;
 use cpi::ids::ContentDigest;
 use cpi::ids::{PlanId, RegionName, StableKey, TaskId};
 use cpi::task::TaskSpec;
+use cpi::task::job::TaskDocument;
 use futures::stream::BoxStream;
 use node_api::adapters::{
     AdapterDetail, AdapterLog, AdapterTestView, AdapterView, RegisterPlugin, SwapPlugin, TestPlugin,
@@ -231,6 +232,14 @@ pub trait OperationPort: Send + Sync {
     fn subscribe(&self) -> broadcast::Receiver<Arc<OperationRecord>>;
 }
 
+fn without_options(document: TaskDocument) -> Result<TaskSpec, ApiError> {
+    if document.job != cpi::task::job::JobOptions::default() {
+        let why = "this task service does not support job options";
+        return Err(cpi::reason::Reason::new(cpi::reason::ReasonCode::InvalidTask, why).into());
+    }
+    Ok(document.spec)
+}
+
 /// Tasks and plans.
 #[async_trait]
 pub trait TaskPort: Send + Sync {
@@ -244,6 +253,20 @@ pub trait TaskPort: Send + Sync {
     ) -> Result<Submitted, ApiError>;
     /// Collects offers and refusals.
     async fn plan(&self, principal: &str, spec: TaskSpec) -> Result<PlanView, ApiError>;
+    /// Like `submit`, for a document that may have job options.
+    async fn submit_document(
+        &self,
+        principal: &str,
+        idempotency_key: Option<String>,
+        document: TaskDocument,
+        plan: Option<PlanId>,
+    ) -> Result<Submitted, ApiError> {
+        self.submit(principal, idempotency_key, without_options(document)?, plan).await
+    }
+    /// Like `plan`, for a document that may have job options.
+    async fn plan_document(&self, principal: &str, document: TaskDocument) -> Result<PlanView, ApiError> {
+        self.plan(principal, without_options(document)?).await
+    }
     /// Returns one task.
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError>;
     /// Waits a few seconds for results that are being transferred to this node. Fails with `Busy` if they are still in

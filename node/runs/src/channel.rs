@@ -31,7 +31,7 @@ pub struct RunLease {
     pub variant: u16,
     /// Resources that the run may use.
     pub need: Quantity,
-    /// The task document (`cpi::task::TaskSpec`) as JSON text.
+    /// The task document (`cpi::task::job::TaskDocument`) as JSON text.
     pub document: Bytes,
     /// Time to live of the lease from now.
     pub lease_ttl_ms: u64,

@@ -232,6 +232,7 @@ impl RunExecutor {
             Ok(request) => request,
             Err(reason) => return self.fail(key, reason),
         };
+        let options = stage::options(&job.spec);
         job.phase = Phase::Starting;
         let trace = job.lease.trace;
         tracing::info!(%trace, task_id = %key.task, fence = %key.fence, pool = job.lease.pool, "starting run");
@@ -240,7 +241,7 @@ impl RunExecutor {
             let mut wait = SUBMIT_BACK_OFF;
             let mut tries = 1;
             let submitted = loop {
-                match adapter.submit(request.clone()).await {
+                match adapter.submit_job(request.clone(), options.clone()).await {
                     // Submit is idempotent by key, so retrying is safe.
                     Err(error) if error.retryable && tries < SUBMIT_TRIES => {
                         tries += 1;
@@ -325,7 +326,8 @@ impl RunExecutor {
 
     pub(super) fn cancel_run(&self, key: RunKey) {
         let Some(job) = self.jobs.get(&key) else { return };
-        let (adapter, grace_ms) = (Arc::clone(&job.adapter), self.cancel_grace_ms);
+        let adapter = Arc::clone(&job.adapter);
+        let grace_ms = job.spec.job.grace_period.map_or(self.cancel_grace_ms, |grace| grace.ms);
         tokio::spawn(async move {
             if let Err(error) = adapter.cancel(key, grace_ms).await {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to cancel run; will retry");

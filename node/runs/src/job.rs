@@ -5,6 +5,7 @@ use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState
 use consensus_core::negotiation::RunOutcome;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
+use cpi::task::job::TaskDocument;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -32,7 +33,7 @@ pub(super) enum Phase {
 /// A run tracked by the executor.
 pub(super) struct Job {
     pub lease: RunLease,
-    pub spec: Arc<TaskSpec>,
+    pub spec: Arc<TaskDocument>,
     pub adapter: Arc<dyn Adapter>,
     pub phase: Phase,
     /// When the lease expires.

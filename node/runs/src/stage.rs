@@ -3,9 +3,11 @@
 
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
+use adapter_contract::job::{RunCheckpoint, RunOptions};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::{InputFile, ScratchVolume, TaskSpec, is_run_path, is_volume_name};
+use cpi::task::job::TaskDocument;
+use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError};
 
@@ -13,8 +15,8 @@ use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutEr
 const INPUTS_AT_ONCE: usize = 4;
 
 /// Parses the task document of a lease.
-pub(super) fn read_document(lease: &RunLease) -> Result<TaskSpec, Reason> {
-    serde_json::from_slice(&lease.document)
+pub(super) fn read_document(lease: &RunLease) -> Result<TaskDocument, Reason> {
+    consensus_core::negotiation::read_document(&lease.document)
         .map_err(|error| Reason::new(ReasonCode::InvalidTask, format!("the lease's task document is invalid: {error}")))
 }
 
@@ -26,7 +28,7 @@ fn digest(input: &InputFile) -> Result<ContentDigest, Reason> {
 /// the document declares no sizes.
 pub(super) async fn stage(
     lease: &RunLease,
-    spec: &TaskSpec,
+    spec: &TaskDocument,
     fetcher: &ArtifactFetcher,
     bytes_max: u64,
 ) -> Result<(), Reason> {
@@ -105,7 +107,7 @@ fn reason_of(error: &FetchError) -> Reason {
 }
 
 /// Builds the backend request for a staged run.
-pub(super) fn request(lease: &RunLease, spec: &TaskSpec, store: &ArtifactStore) -> Result<RunRequest, Reason> {
+pub(super) fn request(lease: &RunLease, spec: &TaskDocument, store: &ArtifactStore) -> Result<RunRequest, Reason> {
     let variant =
         match lease.variant {
             0 => None,
@@ -149,4 +151,15 @@ pub(super) fn request(lease: &RunLease, spec: &TaskSpec, store: &ArtifactStore) 
         lease_ttl_ms: lease.lease_ttl_ms,
         freeze_on_lapse: lease.freeze_on_lapse,
     })
+}
+
+/// Builds the options of a run that follow from its document.
+pub(super) fn options(spec: &TaskDocument) -> RunOptions {
+    let (job, mut options) = (&spec.job, RunOptions::default());
+    options.grace_ms = job.grace_period.map(|grace| grace.ms);
+    options.downloads.clone_from(&job.downloads);
+    options.uploads.clone_from(&job.uploads);
+    options.checkpoint =
+        job.checkpoint.as_ref().map(|saved| RunCheckpoint { path: saved.path.clone(), every_ms: saved.every.ms });
+    options
 }

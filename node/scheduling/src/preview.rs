@@ -5,6 +5,7 @@ use consensus_core::negotiation::{Answer, Decision, LeasePhase, LeaseRecord, Pol
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
+use consensus_core::negotiation::{input_bytes, read_document};
 use cpi::task::TaskSpec;
 use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, FieldError};
@@ -35,12 +36,12 @@ struct Guest {
 
 impl Guest {
     fn of_lease(lease: &LeaseRecord) -> Option<Self> {
-        let spec: TaskSpec = serde_json::from_slice(&lease.document).ok()?;
+        let spec = read_document(&lease.document).ok()?;
         Some(Self {
             origin: lease.origin,
             is_running: lease.phase != LeasePhase::Ended,
             runtime_ms: spec.max_runtime.ms,
-            input_bytes: spec.inputs.iter().filter_map(|input| input.size_bytes).fold(0, u64::saturating_add),
+            input_bytes: input_bytes(&spec),
         })
     }
 
@@ -115,8 +116,8 @@ impl Scheduling {
                 continue;
             }
             let decision = tasks.decisions(id, 1).map_err(internal)?.pop().filter(|one| !one.candidates.is_empty());
-            let Some((decision, spec)) = decision.zip(serde_json::from_slice(&task.document).ok()) else { continue };
-            changed.extend(self.rank_again(&decision, spec, current, proposed));
+            let Some((decision, spec)) = decision.zip(read_document(&task.document).ok()) else { continue };
+            changed.extend(self.rank_again(&decision, spec.spec, current, proposed));
             examined += 1;
             if examined == limit {
                 break;

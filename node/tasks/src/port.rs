@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
+use cpi::task::job::TaskDocument;
 use node_api::access::{Owner, Rights};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
@@ -122,7 +123,21 @@ impl TaskPort for Tasks {
     }
 
     async fn plan(&self, principal: &str, spec: TaskSpec) -> Result<PlanView, ApiError> {
-        Ok(self.service.plan_in(Owner::parse(principal).project, spec, &[]).await?)
+        self.plan_document(principal, spec.into()).await
+    }
+
+    async fn submit_document(
+        &self,
+        principal: &str,
+        idempotency_key: Option<String>,
+        document: TaskDocument,
+        plan: Option<PlanId>,
+    ) -> Result<Submitted, ApiError> {
+        Ok(self.service.submit_document(principal, idempotency_key, document, plan).await?)
+    }
+
+    async fn plan_document(&self, principal: &str, document: TaskDocument) -> Result<PlanView, ApiError> {
+        Ok(self.service.plan_in(Owner::parse(principal).project, document, &[]).await?)
     }
 
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError> {

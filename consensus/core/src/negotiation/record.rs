@@ -3,6 +3,7 @@
 use super::amount::share_of;
 use super::capacity::Seats;
 use super::decision::Decision;
+use super::document::read_document;
 use super::event::{TaskEvent, TaskState};
 use super::message::Attempt;
 use super::need::{Need, Preferences};
@@ -55,7 +56,7 @@ impl TaskRecord {
     /// # Errors
     /// [`UnreadableTaskError`] if the document is corrupt or was written by a newer release.
     pub fn read(&self) -> Result<(TaskSpec, Preferences), UnreadableTaskError> {
-        let spec: TaskSpec = serde_json::from_slice(&self.document).map_err(UnreadableTaskError::Document)?;
+        let spec = read_document(&self.document).map_err(UnreadableTaskError::Document)?.spec;
         let preferences = Preferences::of(&spec).map_err(UnreadableTaskError::Filter)?;
         Ok((spec, preferences))
     }

@@ -1,6 +1,7 @@
 //! Request and response types for reading and validating task documents.
 
-use cpi::task::{FieldError, TaskDocumentError, TaskSpec};
+use cpi::task::job::TaskDocument;
+use cpi::task::{FieldError, TaskDocumentError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
@@ -20,7 +21,7 @@ fn optional_task_spec() -> RefOr<Schema> {
 pub struct DocumentView {
     /// The document. Submit it to run the task again.
     #[schema(schema_with = task_spec)]
-    pub document: TaskSpec,
+    pub document: TaskDocument,
     /// The same as YAML.
     pub yaml: String,
 }
@@ -42,7 +43,7 @@ pub struct Validation {
     pub errors: Vec<DocumentError>,
     /// The document, if the text can be parsed.
     #[schema(schema_with = optional_task_spec)]
-    pub document: Option<TaskSpec>,
+    pub document: Option<TaskDocument>,
     /// The same as YAML.
     pub yaml: Option<String>,
 }

@@ -3,28 +3,34 @@
 use crate::exit::CliError;
 use crate::{Context, read_text};
 use cpi::dictionary::Dictionary;
-use cpi::task::{DOCUMENT_BYTES_MAX, FieldError, Format, TaskSpec, parse_document, validate};
+use cpi::task::job::TaskDocument;
+use cpi::task::{DOCUMENT_BYTES_MAX, FieldError, Format, resolve_chips, validate_task};
 use std::sync::Arc;
 
 /// Reads a document.
-pub(crate) fn parse_task(file: &str) -> Result<TaskSpec, CliError> {
+pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    parse_document(text.as_bytes(), Format::of_file(file)).map_err(|error| CliError::usage(format!("{file}: {error}")))
+    cpi::task::parse_task(text.as_bytes(), Format::of_file(file)).map_err(|error| CliError::usage(format!("{file}: {error}")))
 }
 
 /// Reads and validates a document, and returns the dictionary release used. If the first release rejects the
 /// document, retries with a newer one.
-pub(crate) async fn read_task(file: &str, context: &Context) -> Result<(TaskSpec, u32), CliError> {
-    let spec = parse_task(file)?;
+pub(crate) async fn read_task(file: &str, context: &Context) -> Result<(TaskDocument, u32), CliError> {
+    let written = parse_task(file)?;
+    let check = |dictionary: &Dictionary| {
+        let mut spec = written.clone();
+        resolve_chips(&mut spec, dictionary);
+        validate_task(&spec, dictionary).map(|()| spec)
+    };
     let mut dictionary = Dictionary::first();
-    let mut checked = validate(&spec, &dictionary);
+    let mut checked = check(&dictionary);
     if checked.is_err()
         && let Some(newer) = newer_dictionary(context, dictionary.release()).await
     {
-        checked = validate(&spec, &newer);
+        checked = check(&newer);
         dictionary = newer;
     }
-    checked.map_err(|errors| wrong_document(file, &errors))?;
+    let spec = checked.map_err(|errors| wrong_document(file, &errors))?;
     Ok((spec, dictionary.release()))
 }
 

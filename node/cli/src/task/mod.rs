@@ -17,6 +17,7 @@ use crate::{Context, ListArgs, Reply, confirm};
 use clap::{Args, Subcommand};
 use cpi::ids::ContentDigest;
 use cpi::task::TaskSpec;
+use cpi::task::job::TaskDocument;
 use diff::diff;
 use document::{read_task, wrong_document};
 use failover::{TaskClient, awaits_adoption};
@@ -270,7 +271,7 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
             check_regions(&spec, &known).map_err(|errors| wrong_document(&file, &errors))?;
             output.say(format!("ok: task {:?} (dictionary release {release})", spec.name));
         }
-        TaskCommand::Schema => print(&output.document(&cpi::task::schema())?)?,
+        TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
         TaskCommand::Plan(PlanArgs { file }) => return plan(context, &file).await,
         TaskCommand::Run(arguments) => return submit(context, *arguments).await,
@@ -483,7 +484,7 @@ pub(super) fn new_key(origin: Option<&MemberView>) -> String {
 /// Submits a task. Retries after a lost connection use the same key, so they cannot create a duplicate.
 async fn post_task(
     client: &Client,
-    spec: &TaskSpec,
+    spec: &TaskDocument,
     plan: Option<String>,
     key: &str,
 ) -> Result<Reply<TaskView>, CliError> {

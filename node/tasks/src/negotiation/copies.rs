@@ -6,9 +6,8 @@
 
 use super::ResultFetcher;
 use consensus_core::custody::CustodyRecord;
-use consensus_core::negotiation::{FileRef, Record, TaskRecord};
+use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
-use cpi::task::TaskSpec;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -30,7 +29,7 @@ pub struct Copies {
 
 /// Returns the inputs listed in the task document, or `None` if their total size is too large or one has no digest.
 pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
-    let spec: TaskSpec = serde_json::from_slice(&record.document).ok()?;
+    let spec = read_document(&record.document).ok()?;
     if record.need.input_bytes > COPIED_BYTES_MAX {
         return None;
     }

@@ -5,7 +5,8 @@ use crate::service::{TaskError, TaskService};
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
-use cpi::task::{FieldError, Format, TaskSpec, parse_document};
+use cpi::task::job::TaskDocument;
+use cpi::task::{FieldError, Format, parse_task, resolve_chips, validate_task};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
@@ -17,9 +18,9 @@ const NO_DIGEST: &str =
     "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
 
 /// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
-pub struct TaskDocument(pub TaskSpec);
+pub struct DocumentBody(pub TaskDocument);
 
-impl FromRequest<AppState> for TaskDocument {
+impl FromRequest<AppState> for DocumentBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &AppState) -> Result<Self, ApiError> {
@@ -45,8 +46,9 @@ impl FromRequest<AppState> for TaskDocument {
         {
             return Err(ApiError::new(Code::MalformedBody, format!("not JSON: {error}")));
         }
-        let spec = parse_document(&bytes, format)?;
-        cpi::task::validate(&spec, &state.services().current_dictionary())?;
+        let (mut spec, dictionary) = (parse_task(&bytes, format)?, state.services().current_dictionary());
+        resolve_chips(&mut spec, &dictionary);
+        validate_task(&spec, &dictionary)?;
         check_named_regions(state, &spec)?;
         if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
             return Err(ApiError::field(node_api::problem::FieldError::new(
@@ -58,7 +60,7 @@ impl FromRequest<AppState> for TaskDocument {
     }
 }
 
-fn check_named_regions(state: &AppState, spec: &TaskSpec) -> Result<(), Vec<FieldError>> {
+fn check_named_regions(state: &AppState, spec: &TaskDocument) -> Result<(), Vec<FieldError>> {
     match &state.services().members {
         Some(members) if !named_regions(spec).all(|region| members.has_region(region)) => {
             check_regions(spec, &known_regions(members.list()))
@@ -68,7 +70,7 @@ fn check_named_regions(state: &AppState, spec: &TaskSpec) -> Result<(), Vec<Fiel
 }
 
 /// Everything in a parsed document that would keep it from being submitted.
-fn field_errors(state: &AppState, service: &TaskService, spec: &TaskSpec) -> Vec<FieldError> {
+fn field_errors(state: &AppState, service: &TaskService, spec: &TaskDocument) -> Vec<FieldError> {
     let error = |field, message| FieldError { field, message, nearest: None };
     let mut errors = match service.check(spec) {
         Ok(()) => Vec::new(),
@@ -82,8 +84,8 @@ fn field_errors(state: &AppState, service: &TaskService, spec: &TaskSpec) -> Vec
 }
 
 /// Writes a document as YAML, or as JSON, which is YAML too, if the YAML would not be read back unchanged.
-fn yaml_of(spec: &TaskSpec) -> String {
-    let is_faithful = |yaml: &String| parse_document(yaml.as_bytes(), Format::Yaml).is_ok_and(|read| read == *spec);
+fn yaml_of(spec: &TaskDocument) -> String {
+    let is_faithful = |yaml: &String| parse_task(yaml.as_bytes(), Format::Yaml).is_ok_and(|read| read == *spec);
     let yaml = serde_saphyr::to_string(spec).ok().map(|yaml| yaml.lines().map(with_unit).collect()).filter(is_faithful);
     yaml.unwrap_or_else(|| serde_json::to_string_pretty(spec).expect("a task document is plain data"))
 }
@@ -115,8 +117,9 @@ pub async fn validate(
     let validation = service
         .read_blocking(move |service| {
             let (errors, document): (Vec<DocumentError>, _) =
-                match parse_document(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
-                    Ok(spec) => {
+                match parse_task(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
+                    Ok(mut spec) => {
+                        resolve_chips(&mut spec, &state.services().current_dictionary());
                         (field_errors(&state, service, &spec).into_iter().map(Into::into).collect(), Some(spec))
                     }
                     Err(error) => (vec![error.into()], None),
@@ -131,7 +134,7 @@ pub async fn validate(
 #[utoipa::path(get, path = "/v1/tasks:schema", tag = "tasks",
     responses((status = 200, description = "The schema", body = Object)))]
 pub async fn schema() -> Json<serde_json::Value> {
-    Json(cpi::task::schema())
+    Json(cpi::task::document_schema())
 }
 
 /// Returns the document with which a task was submitted.

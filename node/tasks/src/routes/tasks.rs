@@ -1,6 +1,6 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
-use super::documents::TaskDocument;
+use super::documents::DocumentBody;
 use crate::service::{TaskError, TaskService};
 use crate::tickets::Tickets;
 use axum::extract::State;
@@ -65,7 +65,7 @@ pub async fn submit(
     creator: Creator,
     headers: HeaderMap,
     Query(query): Query<SubmitQuery>,
-    TaskDocument(spec): TaskDocument,
+    DocumentBody(spec): DocumentBody,
 ) -> Result<Response, ApiError> {
     let key = key_of(&headers)?;
     let plan: Option<PlanId> = query
@@ -83,7 +83,7 @@ pub async fn submit(
             return Err(TaskError::InputMissing { path: input.path.clone(), digest: digest.to_string() }.into());
         }
     }
-    let Submitted { mut task, created } = state.services().tasks()?.submit(&owner, key, spec, plan).await?;
+    let Submitted { mut task, created } = state.services().tasks()?.submit_document(&owner, key, spec, plan).await?;
     if headers.get(TICKET_HEADER).is_some_and(|value| value == "true")
         && let Some(tickets) = state.extension::<Arc<Tickets>>()
     {
@@ -110,7 +110,7 @@ pub async fn plan(
     State(state): State<AppState>,
     service: Result<Service<Arc<TaskService>>, ApiError>,
     creator: Creator,
-    TaskDocument(spec): TaskDocument,
+    DocumentBody(spec): DocumentBody,
 ) -> Result<Json<PlanView>, ApiError> {
     let (owner, mut hidden) = (creator.owner(&state, Permission::Submit)?, Vec::new());
     for digest in spec.inputs.iter().filter_map(|input| input.digest) {
@@ -119,7 +119,7 @@ pub async fn plan(
         }
     }
     if hidden.is_empty() {
-        return Ok(Json(state.services().tasks()?.plan(&owner.to_string(), spec).await?));
+        return Ok(Json(state.services().tasks()?.plan_document(&owner.to_string(), spec).await?));
     }
     Ok(Json(service?.0.plan_in(owner.project, spec, &hidden).await?))
 }

@@ -27,13 +27,14 @@ use bytes::Bytes;
 use classification::residency_of;
 use consensus_core::envelope::Federation;
 use consensus_core::negotiation::{
-    DOCUMENT_BYTES_MAX, Need, Pin, PlanRequest, Preferences, Scores, Submission, long_contents,
+    DOCUMENT_BYTES_MAX, Need, Pin, PlanRequest, Preferences, Scores, Submission, long_contents, read_document,
 };
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::{Objective, TaskSpec, validate};
+use cpi::task::job::TaskDocument;
+use cpi::task::{Objective, TaskSpec, validate_task};
 use ed25519_dalek::SigningKey;
 use error::KEY_BYTES_MAX;
 pub use error::TaskError;
@@ -153,6 +154,17 @@ impl TaskService {
         spec: TaskSpec,
         plan: Option<PlanId>,
     ) -> Result<Submitted, TaskError> {
+        self.submit_document(principal, idempotency_key, spec.into(), plan).await
+    }
+
+    /// Like [`Self::submit`], for a document that may have job options.
+    pub async fn submit_document(
+        self: &Arc<Self>,
+        principal: &str,
+        idempotency_key: Option<String>,
+        spec: TaskDocument,
+        plan: Option<PlanId>,
+    ) -> Result<Submitted, TaskError> {
         if idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
             return Err(TaskError::Key);
         }
@@ -185,7 +197,7 @@ impl TaskService {
     /// adoption. Custodians see idempotency keys, so the task gets one like the CLI's.
     pub async fn submit_pinned(&self, principal: &str, spec: TaskSpec, pin: Pin) -> Result<TaskId, TaskError> {
         let key = format!("origin:{}:{}", self.parts.mesh.me(), TraceId::random());
-        Ok(self.take_in(principal, Some(key), spec, None, Scores::Pinned(Box::new(pin))).await?.task)
+        Ok(self.take_in(principal, Some(key), spec.into(), None, Scores::Pinned(Box::new(pin))).await?.task)
     }
 
     /// Refuses a key that names another origin, because only that origin knows whether the key was used.
@@ -205,7 +217,7 @@ impl TaskService {
         &self,
         principal: &str,
         idempotency_key: Option<String>,
-        spec: TaskSpec,
+        spec: TaskDocument,
         plan: Option<PlanId>,
         scores: Scores,
     ) -> Result<AcceptedTask, TaskError> {
@@ -304,12 +316,12 @@ impl TaskService {
     /// plan can use their declared sizes. Nothing that is known about the `hidden` inputs affects the result.
     fn read(
         &self,
-        spec: &TaskSpec,
+        spec: &TaskDocument,
         to_run: bool,
         hidden: &[ContentDigest],
     ) -> Result<(Bytes, Need, Preferences), TaskError> {
         let dictionary = (self.parts.dictionary)();
-        validate(spec, &dictionary).map_err(TaskError::Invalid)?;
+        validate_task(spec, &dictionary).map_err(TaskError::Invalid)?;
         if to_run {
             self.find_inputs(spec)?;
         }
@@ -321,7 +333,8 @@ impl TaskService {
             let stored = if hidden.contains(&digest) { None } else { self.parts.store.size(&digest) };
             Some((digest, stored.or(input.size_bytes)?))
         };
-        let inputs: Vec<(ContentDigest, u64)> = spec.inputs.iter().filter_map(sized).collect();
+        let folders = spec.job.folders.iter().map(|folder| (folder.digest, folder.size_bytes));
+        let inputs: Vec<(ContentDigest, u64)> = spec.inputs.iter().filter_map(sized).chain(folders).collect();
         need.input_bytes = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         if !need.is_bounded() {
             // Peers would reject the whole frame that carries this need, including its other messages.
@@ -334,13 +347,13 @@ impl TaskService {
     }
 
     /// Makes the checks of a submission that depend neither on the project nor on the stored inputs.
-    pub(crate) fn check(&self, spec: &TaskSpec) -> Result<(), TaskError> {
+    pub(crate) fn check(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
         self.read(spec, false, &inputs).map(drop)
     }
 
     /// Checks that every input is in the store and has its declared size.
-    fn find_inputs(&self, spec: &TaskSpec) -> Result<(), TaskError> {
+    fn find_inputs(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         for input in &spec.inputs {
             let size = input.digest.as_ref().and_then(|digest| self.parts.store.size(digest));
             if size.is_none() || input.size_bytes.is_some_and(|stated| Some(stated) != size) {
@@ -351,7 +364,7 @@ impl TaskService {
         Ok(())
     }
 
-    async fn keep_inputs(&self, task: TaskId, spec: &TaskSpec) -> Result<(), TaskError> {
+    async fn keep_inputs(&self, task: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
         let digests: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
         if digests.is_empty() {
             return Ok(());
@@ -362,7 +375,7 @@ impl TaskService {
         Ok(())
     }
 
-    async fn forget_inputs(&self, task: TaskId, spec: &TaskSpec) {
+    async fn forget_inputs(&self, task: TaskId, spec: &TaskDocument) {
         if spec.inputs.is_empty() {
             return;
         }
@@ -375,7 +388,7 @@ impl TaskService {
 
     /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.
     pub async fn plan(&self, spec: TaskSpec) -> Result<PlanView, TaskError> {
-        self.plan_in(DEFAULT_PROJECT, spec, &[]).await
+        self.plan_in(DEFAULT_PROJECT, spec.into(), &[]).await
     }
 
     /// Like [`Self::plan`], for a plan that only `project` can submit. `hidden` are the inputs that the caller may not
@@ -384,7 +397,7 @@ impl TaskService {
     pub(crate) async fn plan_in(
         &self,
         project: &str,
-        spec: TaskSpec,
+        spec: TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<PlanView, TaskError> {
         let (document, need, wishes) = self.read(&spec, false, hidden)?;
@@ -501,7 +514,7 @@ impl TaskService {
         let task = self.find(id)?;
         let decisions = self.board().decisions(id, ATTEMPTS_SHOWN)?;
         let queue = if task.summary.state.is_ended() { None } else { self.parts.negotiation.queue(id).await? };
-        let spec = serde_json::from_slice::<TaskSpec>(&task.record.document).ok();
+        let spec = read_document(&task.record.document).ok();
         let weights = Some(self.weights(spec.as_ref().map(|spec| spec.objective).unwrap_or_default()).await?);
         let filter = spec.and_then(|spec| Filter::parse(spec.placement.filter.as_deref()?).ok());
         let candidates = decisions.first().into_iter().flat_map(|newest| &newest.candidates);
@@ -554,7 +567,7 @@ impl TaskService {
 }
 
 /// Serializes a document canonically. These bytes are sent to peers and compared for idempotency keys and plans.
-fn document_of(spec: &TaskSpec) -> Result<Bytes, TaskError> {
+fn document_of(spec: &TaskDocument) -> Result<Bytes, TaskError> {
     let document = serde_json::to_vec(spec).expect("a task document is plain data");
     if document.len() > DOCUMENT_BYTES_MAX {
         return Err(TaskError::TooLong { bytes: document.len() });

@@ -2,10 +2,10 @@
 
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
-use consensus_core::negotiation::{Actor, EndedRun, EventKind, FileRef, TaskEvent, TaskState};
+use consensus_core::negotiation::{Actor, EndedRun, EventKind, FileRef, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::{OutputFile, TaskSpec};
+use cpi::task::OutputFile;
 use node_api::access::Owner;
 use node_api::tasks::{
     ArtifactView, EventView, MissingOutputView, PlaceView, ReasonView, RunView, TaskView, UsageView,
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// Renders a task as seen at member `me`, without its carbon footprint.
 pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> TaskView {
     let (record, custody, summary) = (&task.record, &task.custody, &task.summary);
-    let spec = serde_json::from_slice::<TaskSpec>(&record.document);
+    let spec = read_document(&record.document).map(|document| document.spec);
     let (name, declared) = spec.map(|spec| (spec.name, spec.outputs)).unwrap_or_default();
     let place = custody.binding.as_ref().map(|binding| PlaceView {
         region: members.region(binding.provider),

@@ -7,6 +7,7 @@ use super::leased::Terms;
 use super::{Due, Provider, Refusal, random_id, refuse};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
+use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, ClassUpdate, Decline, Message, Offer};
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
@@ -15,7 +16,6 @@ use crate::time::Now;
 use bytes::Bytes;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::TaskSpec;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,10 +33,8 @@ const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, 
 
 /// Refuses a document that exceeds its need. Admission checks the need, but the run follows the document.
 fn is_covered(need: &Need, document: &[u8]) -> Result<(), Refusal> {
-    // Validate UTF-8 once for the whole document instead of once per JSON string.
-    let text = str::from_utf8(document).map_err(serde::de::Error::custom);
-    match text.and_then(serde_json::from_str::<TaskSpec>) {
-        Ok(task) if need.covers(&task) => Ok(()),
+    match read_document(document) {
+        Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => Ok(()),
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }

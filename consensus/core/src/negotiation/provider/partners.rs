@@ -5,7 +5,7 @@
 
 use super::{Provider, Refusal};
 use crate::negotiation::message::Attempt;
-use crate::negotiation::need::stated_bytes;
+use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::quota::{Quota, Usage};
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
 use crate::negotiation::share::{Account, sample_due};
@@ -47,7 +47,7 @@ impl Partners {
             let files = lease.outcome.iter().flat_map(|outcome| outcome.outputs.iter().chain(&outcome.logs));
             self.charge(lease.attempt, None, files.map(|file| file.size_bytes).fold(0, u64::saturating_add));
         } else {
-            let bytes = serde_json::from_slice(&lease.document).map_or(0, |task| stated_bytes(&task));
+            let bytes = read_document(&lease.document).map_or(0, |task| input_bytes(&task));
             self.charge(lease.attempt, Some(lease.quantity), bytes);
         }
     }
