@@ -2,10 +2,10 @@
 
 use crate::service::{Scheduling, internal};
 use consensus_core::negotiation::{Answer, Decision, LeasePhase, LeaseRecord, Policy, Ranked};
+use consensus_core::negotiation::{input_bytes, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::RegionPlace;
-use consensus_core::negotiation::{input_bytes, read_document};
 use cpi::task::TaskSpec;
 use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, FieldError};

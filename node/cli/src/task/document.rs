@@ -10,7 +10,8 @@ use std::sync::Arc;
 /// Reads a document.
 pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    cpi::task::parse_task(text.as_bytes(), Format::of_file(file)).map_err(|error| CliError::usage(format!("{file}: {error}")))
+    cpi::task::parse_task(text.as_bytes(), Format::of_file(file))
+        .map_err(|error| CliError::usage(format!("{file}: {error}")))
 }
 
 /// Reads and validates a document, and returns the dictionary release used. If the first release rejects the

@@ -4,8 +4,8 @@
 //! A hold or lease counts with its capacity and its inputs. An ended run counts with its results until they are fetched.
 
 use super::{Provider, Refusal};
-use crate::negotiation::message::Attempt;
 use crate::negotiation::document::{input_bytes, read_document};
+use crate::negotiation::message::Attempt;
 use crate::negotiation::quota::{Quota, Usage};
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
 use crate::negotiation::share::{Account, sample_due};
