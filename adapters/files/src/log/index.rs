@@ -1,0 +1,50 @@
+//! The time index of a run's logs: when each stream was written to, and so in which order.
+
+use adapter_contract::contract::LogStream;
+
+/// An entry of the index. The bytes from its offsets to those of the next mark were written at its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mark {
+    /// Unix time, in ms.
+    pub at_ms: u64,
+    /// The lengths of stdout and stderr before the write.
+    pub offsets: [u64; 2],
+}
+
+impl Mark {
+    /// The encoded size: three little-endian `u64`.
+    pub const BYTES: usize = 24;
+
+    /// Encodes the mark.
+    pub fn encode(self) -> Vec<u8> {
+        [self.at_ms, self.offsets[0], self.offsets[1]].into_iter().flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// Decodes the whole marks in `bytes`.
+    pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Self> {
+        bytes.as_chunks::<8>().0.as_chunks::<3>().0.iter().map(|words| {
+            let [at_ms, stdout, stderr] = words.map(u64::from_le_bytes);
+            Self { at_ms, offsets: [stdout, stderr] }
+        })
+    }
+}
+
+/// Returns the size limit of the index for logs of at most `log_bytes_max`: about an eighth, and such that each of the
+/// index's files holds whole marks.
+pub fn index_bytes_max(log_bytes_max: u64) -> u64 {
+    (log_bytes_max / 8).max(4096).next_multiple_of(8 * Mark::BYTES as u64)
+}
+
+/// The streams, in the order of [`Mark::offsets`].
+pub const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
+
+/// Returns the name of a stream, which is also that of its file.
+pub fn name(stream: LogStream) -> &'static str {
+    match stream {
+        LogStream::Stdout => "stdout",
+        LogStream::Stderr => "stderr",
+    }
+}
+
+/// The name of the index's file.
+pub const INDEX: &str = "log-index";
