@@ -301,6 +301,7 @@ pub trait Adapter: Send + Sync + 'static {
     fn watch(&self) -> tokio::sync::broadcast::Receiver<RunEvent>;
 
     /// At most `bytes_max` bytes of a log from `offset`. Empty and not `end` while the run has not written more.
+    /// If the bytes at `offset` were left out of a long log, the chunk starts at a later offset.
     async fn logs(
         &self,
         key: RunKey,
@@ -308,6 +309,13 @@ pub trait Adapter: Send + Sync + 'static {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError>;
+
+    /// Reads the time index of a run's logs, as `logs` reads a log. It consists of 24-byte marks: the Unix time of a
+    /// write in ms, and the lengths of stdout and stderr before it, each a little-endian `u64`. Empty if there is none.
+    async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
+        let _ = (key, bytes_max);
+        Ok(LogChunk { offset, bytes: Vec::new(), end: true })
+    }
 
     /// Extends a run's lease to `ttl_ms` from now, and resumes the run if it is frozen.
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError>;

@@ -1,2 +1,5 @@
 //! The files of a run, shared by the CLI, the node, the `local` backend and the runner: folders, archives, URL transfers
 //! and logs.
+
+pub mod log;
+pub mod remote;
