@@ -66,6 +66,25 @@ section! {
         pub processes_max: u32 = 4_096,
         /// Directories that runs may read in addition to system libraries and programs, such as a model directory.
         pub readable: Vec<PathBuf> = Vec::new(),
+        /// Whether to detect NVIDIA, Ascend and AMD accelerators, offer them and assign them to runs. If false, runs
+        /// get no device, whatever chips the pools declare. See docs/accelerators.md.
+        pub detect_chips: bool = true,
+        /// Dictionary codes for detected chips, each as "NAME=CODE" with the name that the vendor's tool reports.
+        pub chip_models: Vec<String> = Vec::new(),
+        /// Directory of `nvidia-smi`, `npu-smi`, `amd-smi` and `rocm-smi`. Empty: `PATH` and the usual directories.
+        pub chip_tools_dir: PathBuf = PathBuf::new(),
+        /// Directory of the accelerators' device nodes. Empty: `/dev`.
+        pub chip_devices_dir: PathBuf = PathBuf::new(),
+        /// The program that pulls container images: `podman`, `docker`, or the absolute path of either. `auto`: podman
+        /// if it is installed, otherwise Docker. `off`: tasks with an image are refused. See docs/containers.md.
+        pub image_engine: String = "auto".to_owned(),
+        /// File with registry logins, as `podman login` or `docker login` writes it. Every task that runs here may
+        /// use them. Empty: only a task's `image_pull_secret` is used.
+        pub image_auth_file: PathBuf = PathBuf::new(),
+        /// The registries that tasks may name, such as "docker.io" or "registry.example:5000". Empty: any.
+        pub image_registries: Vec<String> = Vec::new(),
+        /// Bytes of unpacked images to keep. The least recently used are deleted first; a larger image is refused.
+        pub image_cache_bytes: u64 = 100 << 30,
     }
 }
 

@@ -83,6 +83,15 @@ impl NodeConfig {
         options.networks.clone_from(&self.pool_networks);
         let (vault, vault_key) = self.vault_files();
         options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
+        let local = &self.adapters.local;
+        options.accelerators.detect = local.detect_chips;
+        options.accelerators.models.clone_from(&local.chip_models);
+        options.accelerators.tools_dir.clone_from(&local.chip_tools_dir);
+        options.accelerators.devices_dir.clone_from(&local.chip_devices_dir);
+        options.images.engine.clone_from(&local.image_engine);
+        options.images.auth_file.clone_from(&local.image_auth_file);
+        options.images.registries.clone_from(&local.image_registries);
+        options.images.cache_bytes = local.image_cache_bytes;
         options
     }
 

@@ -45,7 +45,7 @@ config = { }                           # plugin-specific configuration; `causewa
 
 const POOL_HEAD: &str = "\
 # What this region shares: one [[pools]] for each pool, with its classes of identical servers. If a pool has no scheduler
-# of its own, the node assigns tasks to its servers. The chips of a `local` pool are reported as declared here.
+# of its own, the node assigns tasks to its servers. If no `local` pool declares chips, the first offers those detected.
 # A plugin's pool may have `classes = []`; the plugin then reports the classes.
 # Units: thousandths of a core or chip, bytes, and millionths of the currency's main unit per hour.
 ";

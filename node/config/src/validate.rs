@@ -209,6 +209,12 @@ impl Check {
         if cgroup.is_empty() || cgroup.split('/').any(|part| part.is_empty() || part == "..") {
             self.refuse("adapters.local.cgroup", "expected a relative path without `..`", None);
         }
+        if let Err(expected) = adapter_builtin::local::ImageOptions::check_engine(&adapters.local.image_engine) {
+            self.refuse("adapters.local.image_engine", expected, None);
+        }
+        if let Some(entry) = adapters.local.chip_models.iter().find(|entry| !entry.contains('=')) {
+            self.refuse("adapters.local.chip_models", format!("{entry:?}: expected \"NAME=CODE\""), None);
+        }
         if (1..1_000).contains(&adapters.local.uid_base) {
             self.refuse("adapters.local.uid_base", "expected 0, or 1000 or more: lower ids belong to the system", None);
         }

@@ -1,6 +1,6 @@
 //! Configuration of the `local` backend.
 
-use super::Network;
+use super::{AcceleratorOptions, ImageOptions, Network};
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub struct LocalConfig {
     pub supervisor_exe: PathBuf,
     /// Arguments that precede the runs folder on its command line, for example `run-supervisor`.
     pub supervisor_args: Vec<OsString>,
-    /// The declared pools. Their chips are reported as declared, without detection.
+    /// The declared pools.
     pub pools: Vec<PoolSpec>,
     /// User ids for runs if the node is root. `None` claims a range of 65,536 ids, from 2,000,000,000 up, that no other
     /// node on this machine uses. Two nodes must never share a range, because runs are killed by user id.
@@ -76,6 +76,10 @@ pub struct LocalOptions {
     /// Folders that runs must not see even if they lie in a readable folder, such as the node's data folder. The runs
     /// folder is always hidden.
     pub hidden_paths: Vec<PathBuf>,
+    /// How accelerators are found. Default: not at all.
+    pub accelerators: AcceleratorOptions,
+    /// How container images are pulled. Default: tasks with an image are refused.
+    pub images: ImageOptions,
 }
 
 impl LocalOptions {

@@ -13,10 +13,12 @@
 //! Run folders are not synced. A run cannot survive a reboot, so a power cut that loses folder data also ends the run,
 //! which is then reported as lost. The node syncs whatever it acknowledges to others (its records and artifact store).
 
+mod accelerators;
 mod adapter;
 mod backend;
 mod clock;
 mod config;
+mod container;
 pub mod folder;
 pub mod group;
 mod inputs;
@@ -31,8 +33,10 @@ pub mod supervisor;
 mod uids;
 mod warning;
 
+pub use accelerators::AcceleratorOptions;
 pub use adapter::{LocalAdapter, OpenLocalError};
 pub use backend::LocalBackend;
 pub use config::{LocalConfig, LocalOptions, UidRange};
+pub use container::ImageOptions;
 pub use network::Network;
 pub use warning::Warning;

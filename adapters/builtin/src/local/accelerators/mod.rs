@@ -1,0 +1,5 @@
+//! The machine's accelerators.
+
+mod options;
+
+pub use options::AcceleratorOptions;

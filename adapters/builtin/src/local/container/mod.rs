@@ -1,0 +1,5 @@
+//! Container images.
+
+mod options;
+
+pub use options::ImageOptions;

@@ -1,0 +1,33 @@
+//! Settings of container images.
+
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// How the `local` backend gets container images. Start from `default()`, which runs none.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ImageOptions {
+    /// `auto`, `off`, `podman`, `docker`, or the absolute path of such a program.
+    pub engine: String,
+    /// Registry logins for all tasks, as `podman login` or `docker login` writes them. Empty: none.
+    pub auth_file: PathBuf,
+    /// The registries that tasks may name, as `HOST` or `HOST:PORT`. Empty: any.
+    pub registries: Vec<String>,
+    /// The size of all unpacked images together, in bytes.
+    pub cache_bytes: u64,
+}
+
+impl Default for ImageOptions {
+    fn default() -> Self {
+        Self { engine: "off".to_owned(), auth_file: PathBuf::new(), registries: Vec::new(), cache_bytes: 100 << 30 }
+    }
+}
+
+impl ImageOptions {
+    /// Checks the value of `engine`.
+    pub fn check_engine(engine: &str) -> Result<(), &'static str> {
+        let is_valid = matches!(engine, "auto" | "off" | "podman" | "docker") || engine.starts_with('/');
+        is_valid.then_some(()).ok_or("expected \"auto\", \"off\", \"podman\", \"docker\" or an absolute path")
+    }
+}
