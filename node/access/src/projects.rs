@@ -48,7 +48,7 @@ impl Access {
         .await
     }
 
-    /// Removes a project and its grants. Its tasks continue, and stay visible to region-wide roles.
+    /// Removes a project, its grants and its secrets. Its tasks continue, and stay visible to region-wide roles.
     pub(crate) async fn remove_project(&self, caller: &Caller, name: &str) -> Result<(), ApiError> {
         if name == DEFAULT_PROJECT {
             return Err(ApiError::new(Code::Conflict, "the default project cannot be removed")

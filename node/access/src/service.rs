@@ -118,6 +118,11 @@ impl Access {
             }
             let mut batch = RecordBatch::default();
             for change in &changes {
+                if let Change::Project(name, _) = change {
+                    // A project is only created or removed, and has no secrets after either.
+                    let secrets = node_storage::tables::secrets_of(name);
+                    batch.delete_range(node_storage::tables::PROJECT_SECRETS, &secrets.start, &secrets.end);
+                }
                 match change.row() {
                     (key, true) => batch.put(ACCESS, key.as_bytes(), &serde_json::to_vec(change).expect("plain data")),
                     (key, false) => batch.delete(ACCESS, key.as_bytes()),

@@ -29,6 +29,7 @@ pub mod problem;
 pub mod quotas;
 pub mod reports;
 pub mod scheduling;
+pub mod secrets;
 pub mod system;
 pub mod tasks;
 pub mod time;

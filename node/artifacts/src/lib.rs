@@ -31,6 +31,7 @@ pub mod port;
 pub mod projects;
 mod proof;
 mod protocol;
+mod release;
 pub mod routes;
 mod serve;
 pub mod store;

@@ -245,17 +245,22 @@ impl ArtifactStore {
         }
         // Count result retention from now, not from when the run's inputs were pinned.
         pin.made_ms = now_ms();
+        self.write_pin(owner, &pin)?;
+        pins.insert(owner, pin);
+        Ok(())
+    }
+
+    /// Replaces a pin's file durably. The caller holds the lock of the pins.
+    pub(super) fn write_pin(&self, owner: PinOwner, pin: &Pin) -> io::Result<()> {
         let folder = self.root().join("pins");
         let name = owner.file_name();
         let draft = folder.join(format!(".{name}"));
-        let bytes = serde_json::to_vec(&pin).map_err(io::Error::other)?;
+        let bytes = serde_json::to_vec(pin).map_err(io::Error::other)?;
         let mut file = File::create(&draft)?;
         file.write_all(&bytes)?;
         file.sync_data()?;
         std::fs::rename(&draft, folder.join(name))?;
-        File::open(&folder)?.sync_all()?;
-        pins.insert(owner, pin);
-        Ok(())
+        File::open(&folder)?.sync_all()
     }
 
     /// Removes `owner`'s pin, and a run's decrypted inputs. The collector later deletes artifacts without other pins.

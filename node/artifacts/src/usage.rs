@@ -84,6 +84,14 @@ impl ProjectBytes {
         project.stored = project.stored.saturating_sub(before).saturating_add(size_bytes);
     }
 
+    /// Stops counting an artifact for a project.
+    pub fn remove(&self, project: &str, digest: &ContentDigest) {
+        let mut counts = self.counts();
+        let project = counts.project(project);
+        let (size_bytes, _) = project.artifacts.remove(digest).unwrap_or_default();
+        project.stored = project.stored.saturating_sub(size_bytes);
+    }
+
     /// Runs `add_all`, and then forgets the artifacts that neither it nor anyone else has added meanwhile.
     pub fn recount<E>(&self, add_all: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         let generation = {

@@ -66,6 +66,11 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("POST", "/v1/tasks/{id}/ticket", Task(View)),
     ("GET", "/v1/artifacts/{digest}/places", AnyProject(View)),
     ("GET", "/v1/watch", Region(Catalog)),
+    ("GET", "/v1/tasks/{id}/checkpoint", Task(Outputs)),
+    // Secrets.
+    ("GET", "/v1/secrets", AnyProject(Secrets)),
+    ("PUT", "/v1/secrets/{secret}", AnyProject(Secrets)),
+    ("DELETE", "/v1/secrets/{secret}", AnyProject(Secrets)),
     // Quotas. With `SignedIn`, the handler limits the caller to its own projects.
     ("GET", "/v1/quotas", SignedIn),
     ("GET", "/v1/quotas/projects/{project}", SignedIn),

@@ -33,6 +33,10 @@ pub enum RegistryTopic {
     Supply = 12,
     /// Credit ratings, appeals, and requests for one's own score.
     Credit = 9,
+    /// A run's request for its task's secrets.
+    Secrets = 20,
+    /// Copies of a run's checkpoints, and the search for the latest one.
+    Checkpoints = 21,
 }
 
 impl RegistryTopic {
@@ -56,6 +60,8 @@ impl RegistryTopic {
             8 => Self::Tickets,
             12 => Self::Supply,
             9 => Self::Credit,
+            20 => Self::Secrets,
+            21 => Self::Checkpoints,
             _ => return None,
         };
         Some((topic, frame.slice(1..)))
@@ -124,6 +130,8 @@ pub struct RegistryFrames {
     keys: OnceLock<Arc<dyn FrameHandler>>,
     audit: OnceLock<Arc<dyn FrameHandler>>,
     tickets: OnceLock<Arc<dyn FrameHandler>>,
+    secrets: OnceLock<Arc<dyn FrameHandler>>,
+    checkpoints: OnceLock<Arc<dyn FrameHandler>>,
 }
 
 impl RegistryFrames {
@@ -162,6 +170,12 @@ impl RegistryFrames {
         let _ = self.tickets.set(handler);
     }
 
+    /// Sets the handlers for runs' secrets and checkpoints. The topic byte is stripped.
+    pub fn serve_runs(&self, secrets: Arc<dyn FrameHandler>, checkpoints: Arc<dyn FrameHandler>) {
+        let _ = self.secrets.set(secrets);
+        let _ = self.checkpoints.set(checkpoints);
+    }
+
     /// Sets the handler for credit ratings and appeals. The topic byte is stripped.
     pub fn serve_credit(&self, handler: Arc<dyn FrameHandler>) {
         let _ = self.credit.set(handler);
@@ -196,6 +210,8 @@ impl RegistryFrames {
             RegistryTopic::Keys => self.keys.get(),
             RegistryTopic::Audit => self.audit.get(),
             RegistryTopic::Tickets => self.tickets.get(),
+            RegistryTopic::Secrets => self.secrets.get(),
+            RegistryTopic::Checkpoints => self.checkpoints.get(),
         }
     }
 }

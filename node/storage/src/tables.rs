@@ -10,6 +10,11 @@ pub const QUEUED_TASK: u8 = b't';
 /// In [`REPORT_QUEUE`], the prefix of a row of changed receipts.
 pub const QUEUED_RECEIPTS: u8 = b'r';
 
+/// The range of a project's keys in [`PROJECT_SECRETS`]. A key is the start of the range and the secret's name.
+pub fn secrets_of(project: &str) -> std::ops::Range<Vec<u8>> {
+    [project.as_bytes(), &[0]].concat()..[project.as_bytes(), &[1]].concat()
+}
+
 macro_rules! tables {
     ($($(#[$doc:meta])+ $name:ident = $id:literal;)*) => {
         $($(#[$doc])+ pub const $name: Table = Table($id);)*
@@ -129,6 +134,10 @@ tables! {
     /// The scheduling settings that were changed at run time.
     SCHEDULING_POLICY = b'Z';
 
+    // node-secrets
+    /// Projects' secrets, encrypted with the vault's key. See [`secrets_of`].
+    PROJECT_SECRETS = b'z';
+
     // node-supply
     /// Operations on machines.
     OPERATIONS = b'M';
@@ -168,6 +177,8 @@ tables! {
     CUSTODIAN_TASKS = b'F';
     /// Runs that ended before the one whose result counts.
     ENDED_RUNS = b'R';
+    /// The latest checkpoint of each task.
+    TASK_CHECKPOINTS = b'j';
     /// Tombstones of removed tasks, for custodians that were offline.
     TASK_TOMBSTONES = b'G';
     /// Limits and weights of projects and partner regions.

@@ -13,6 +13,8 @@ use zeroize::Zeroizing;
 
 /// File type and format version. Starts the file and is authenticated as associated data.
 const MAGIC: &[u8; 8] = b"CWVAULT1";
+/// Begins the associated data of secrets that are stored outside the file.
+const EXTERNAL: &[u8] = b"CWSECRET1";
 const NONCE_BYTES: usize = 24;
 const KEY_BYTES: usize = 32;
 /// Maximum size of the vault file, enforced on both read and write.
@@ -172,6 +174,21 @@ impl Vault {
         let mut there = false;
         self.change(|secrets| there = secrets.remove(name).is_some())?;
         Ok(there)
+    }
+
+    /// Encrypts a secret that is stored elsewhere. Only the same `context` decrypts it.
+    pub fn encrypt(&self, context: &[u8], secret: &[u8]) -> Vec<u8> {
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let payload = Payload { msg: secret, aad: &[EXTERNAL, context].concat() };
+        let encrypted = self.cipher.encrypt(XNonce::from_slice(&nonce), payload).expect("a secret is below 256 GiB");
+        [nonce.as_slice(), &encrypted].concat()
+    }
+
+    /// Reverses [`Self::encrypt`]. Returns `None` if the key or the context differs, or the data was modified.
+    pub fn decrypt(&self, context: &[u8], encrypted: &[u8]) -> Option<Secret> {
+        let (nonce, msg) = encrypted.split_at_checked(NONCE_BYTES)?;
+        let payload = Payload { msg, aad: &[EXTERNAL, context].concat() };
+        self.cipher.decrypt(XNonce::from_slice(nonce), payload).ok().map(Secret::new)
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<String, Secret>)) -> Result<(), WriteVaultError> {

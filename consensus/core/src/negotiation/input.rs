@@ -225,6 +225,8 @@ pub enum Input {
     },
     /// While true, the region takes no new work, because it has no space for inputs and results.
     DiskFull(bool),
+    /// A provider's run has a line for the history of a task that this node holds.
+    RunNote(MemberId, Attempt, super::RunNote),
     /// This region's operator evicts the runs of another region's task.
     Evict {
         /// The task.

@@ -82,6 +82,7 @@ pub use message::{
 pub use need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, Preferences, VARIANTS_MAX, VariantNeed};
 pub use negotiator::Negotiator;
 pub use origin::OriginStats;
+pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
 pub use origin::task::Expected;

@@ -54,7 +54,7 @@ pub(super) async fn get(
     ))
 }
 
-/// Removes a project with its grants and tokens. Its tasks continue, and stay visible to region-wide roles.
+/// Removes a project with its grants, tokens and secrets. Its tasks continue, and stay visible to region-wide roles.
 #[utoipa::path(delete, path = "/v1/projects/{project}", tag = "projects",
     params(("project" = String, Path, description = "The project's name")),
     responses((status = 204, description = "Done")))]

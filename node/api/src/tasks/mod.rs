@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/tasks`.
 
+pub mod checkpoint;
 mod document;
 mod explain;
 pub mod places;
@@ -212,6 +213,9 @@ pub struct TaskView {
     /// Optional outputs that were not returned. Empty unless the task succeeded.
     #[serde(default)]
     pub missing_outputs: Vec<MissingOutputView>,
+    /// The latest checkpoint that this node knows of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<Box<checkpoint::TaskCheckpointView>>,
     /// Only in the response to a submission with `X-Ticket: true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Box<ticket::TicketView>>,

@@ -209,6 +209,7 @@ impl FakeTasks {
             carbon: None,
             artifacts: Vec::new(),
             missing_outputs: Vec::new(),
+            checkpoint: None,
         };
         let news = broadcast::channel(64).0;
         Self {

@@ -81,6 +81,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
         carbon: None,
         artifacts: outcome.map_or_else(Vec::new, |o| files_view(&o.outputs)),
         missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(declared, &o.outputs)),
+        checkpoint: None,
         ticket: None,
     }
 }
@@ -178,6 +179,7 @@ pub fn event_view(index: Option<u64>, event: &TaskEvent, members: &KnownMembers)
         }),
     };
     let kind = serde_json::to_value(event.kind).ok().and_then(|v| v.as_str().map(str::to_owned)).unwrap_or_default();
+    let kind = if event.is_checkpoint() { "checkpoint".to_owned() } else { kind };
     EventView {
         index,
         task: event.task.to_string(),

@@ -13,6 +13,7 @@ mod fair_queue;
 mod hindsight;
 mod intake;
 mod limiting;
+pub(crate) mod notes;
 mod offers;
 mod ordering;
 mod placing;
