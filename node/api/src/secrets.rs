@@ -40,7 +40,9 @@ pub fn check_name(name: &str) -> Result<(), String> {
     let is_variable = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if !is_variable || name.len() > NAME_BYTES_MAX {
-        return Err(format!("a secret's name is 1 to {NAME_BYTES_MAX} letters, digits and _, not beginning with a digit"));
+        return Err(format!(
+            "a secret's name is 1 to {NAME_BYTES_MAX} letters, digits and _, not beginning with a digit"
+        ));
     }
     if name.starts_with("CAUSEWAY_") {
         return Err("names beginning with CAUSEWAY_ are set by the region".to_owned());
