@@ -1,0 +1,280 @@
+//! Extracts an untrusted tar archive below a root folder.
+//!
+//! A link is accepted only if its target is relative, has `..` only at its start, and has no more of them than the link
+//! has real folders above it. Such a link goes up through real folders and then only down, so no chain of them can
+//! leave the root, whatever their order and whichever archive made them. Folders are never replaced or moved.
+
+use super::tree::{Folder, Resolved, kind};
+use super::{ArchiveError, Limits};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
+use rustix::io::Errno;
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::fs::{File, Permissions};
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+use tar::EntryType;
+
+/// The headers of one entry, including long names. The tar reader holds them in memory.
+const HEADER_BYTES_MAX: u64 = 64 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// How files are created.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct UnpackOptions {
+    /// The user and group id of everything that is created. `None` leaves it to the process.
+    pub owner: Option<u32>,
+    /// Whether the process's umask reduces the modes, as on a user's machine. Existing folders then keep their modes.
+    pub apply_umask: bool,
+    /// Bounds on the archive.
+    pub limits: Limits,
+}
+
+/// What was unpacked.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Unpacked {
+    /// Files, folders and links.
+    pub entries: u64,
+    /// Total length of the files.
+    pub bytes: u64,
+}
+
+/// Whether a link to `target`, with `depth` real folders between it and the root, stays below the root.
+pub fn is_safe_link(target: &Path, depth: usize) -> bool {
+    let mut parts = target.components().filter(|part| *part != Component::CurDir).peekable();
+    let ups = std::iter::from_fn(|| parts.next_if_eq(&Component::ParentDir)).count();
+    !target.as_os_str().is_empty() && ups <= depth && parts.all(|part| matches!(part, Component::Normal(_)))
+}
+
+/// Extracts `archive` into the folder `into` below `root` (`.` for `root` itself), which is created if necessary.
+///
+/// Each file appears by rename and replaces a file or link of its name. Setuid, setgid and sticky bits are dropped, and
+/// the owner can always read files and enter and write folders. A modification time of 0 stands for now. After an
+/// error, the entries before it remain.
+pub fn unpack(archive: impl Read, root: &Path, into: &str, options: &UnpackOptions) -> Result<Unpacked, ArchiveError> {
+    let mut writer = Writer::open(root, options)?;
+    let into = inside(Path::new(into))?;
+    writer.folder(&into)?;
+    let allowance = Cell::new(HEADER_BYTES_MAX);
+    let mut tar = tar::Archive::new(Metered(BufReader::with_capacity(BUFFER_BYTES, archive), &allowance));
+    let mut done = Unpacked::default();
+    for entry in tar.entries().map_err(ArchiveError::Malformed)? {
+        let mut entry = entry.map_err(ArchiveError::Malformed)?;
+        let (size, entry_type) = (entry.size(), entry.header().entry_type());
+        options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
+        let path = into.join(inside(&entry.path().map_err(ArchiveError::Malformed)?)?);
+        let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
+        let target = entry.link_name().map_err(ArchiveError::Malformed)?.unwrap_or_default().into_owned();
+        match entry_type {
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                let mtime = entry.header().mtime().unwrap_or(0);
+                allowance.set(u64::MAX);
+                writer.file(&path, mode, mtime, &mut entry, Some(size))?;
+            }
+            EntryType::Directory if path == into => {}
+            EntryType::Directory => writer.folder_entry(&path, mode)?,
+            EntryType::Symlink => writer.link(&path, &target)?,
+            EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?))?,
+            EntryType::XGlobalHeader => {}
+            _ => return Err(ArchiveError::Unsafe { path, why: "is a device or another special file" }),
+        }
+        allowance.set(HEADER_BYTES_MAX);
+    }
+    Ok(done)
+}
+
+/// Writes `content` to `path` below `root`, exactly as [`unpack`] writes an entry. If reading `content` fails, nothing
+/// is replaced and the error is [`ArchiveError::Malformed`].
+pub fn place_file(
+    mut content: impl Read,
+    root: &Path,
+    path: &str,
+    mode: u32,
+    options: &UnpackOptions,
+) -> Result<u64, ArchiveError> {
+    Writer::open(root, options)?.file(&inside(Path::new(path))?, mode, 0, &mut content, None)
+}
+
+/// `path` without `.` components, if it is relative and has no `..`.
+fn inside(path: &Path) -> Result<PathBuf, ArchiveError> {
+    let name = |part| match part {
+        Component::Normal(name) => Ok(name),
+        _ => Err(ArchiveError::Unsafe { path: path.to_owned(), why: "is absolute or contains `..`" }),
+    };
+    path.components().filter(|part| *part != Component::CurDir).map(name).collect()
+}
+
+/// A reader that fails once the allowance is used up.
+struct Metered<'a, R>(R, &'a Cell<u64>);
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        let left = self.1.get().checked_sub(count as u64);
+        self.1.set(left.ok_or_else(|| io::Error::other("the headers of an entry are longer than 64 KiB"))?);
+        Ok(count)
+    }
+}
+
+struct Writer<'a> {
+    root: Folder,
+    options: &'a UnpackOptions,
+    /// The folder of the previous entry, which is usually that of the next.
+    last: Option<(PathBuf, Folder)>,
+    buffer: Vec<u8>,
+}
+
+impl<'a> Writer<'a> {
+    fn open(root: &Path, options: &'a UnpackOptions) -> Result<Self, ArchiveError> {
+        Ok(Self { root: Folder::root(root)?, options, last: None, buffer: vec![0; BUFFER_BYTES] })
+    }
+
+    fn own(&self, file: &File) -> io::Result<()> {
+        self.options.owner.map_or(Ok(()), |id| std::os::unix::fs::fchown(file, Some(id), Some(id)))
+    }
+
+    /// Opens the folder `path`, creating what is missing. Existing links are followed while they stay below the root.
+    fn folder(&mut self, path: &Path) -> Result<Folder, ArchiveError> {
+        if let Some((_, folder)) = self.last.as_ref().filter(|(last, _)| last == path) {
+            return Ok(folder.clone());
+        }
+        let mut at = self.root.clone();
+        for name in path {
+            at = self.subfolder(&at, name, if self.options.apply_umask { 0o777 } else { 0o755 })?;
+        }
+        self.last = Some((path.to_owned(), at.clone()));
+        Ok(at)
+    }
+
+    fn subfolder(&self, parent: &Folder, name: &OsStr, mode: u32) -> Result<Folder, ArchiveError> {
+        let failed = |error: io::Error| ArchiveError::io(&parent.path().join(name), error);
+        match rustix::fs::mkdirat(parent.file(), name, Mode::from_raw_mode(mode as _)) {
+            Ok(()) => parent.child(name).and_then(|made| self.own(made.file()).map(|()| made)).map_err(failed),
+            Err(Errno::EXIST) => parent.folder(Path::new(name)),
+            Err(error) => Err(failed(error.into())),
+        }
+    }
+
+    fn parent_of<'p>(&mut self, path: &'p Path) -> Result<(Folder, &'p OsStr), ArchiveError> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(|| ArchiveError::io(path, Errno::ISDIR))?;
+        Ok((self.folder(parent)?, name))
+    }
+
+    fn folder_entry(&mut self, path: &Path, mode: u32) -> Result<(), ArchiveError> {
+        let (parent, name) = self.parent_of(path)?;
+        let mode = (mode & 0o777) | 0o700;
+        let folder = self.subfolder(&parent, name, mode)?;
+        // A link may lead back to the root, whose mode is not the archive's to change.
+        if !self.options.apply_umask && folder.depth() > 0 {
+            let mode = Permissions::from_mode(mode);
+            folder.file().set_permissions(mode).map_err(|error| ArchiveError::io(path, error))?;
+        }
+        Ok(())
+    }
+
+    /// Writes a file. If `size` is given and `content` has another length, nothing is replaced.
+    fn file(
+        &mut self,
+        path: &Path,
+        mode: u32,
+        mtime: u64,
+        content: &mut dyn Read,
+        size: Option<u64>,
+    ) -> Result<u64, ArchiveError> {
+        let (parent, name) = self.parent_of(path)?;
+        let failed = |error: io::Error| ArchiveError::io(path, error);
+        let mode = (mode & 0o777) | 0o400;
+        let draft = Draft::new(&parent);
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let opened = rustix::fs::openat(parent.file(), &draft.name, flags, Mode::from_raw_mode(mode as _));
+        let mut file = File::from(opened.map_err(|error| failed(error.into()))?);
+        let mut written = 0;
+        loop {
+            match content.read(&mut self.buffer) {
+                Ok(0) => break,
+                Ok(count) => {
+                    file.write_all(&self.buffer[..count]).map_err(failed)?;
+                    written += count as u64;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(ArchiveError::Malformed(error)),
+            }
+        }
+        if size.is_some_and(|size| size != written) {
+            return Err(ArchiveError::Malformed(io::Error::other(format!("it ends within {path:?}"))));
+        }
+        self.own(&file).map_err(failed)?;
+        if !self.options.apply_umask {
+            file.set_permissions(Permissions::from_mode(mode)).map_err(failed)?;
+        }
+        if let Some(time) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).filter(|_| mtime > 0) {
+            file.set_modified(time).map_err(failed)?;
+        }
+        draft.rename(name).map_err(failed)?;
+        Ok(written)
+    }
+
+    fn link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
+        let (parent, name) = self.parent_of(path)?;
+        // The second check finds a way out through a link that no archive made.
+        if !is_safe_link(target, parent.depth()) || matches!(parent.resolve(target), Err(ArchiveError::Unsafe { .. })) {
+            return Err(ArchiveError::leaves(path));
+        }
+        let failed = |error: Errno| ArchiveError::io(path, error);
+        let draft = Draft::new(&parent);
+        rustix::fs::symlinkat(target, parent.file(), &draft.name).map_err(failed)?;
+        if let Some(id) = self.options.owner {
+            let (user, group) = (Some(Uid::from_raw(id)), Some(Gid::from_raw(id)));
+            rustix::fs::chownat(parent.file(), &draft.name, user, group, AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?;
+        }
+        draft.rename(name).map_err(|error| ArchiveError::io(path, error))
+    }
+
+    fn hard_link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
+        let refused = || ArchiveError::Unsafe { path: path.to_owned(), why: "is a hard link to no file in the folder" };
+        let Ok(Resolved::Leaf(from, source)) = self.root.resolve(target) else { return Err(refused()) };
+        let (parent, name) = self.parent_of(path)?;
+        let failed = |error: io::Error| ArchiveError::io(path, error);
+        let draft = Draft::new(&parent);
+        rustix::fs::linkat(from.file(), &source, parent.file(), &draft.name, AtFlags::empty())
+            .map_err(|error| failed(error.into()))?;
+        if kind(&parent.stat(OsStr::new(&draft.name)).map_err(failed)?) != FileType::RegularFile {
+            return Err(refused());
+        }
+        // Renaming onto another name of the same file leaves both, so let the draft remove its own.
+        rustix::fs::renameat(parent.file(), &draft.name, parent.file(), name).map_err(|error| failed(error.into()))
+    }
+}
+
+/// A temporary name in a folder, which is removed unless it was renamed.
+struct Draft<'a> {
+    folder: &'a Folder,
+    name: String,
+}
+
+impl<'a> Draft<'a> {
+    fn new(folder: &'a Folder) -> Self {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        // Processes in containers share pids, and a killed one leaves its draft behind.
+        let nanos = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
+        let count = COUNT.fetch_add(1, Ordering::Relaxed);
+        Self { folder, name: format!(".causeway-{}-{count}-{nanos}.part", std::process::id()) }
+    }
+
+    fn rename(mut self, name: &OsStr) -> io::Result<()> {
+        rustix::fs::renameat(self.folder.file(), &self.name, self.folder.file(), name)?;
+        self.name.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Draft<'_> {
+    fn drop(&mut self) {
+        if !self.name.is_empty() {
+            let _ = rustix::fs::unlinkat(self.folder.file(), &self.name, AtFlags::empty());
+        }
+    }
+}

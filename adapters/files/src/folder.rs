@@ -1,0 +1,10 @@
+//! Folders as inputs. The artifact of a folder input is either a [`Manifest`] that lists parts, or a single tar archive
+//! of the folder's contents, such as an output of an earlier task.
+
+mod hashing;
+mod manifest;
+mod pattern;
+
+pub use hashing::{Hashing, digest_of};
+pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
+pub use pattern::{Pattern, Position, is_pattern, split_pattern};

@@ -1,0 +1,169 @@
+//! Collects a run's outputs: files, folders and patterns. Links are followed only inside the run's folder, since the run
+//! could link to a file that it may not read.
+
+mod names;
+
+pub use names::{archive_folder, archive_name, archived_output, is_result_of};
+
+use crate::archive::tree::{Folder, Resolved, kind};
+use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, Skipped, to_file};
+use crate::folder::{Pattern, Position, digest_of, is_pattern, split_pattern};
+use adapter_contract::contract::{OutputFound, RunOutput};
+use cpi::ids::ContentDigest;
+use cpi::reason::{Reason, ReasonCode};
+use rustix::fs::FileType;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io::{self, Read as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// The outputs of a run.
+#[derive(Debug, Default)]
+pub struct Collected {
+    /// At most one for each declared output. An archive's `path` is [`archive_name`]; a file's `source` has its mode.
+    pub found: Vec<OutputFound>,
+    /// Why the run fails, unless it has failed already: a required output is missing or has a link that leaves the run's
+    /// folder, or the outputs are too large.
+    pub failure: Option<Reason>,
+    /// One line for everything that exists and is not returned. The caller appends them to the run's standard error.
+    pub warnings: Vec<String>,
+}
+
+impl Collected {
+    /// The warnings as lines of a log.
+    pub fn log_lines(&self) -> String {
+        self.warnings.iter().map(|warning| format!("[causeway: {warning}]\n")).collect()
+    }
+}
+
+/// Finds and hashes `wanted` in `work`. Archives are written to the folder `archives`, which is created if necessary
+/// and must not be writable by the run. Call this however the run ended. Blocking.
+///
+/// The total length of the files, including holes, is limited to `bytes_max`. An output that would exceed it is left
+/// out and fails the run, optional or not.
+pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
+    let mut collector = Collector { work, archives, bytes_left: bytes_max, hashed: BTreeMap::new() };
+    let mut all = Collected::default();
+    let (mut missing, mut escaping) = (Vec::new(), Vec::new());
+    for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
+        let (found, skipped) = match collector.output(index, path) {
+            Ok(collected) => collected,
+            Err(error) if error.is_not_found() => (None, Vec::new()),
+            Err(ArchiveError::TooLarge(_)) => {
+                let why = format!("{path}: with it the outputs are longer than {bytes_max} bytes");
+                all.warnings.push(format!("output {why}"));
+                missing.push(why);
+                continue;
+            }
+            Err(error) => {
+                let is_unsafe = matches!(error, ArchiveError::Unsafe { .. });
+                (None, vec![Skipped { message: error.to_string(), is_unsafe }])
+            }
+        };
+        all.warnings.extend(skipped.iter().map(|entry| format!("output {path}: not returned: {}", entry.message)));
+        if !optional {
+            escaping.extend(skipped.iter().filter(|entry| entry.is_unsafe).map(|entry| entry.message.clone()));
+            if found.is_none() {
+                let absent = if is_pattern(path) { "nothing matches" } else { "no such file or folder" };
+                missing.push(skipped.first().map_or_else(|| format!("{path}: {absent}"), |why| why.message.clone()));
+            }
+        }
+        // `a` and `a/` are the same archive.
+        let is_new = |found: &OutputFound| all.found.iter().all(|earlier| earlier.path != found.path);
+        let found = found.filter(is_new);
+        all.found.extend(found);
+    }
+    all.failure = [(ReasonCode::UnsafePath, escaping), (ReasonCode::OutputMissing, missing)]
+        .into_iter()
+        .find(|(_, details)| !details.is_empty())
+        .map(|(code, details)| Reason::new(code, details.join("; ")));
+    all
+}
+
+struct Collector<'a> {
+    work: &'a Path,
+    archives: &'a Path,
+    bytes_left: u64,
+    /// By inode: a file with several names is read and counted once.
+    hashed: BTreeMap<(u64, u64), (ContentDigest, u64)>,
+}
+
+impl Collector<'_> {
+    fn output(&mut self, index: usize, declared: &str) -> Result<(Option<OutputFound>, Vec<Skipped>), ArchiveError> {
+        let root = Folder::root(self.work)?;
+        let literal = match root.resolve(Path::new(declared)) {
+            Ok(Resolved::Leaf(..)) if declared.ends_with('/') => {
+                return Err(ArchiveError::io(Path::new(declared), Errno::NOTDIR));
+            }
+            Ok(Resolved::Leaf(folder, name)) => return Ok((Some(self.file(declared, &folder, &name)?), Vec::new())),
+            Ok(Resolved::Folder(folder)) => Some(folder),
+            Err(ArchiveError::Io { .. }) if is_pattern(declared) => None,
+            Err(error) => return Err(error),
+        };
+        let base = root.folder(Path::new(archive_folder(declared)))?;
+        std::fs::create_dir_all(self.archives).map_err(ArchiveError::Write)?;
+        let source = self.archives.join(format!("{index}.tar"));
+        let limits = Limits::bytes(self.bytes_left);
+        let (packed, digest, size_bytes) = to_file(&source, |out| {
+            let mut packer = Packer::new(out, limits);
+            let rest = split_pattern(declared).1;
+            match literal {
+                Some(folder) if !is_pattern(declared) => packer.add_contents(&folder)?,
+                Some(_) => packer.add_target(&base, OsStr::new(rest), Path::new(rest))?,
+                None => {
+                    let pattern = Pattern::new(rest);
+                    add_matches(&mut packer, &pattern, &pattern.start(), &base, Path::new(""))?;
+                }
+            }
+            packer.finish()
+        })?;
+        self.bytes_left -= packed.bytes;
+        let found = OutputFound { path: archive_name(declared), source, digest, size_bytes };
+        Ok(((packed.entries > 0 || !is_pattern(declared)).then_some(found), packed.skipped))
+    }
+
+    fn file(&mut self, declared: &str, folder: &Folder, name: &OsStr) -> Result<OutputFound, ArchiveError> {
+        let failed = |error: io::Error| ArchiveError::io(Path::new(declared), error);
+        let (file, meta) = folder.open(name).map_err(failed)?;
+        let inode = (meta.dev(), meta.ino());
+        let (digest, size_bytes) = match self.hashed.get(&inode) {
+            Some(known) => *known,
+            None => {
+                let too_large = ArchiveError::TooLarge(self.bytes_left);
+                self.bytes_left = self.bytes_left.checked_sub(meta.len()).ok_or(too_large)?;
+                let content = digest_of(file.take(meta.len())).map_err(failed)?;
+                self.hashed.insert(inode, content);
+                content
+            }
+        };
+        let source = self.work.join(folder.path()).join(name);
+        Ok(OutputFound { path: declared.to_owned(), source, digest, size_bytes })
+    }
+}
+
+/// Adds the entries below `folder` that match. A folder that matches is added whole.
+fn add_matches<W: Write>(
+    packer: &mut Packer<W>,
+    pattern: &Pattern,
+    position: &Position,
+    folder: &Folder,
+    path: &Path,
+) -> Result<(), ArchiveError> {
+    for name in folder.list(ENTRIES_MAX)? {
+        let next = pattern.step(position, &name);
+        if next.is_dead_end() {
+            continue;
+        }
+        let is_folder = folder.stat(&name).is_ok_and(|stat| kind(&stat) == FileType::Directory);
+        if pattern.is_match(&next, is_folder) {
+            packer.add_target(folder, &name, &path.join(&name))?;
+        } else if is_folder {
+            let child = folder.child(&name).map_err(|error| ArchiveError::io(&folder.path().join(&name), error));
+            let added = child.and_then(|child| add_matches(packer, pattern, &next, &child, &path.join(&name)));
+            packer.tolerate(added)?;
+        }
+    }
+    Ok(())
+}
