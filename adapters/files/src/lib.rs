@@ -1,5 +1,8 @@
 //! The files of a run, shared by the CLI, the node, the `local` backend and the runner: folders, archives, URL transfers
 //! and logs.
 
+pub mod archive;
+pub mod folder;
 pub mod log;
+pub mod outputs;
 pub mod remote;
