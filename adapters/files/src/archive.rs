@@ -8,8 +8,8 @@ mod pack;
 pub(crate) mod tree;
 mod unpack;
 
-pub(crate) use pack::{Packer, to_file};
 pub use pack::{Packed, Skipped, pack, pack_to_file};
+pub(crate) use pack::{Packer, to_file};
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, place_file, unpack};
 
 use cpi::reason::{Reason, ReasonCode};
