@@ -2,16 +2,22 @@
 //!
 //! Unknown fields are refused. Amounts may be written with units (`8 GiB`, `500m`, `2h`); see [`crate::units`].
 
+mod array;
+mod chips;
 mod document;
 pub mod job;
+mod schema;
 mod validate;
 mod wrong_kind;
 
-pub use document::{DOCUMENT_BYTES_MAX, Format, TaskDocumentError, parse_document};
+pub use array::ARRAY_ELEMENTS_MAX;
+pub use chips::resolve_chips;
+pub use document::{DOCUMENT_BYTES_MAX, Format, TaskDocumentError, parse_document, parse_task};
 pub use job::TaskDocument;
+pub use schema::document_schema;
 pub use validate::{
     ARGUMENT_BYTES_MAX, FILES_MAX, FieldError, MEMORY_BYTES_MIN, PATH_BYTES_MAX, RANKS_MAX, VARIANTS_MAX, VOLUMES_MAX,
-    is_run_path, is_volume_name, validate,
+    GRACE_PERIOD_MS_MAX, is_run_path, is_variable_name, is_volume_name, validate, validate_task,
 };
 
 use crate::ids::{ContentDigest, RegionName};
@@ -172,16 +178,16 @@ impl Resources {
     }
 }
 
-/// The JSON Schema of the task document.
+/// The JSON Schema of task documents; the same as [`document_schema`].
 pub fn schema() -> serde_json::Value {
-    schemars::schema_for!(TaskSpec).to_value()
+    document_schema()
 }
 
 /// Requested accelerators. Needs at least one of `model` and `kind`, and exactly one of `count` and `milli`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChipRequest {
-    /// Dictionary code, for example `NVH800S80`.
+    /// A dictionary code such as `NVH800S80`, or a common name such as `H800`. A family name means any of its models.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
     /// Kind, for example `GPU`.

@@ -6,10 +6,12 @@
 
 mod builtin;
 mod entry;
+mod names;
 mod release;
 mod table;
 
 pub use builtin::generic_model;
 pub use entry::{Chip, City, Code, Entry, Industry, PlatformNames};
+pub use names::ChipName;
 pub use release::{Dictionary, LoadDictionaryError, ReleaseDocument, ResourceName};
 pub use table::Table;

@@ -84,7 +84,7 @@ fn did_you_mean(nearest: &Option<String>) -> String {
 }
 
 /// The known name most similar to `name`, if it is close enough to be a typo.
-pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
     known
         .into_iter()
         .map(|known| (strsim::damerau_levenshtein(name, known), known))
@@ -116,6 +116,14 @@ pub fn parse_document(bytes: &[u8], format: Format) -> Result<TaskSpec, TaskDocu
                 .unwrap_or_else(|| json_error(&error))
         }),
     }
+}
+
+/// Parses a task document with its job options.
+///
+/// # Errors
+/// [`TaskDocumentError`] with the line number. Call [`super::validate_task`] afterwards to check the values.
+pub fn parse_task(bytes: &[u8], format: Format) -> Result<super::TaskDocument, TaskDocumentError> {
+    parse_document(bytes, format).map(Into::into).or_else(|error| serde_json::from_slice(bytes).map_err(|_| error))
 }
 
 fn parse_yaml(text: &str) -> Result<TaskSpec, TaskDocumentError> {

@@ -1,8 +1,13 @@
 //! Validates what the schema cannot express: rules across fields, sizes, names, filters and chips.
 
-use super::document::nearest;
-use super::{ChipRequest, Placement, Resources, TaskSpec};
-use crate::dictionary::{Dictionary, Entry as _};
+mod files;
+mod options;
+
+pub use options::GRACE_PERIOD_MS_MAX;
+
+use super::job::JobOptions;
+use super::{ChipRequest, Placement, Resources, TaskDocument, TaskSpec};
+use crate::dictionary::Dictionary;
 use crate::filter::Filter;
 use crate::residency::{CLASSIFICATION_SHAPE, is_area, is_classification};
 use crate::units::ByteSize;
@@ -27,8 +32,8 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 pub const VOLUMES_MAX: usize = 8;
 /// Maximum number of servers on which one task runs at once.
 pub const RANKS_MAX: u32 = 256;
-/// Minimum size of a scratch volume.
-const VOLUME_BYTES_MIN: u64 = 1 << 20;
+
+const VARIABLE_NAME: &str = "a name of letters, digits and _, not beginning with a digit";
 
 /// A validation error in one field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,25 +77,49 @@ pub fn is_volume_name(name: &str) -> bool {
         && name.bytes().all(|octet| octet.is_ascii_lowercase() || octet.is_ascii_digit() || octet == b'-')
 }
 
-/// Whether the paths are equal or one contains the other.
-fn overlap(a: &str, b: &str) -> bool {
-    let holds = |a: &str, b: &str| b.strip_prefix(a).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    holds(a, b) || holds(b, a)
+/// Whether `name` is a valid name of an environment variable.
+pub fn is_variable_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || octet == b'_')
+}
+
+/// The known code most similar to `code`, if it is close enough to be a typo.
+fn nearest<'a>(code: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    known
+        .into_iter()
+        .map(|known| (strsim::damerau_levenshtein(code, known), known))
+        .min()
+        .filter(|(distance, known)| *distance <= 3 && *distance < known.len())
+        .map(|(_, known)| known.to_owned())
 }
 
 /// Checks a task against the rules between its fields and against the dictionary.
 ///
 /// # Errors
 /// Returns an error for every invalid field, in document order.
+pub fn validate_task(task: &TaskDocument, dictionary: &Dictionary) -> Result<(), Vec<FieldError>> {
+    check_all(&task.spec, &task.job, dictionary)
+}
+
+/// Like [`validate_task`], for a task without job options.
+///
+/// # Errors
+/// Returns an error for every invalid field, in document order.
 pub fn validate(task: &TaskSpec, dictionary: &Dictionary) -> Result<(), Vec<FieldError>> {
+    check_all(task, &JobOptions::default(), dictionary)
+}
+
+fn check_all(task: &TaskSpec, job: &JobOptions, dictionary: &Dictionary) -> Result<(), Vec<FieldError>> {
     let mut check = Check { errors: Vec::new(), dictionary };
     check.program(task);
     check.resources("resources", &task.resources);
     check.variants(task);
     check.placement(&task.placement);
-    check.files(task);
-    check.volumes(task);
+    check.inputs(task, job);
+    check.outputs(task, job);
+    check.volumes(task, job);
     check.limits(task);
+    check.options(task, job);
     if check.errors.is_empty() { Ok(()) } else { Err(check.errors) }
 }
 
@@ -123,7 +152,7 @@ impl Check<'_> {
         self.unless(
             !task.command.is_empty() || task.image.is_some(),
             "command",
-            "a `command` or an `image` is required",
+            "a `run` script, a `command` or an `image` is required",
         );
         self.command("command", &task.command);
         if let Some(image) = &task.image {
@@ -133,9 +162,7 @@ impl Check<'_> {
         self.unless(bytes <= ARGUMENT_BYTES_MAX, "env", "at most 64 KiB of environment");
         for (key, value) in &task.env {
             let field = format!("env.{key}");
-            let shaped = key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-                && key.bytes().all(|octet| octet.is_ascii_alphanumeric() || octet == b'_');
-            self.unless(shaped, &field, "a name of letters, digits and _, not beginning with a digit");
+            self.unless(is_variable_name(key), &field, VARIABLE_NAME);
             self.unless(!key.starts_with("CAUSEWAY_"), &field, "names beginning with CAUSEWAY_ are set by the region");
             self.unless(!value.contains('\0'), &field, "no NUL characters");
         }
@@ -146,12 +173,18 @@ impl Check<'_> {
         self.unless(ok, field, "an image reference of 1 to 512 printable characters without spaces");
     }
 
+    fn at_least(&mut self, field: &str, size: ByteSize, bytes_min: u64) {
+        if size.0 < bytes_min {
+            let (min, n) = (ByteSize(bytes_min), size.0);
+            let hint = if n > 0 { format!("; this is {n} bytes, so add a unit, as in {n}M or {n}G") } else { String::new() };
+            self.wrong(field, format!("at least {min}{hint}"));
+        }
+    }
+
     fn resources(&mut self, at: &str, resources: &Resources) {
         let cpu = resources.cpu.milli;
         self.unless((1..=100_000_000).contains(&cpu), &format!("{at}.cpu"), "1m to 100000 cores");
-        let memory = resources.memory.0;
-        let min = ByteSize(MEMORY_BYTES_MIN);
-        self.unless(memory >= MEMORY_BYTES_MIN, &format!("{at}.memory"), &format!("at least {min}"));
+        self.at_least(&format!("{at}.memory"), resources.memory, MEMORY_BYTES_MIN);
         if resources.chips.is_some() && resources.compute.is_some() {
             self.wrong(format!("{at}.compute"), "either `chips` or `compute`, not both");
         }
@@ -177,20 +210,33 @@ impl Check<'_> {
             }
         }
         let Some(model) = &chips.model else { return };
-        match self.dictionary.chips.get(model) {
-            None => {
-                let upper = model.to_ascii_uppercase();
-                let nearest = self.dictionary.chips.nearest(&upper).map(str::to_owned);
-                let message = format!("the dictionary (release {}) has no chip {model:?}", self.dictionary.release());
-                self.errors.push(FieldError { field: format!("{at}.model"), message, nearest });
+        match (self.dictionary.recognise_chip(model).first(), chips.kind) {
+            (None, _) => self.unknown_chip(format!("{at}.model"), model),
+            (Some(chip), Some(kind)) if chips.models(self.dictionary).is_empty() => {
+                self.wrong(format!("{at}.kind"), format!("{model} is a {}, not a {}", chip.kind.code(), kind.code()));
             }
-            Some(chip) => {
-                if let Some(kind) = chips.kind.filter(|&kind| kind != chip.kind) {
-                    let message = format!("{} is a {}, not a {}", chip.code().code, chip.kind.code(), kind.code());
-                    self.wrong(format!("{at}.kind"), message);
+            _ => {}
+        }
+    }
+
+    fn unknown_chip(&mut self, field: String, model: &str) {
+        let shown: String = model.chars().take(64).collect();
+        let mut message = format!("the dictionary (release {}) has no chip {shown:?}", self.dictionary.release());
+        let mut nearest = None;
+        if Dictionary::latest().recognise_chip(model).is_empty() {
+            match self.dictionary.similar_chips(model)[..] {
+                [] => {}
+                [chip] => nearest = Some(chip.code.code.clone()),
+                ref chips => {
+                    let names: Vec<String> =
+                        chips.iter().map(|chip| format!("{} ({})", chip.code.code, chip.code.name)).collect();
+                    message = format!("{message}; it has {}", names.join(", "));
                 }
             }
+        } else {
+            message.push_str("; a newer release has it, which an operator publishes with `causeway dict upgrade`");
         }
+        self.errors.push(FieldError { field, message, nearest });
     }
 
     fn variants(&mut self, task: &TaskSpec) {
@@ -262,60 +308,6 @@ impl Check<'_> {
             "placement",
             "at most 4096 regions, cities and areas in total",
         );
-    }
-
-    fn files(&mut self, task: &TaskSpec) {
-        self.unless(task.inputs.len() <= FILES_MAX, "inputs", "at most 1000 inputs");
-        self.unless(task.outputs.len() <= FILES_MAX, "outputs", "at most 1000 outputs");
-        let mut paths = BTreeSet::new();
-        for (index, input) in task.inputs.iter().enumerate() {
-            let at = format!("inputs[{index}]");
-            self.path(&format!("{at}.path"), &input.path);
-            self.unless(paths.insert(input.path.as_str()), &format!("{at}.path"), "paths must be unique");
-            self.unless(input.from.is_some() || input.digest.is_some(), &at, "`from` or `digest` is required");
-        }
-        // No input may be located below another input, which is a file.
-        for path in &paths {
-            let above = path.match_indices('/').map(|(at, _)| &path[..at]).find(|above| paths.contains(above));
-            if let Some(above) = above {
-                self.wrong(
-                    "inputs",
-                    format!("the parent directory of {path:?} conflicts with the input file {above:?}"),
-                );
-            }
-        }
-        let mut outputs = BTreeSet::new();
-        for (index, output) in task.outputs.iter().enumerate() {
-            let at = format!("outputs[{index}].path");
-            self.path(&at, &output.path);
-            self.unless(outputs.insert(output.path.as_str()), &at, "paths must be unique");
-        }
-    }
-
-    fn volumes(&mut self, task: &TaskSpec) {
-        self.unless(task.volumes.len() <= VOLUMES_MAX, "volumes", "at most 8 volumes");
-        let mut names = BTreeSet::new();
-        let inputs = task.inputs.iter().map(|input| input.path.as_str());
-        let mut taken: Vec<&str> = inputs.chain(task.outputs.iter().map(|output| output.path.as_str())).collect();
-        for (index, volume) in task.volumes.iter().enumerate() {
-            let at = format!("volumes[{index}]");
-            let name = "1 to 32 of a-z, 0-9 and -, beginning with a letter and not ending with -";
-            self.unless(is_volume_name(&volume.name), &format!("{at}.name"), name);
-            self.unless(names.insert(&volume.name), &format!("{at}.name"), "volume names must be unique");
-            self.unless(volume.size.0 >= VOLUME_BYTES_MIN, &format!("{at}.size"), "at least 1 MiB");
-            self.path(&format!("{at}.path"), &volume.path);
-            // On some platforms a volume is a separate disk, where inputs are not staged and outputs are not collected.
-            if let Some(other) = taken.iter().find(|other| overlap(other, &volume.path)) {
-                let message = format!("overlaps {other:?}; a volume must not overlap inputs, outputs or other volumes");
-                self.wrong(format!("{at}.path"), message);
-            }
-            taken.push(&volume.path);
-        }
-    }
-
-    fn path(&mut self, field: &str, path: &str) {
-        let expected = "a relative path of at most 255 bytes, without `..`, `.`, empty parts, \\ or control characters";
-        self.unless(is_run_path(path), field, expected);
     }
 
     fn limits(&mut self, task: &TaskSpec) {

@@ -1,0 +1,61 @@
+//! The short form of a request for chips (`A100:8`), and the replacement of common names with dictionary codes.
+
+use super::{ChipRequest, TaskDocument};
+use crate::dictionary::Dictionary;
+use crate::resource::ChipKind;
+use crate::units::Decimal;
+
+impl ChipRequest {
+    /// Parses `MODEL:COUNT`, `MODEL` (one chip) or `COUNT` (GPUs of any model). The model may be a kind (`NPU:2`), and
+    /// the count a fraction (`0.5`). Slurm's `gpu:a100:8` and `8xA100` are accepted too.
+    ///
+    /// # Errors
+    /// A message for the user. Validation checks the model against the dictionary.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let shown: String = text.chars().take(40).collect();
+        let invalid = || format!("{shown:?} is not a request for chips: write MODEL:COUNT, as in A100:8, or a count");
+        let is_count = |part: &str| Decimal::parse(part.trim()).is_some();
+        let kind_of = |name: &str| ChipKind::from_code(&name.trim().to_ascii_uppercase());
+        let is_model = |name: &str| !Dictionary::latest().recognise_chip(name).is_empty();
+        let (name, count) = match (text.rsplit_once(':'), text.split_once(['x', '×', '*'])) {
+            (None, _) if is_count(text) && text.len() == 4 && !text.contains('.') && is_model(text) => {
+                return Err(format!("{shown} could be a count or a model: write {shown}:1 for one chip of that model"));
+            }
+            (None, _) if is_count(text) => ("GPU", text),
+            // The device part of a PCI id, such as 10de:2330, is not a count.
+            (Some((vendor, device)), _) if vendor.len() == 4 && device.len() == 4 && is_model(text) => (text, "1"),
+            (Some((name, count)), _) if is_count(count) => (name, count),
+            (Some((kind, _)), _) if kind_of(kind).is_some() => (text, "1"),
+            (Some(_), _) => return Err(invalid()),
+            (None, Some((count, name))) if is_count(count) => (name, count),
+            (None, _) => (text, "1"),
+        };
+        let name = name.split_once(':').filter(|(kind, _)| kind_of(kind).is_some()).map_or(name, |(_, model)| model);
+        let name = name.trim();
+        let milli = Decimal::parse(count.trim()).and_then(|count| count.times(1000)).ok_or_else(invalid)?;
+        if !name.starts_with(char::is_alphanumeric) {
+            return Err(invalid());
+        }
+        let kind = kind_of(name);
+        let count = u32::try_from(milli / 1000).ok().filter(|_| milli.is_multiple_of(1000));
+        Ok(Self { model: kind.is_none().then(|| name.to_owned()), kind, count, milli: count.is_none().then_some(milli) })
+    }
+
+    /// The codes of the models that `model` can mean, of the requested kind. Empty without a `model`.
+    pub fn models<'a>(&self, dictionary: &'a Dictionary) -> Vec<&'a str> {
+        let chips = self.model.iter().flat_map(|model| dictionary.recognise_chip(model));
+        chips.filter(|chip| self.kind.is_none_or(|kind| kind == chip.kind)).map(|chip| chip.code.code.as_str()).collect()
+    }
+}
+
+/// Replaces each chip name that means exactly one model with that model's code. Family names, such as `A100`, stay.
+pub fn resolve_chips(task: &mut TaskDocument, dictionary: &Dictionary) {
+    let spec = &mut task.spec;
+    let variants = spec.variants.iter_mut().map(|variant| &mut variant.resources);
+    for chips in std::iter::once(&mut spec.resources).chain(variants).filter_map(|resources| resources.chips.as_mut()) {
+        if let [code] = chips.models(dictionary)[..] {
+            chips.model = Some(code.to_owned());
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Validates the job options other than inputs and outputs.
+
+use super::{Check, VARIABLE_NAME, is_variable_name};
+use crate::task::TaskSpec;
+use crate::task::job::JobOptions;
+use std::collections::BTreeSet;
+
+/// Maximum `grace_period`: one hour.
+pub const GRACE_PERIOD_MS_MAX: u64 = 3_600_000;
+/// Maximum number of secrets per task.
+const SECRETS_MAX: usize = 64;
+/// Maximum length of a secret's name.
+const SECRET_NAME_BYTES_MAX: usize = 128;
+/// Maximum number of entries in `after`.
+const AFTER_MAX: usize = 100;
+
+impl Check<'_> {
+    pub(super) fn options(&mut self, task: &TaskSpec, job: &JobOptions) {
+        if let Some(workdir) = &job.workdir {
+            let is_local = !workdir.is_empty() && !workdir.contains("://") && !workdir.contains(char::is_control);
+            self.unless(is_local, "workdir", "a folder on your machine, such as `.`; URLs belong in `inputs`");
+        }
+        self.unless(job.grace_period.is_none_or(|time| time.ms <= GRACE_PERIOD_MS_MAX), "grace_period", "at most 1h");
+        self.secrets(task, job);
+        if let Some(checkpoint) = &job.checkpoint {
+            self.path("checkpoint.path", &checkpoint.path);
+            self.unless(!checkpoint.path.contains(['*', '?']), "checkpoint.path", "a folder, not a pattern");
+            self.unless((1000..=super::DURATION_MS_MAX).contains(&checkpoint.every.ms), "checkpoint.every", "1s to 90d");
+        }
+        if let Some(array) = &job.array {
+            if let Err(message) = array.indices() {
+                self.wrong("array.indices", message);
+            }
+            self.unless(array.concurrency != Some(0), "array.concurrency", "at least 1");
+        }
+        self.unless(job.after.len() <= AFTER_MAX, "after", "at most 100 tasks");
+        for (index, earlier) in job.after.iter().enumerate() {
+            self.task_reference(&format!("after[{index}]"), earlier);
+        }
+    }
+
+    pub(super) fn task_reference(&mut self, field: &str, task: &str) {
+        let is_valid = (1..=64).contains(&task.chars().count()) && !task.contains(char::is_control);
+        self.unless(is_valid, field, "the id, short id or name of a task, of 1 to 64 characters");
+    }
+
+    fn secrets(&mut self, task: &TaskSpec, job: &JobOptions) {
+        self.unless(job.secrets.len() <= SECRETS_MAX, "secrets", "at most 64 secrets");
+        let mut names = BTreeSet::new();
+        for (index, name) in job.secrets.iter().enumerate() {
+            let at = format!("secrets[{index}]");
+            self.secret_name(&at, name);
+            self.unless(names.insert(name), &at, "the secret is listed twice");
+            self.unless(!task.env.contains_key(name), &at, "`env` sets a variable of the same name; remove one of them");
+        }
+        if let Some(name) = &job.image_pull_secret {
+            self.secret_name("image_pull_secret", name);
+            let has_image = task.image.is_some() || task.variants.iter().any(|variant| variant.image.is_some());
+            self.unless(has_image, "image_pull_secret", "the task has no `image`");
+        }
+    }
+
+    /// The messages do not repeat the text, which may be the secret's value.
+    fn secret_name(&mut self, field: &str, name: &str) {
+        if name.contains(['=', ':']) {
+            self.wrong(field, "only the secret's name belongs here; store its value with `causeway secret set`");
+        } else {
+            self.unless(is_variable_name(name), field, VARIABLE_NAME);
+            self.unless(name.len() <= SECRET_NAME_BYTES_MAX, field, "at most 128 characters");
+            self.unless(!name.starts_with("CAUSEWAY_"), field, "names beginning with CAUSEWAY_ are set by the region");
+        }
+    }
+}
