@@ -16,8 +16,8 @@ pub use document::{DOCUMENT_BYTES_MAX, Format, TaskDocumentError, parse_document
 pub use job::TaskDocument;
 pub use schema::document_schema;
 pub use validate::{
-    ARGUMENT_BYTES_MAX, FILES_MAX, FieldError, MEMORY_BYTES_MIN, PATH_BYTES_MAX, RANKS_MAX, VARIANTS_MAX, VOLUMES_MAX,
-    GRACE_PERIOD_MS_MAX, is_run_path, is_variable_name, is_volume_name, validate, validate_task,
+    ARGUMENT_BYTES_MAX, FILES_MAX, FieldError, GRACE_PERIOD_MS_MAX, MEMORY_BYTES_MIN, PATH_BYTES_MAX, RANKS_MAX,
+    VARIANTS_MAX, VOLUMES_MAX, is_run_path, is_variable_name, is_volume_name, validate, validate_task,
 };
 
 use crate::ids::{ContentDigest, RegionName};

@@ -39,13 +39,21 @@ impl ChipRequest {
         }
         let kind = kind_of(name);
         let count = u32::try_from(milli / 1000).ok().filter(|_| milli.is_multiple_of(1000));
-        Ok(Self { model: kind.is_none().then(|| name.to_owned()), kind, count, milli: count.is_none().then_some(milli) })
+        Ok(Self {
+            model: kind.is_none().then(|| name.to_owned()),
+            kind,
+            count,
+            milli: count.is_none().then_some(milli),
+        })
     }
 
     /// The codes of the models that `model` can mean, of the requested kind. Empty without a `model`.
     pub fn models<'a>(&self, dictionary: &'a Dictionary) -> Vec<&'a str> {
         let chips = self.model.iter().flat_map(|model| dictionary.recognise_chip(model));
-        chips.filter(|chip| self.kind.is_none_or(|kind| kind == chip.kind)).map(|chip| chip.code.code.as_str()).collect()
+        chips
+            .filter(|chip| self.kind.is_none_or(|kind| kind == chip.kind))
+            .map(|chip| chip.code.code.as_str())
+            .collect()
     }
 }
 

@@ -176,7 +176,8 @@ impl Check<'_> {
     fn at_least(&mut self, field: &str, size: ByteSize, bytes_min: u64) {
         if size.0 < bytes_min {
             let (min, n) = (ByteSize(bytes_min), size.0);
-            let hint = if n > 0 { format!("; this is {n} bytes, so add a unit, as in {n}M or {n}G") } else { String::new() };
+            let hint =
+                if n > 0 { format!("; this is {n} bytes, so add a unit, as in {n}M or {n}G") } else { String::new() };
             self.wrong(field, format!("at least {min}{hint}"));
         }
     }

@@ -151,7 +151,10 @@ impl Check<'_> {
         let is_s3 = url.starts_with("s3://");
         // A secret key may contain a slash, which hides the `@` from the host part.
         if host.contains('@') || is_s3 && host.contains(':') && rest.contains('@') {
-            self.wrong(field, "a URL must not contain credentials, because other regions store the document: use secrets");
+            self.wrong(
+                field,
+                "a URL must not contain credentials, because other regions store the document: use secrets",
+            );
         } else if host.is_empty() || host.contains(char::is_whitespace) {
             self.wrong(field, if is_s3 { "write s3://BUCKET/KEY" } else { "the URL has no valid host" });
         } else if is_s3 && host.contains(':') {

@@ -25,7 +25,11 @@ impl Check<'_> {
         if let Some(checkpoint) = &job.checkpoint {
             self.path("checkpoint.path", &checkpoint.path);
             self.unless(!checkpoint.path.contains(['*', '?']), "checkpoint.path", "a folder, not a pattern");
-            self.unless((1000..=super::DURATION_MS_MAX).contains(&checkpoint.every.ms), "checkpoint.every", "1s to 90d");
+            self.unless(
+                (1000..=super::DURATION_MS_MAX).contains(&checkpoint.every.ms),
+                "checkpoint.every",
+                "1s to 90d",
+            );
         }
         if let Some(array) = &job.array {
             if let Err(message) = array.indices() {
@@ -51,7 +55,11 @@ impl Check<'_> {
             let at = format!("secrets[{index}]");
             self.secret_name(&at, name);
             self.unless(names.insert(name), &at, "the secret is listed twice");
-            self.unless(!task.env.contains_key(name), &at, "`env` sets a variable of the same name; remove one of them");
+            self.unless(
+                !task.env.contains_key(name),
+                &at,
+                "`env` sets a variable of the same name; remove one of them",
+            );
         }
         if let Some(name) = &job.image_pull_secret {
             self.secret_name("image_pull_secret", name);
