@@ -25,7 +25,23 @@ impl PluginAdapter {
         Q: Clone,
         F: Future<Output = Result<A, Status>>,
     {
+        self.call_slowly(verb, 0, message, send).await
+    }
+
+    /// Like [`Self::call`], with a timeout that is longer by `extra_ms`.
+    pub(super) async fn call_slowly<Q, A, F>(
+        &self,
+        verb: &'static str,
+        extra_ms: u64,
+        message: Q,
+        send: impl Fn(Client, Request<Q>) -> F,
+    ) -> Result<A, AdapterError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<A, Status>>,
+    {
         let (unit, timing) = (&self.unit, &self.unit.timing);
+        let timeout = timing.call() + Duration::from_millis(extra_ms);
         let mut not = None;
         let mut tries = 0;
         loop {
@@ -33,7 +49,7 @@ impl PluginAdapter {
             let (instance, _under_way) = unit.take(not).await?;
             let request = unit.setting.credentials.attach(message.clone())?;
             let sent = tokio::select! {
-                sent = tokio::time::timeout(timing.call(), send(instance.client(), request)) => sent,
+                sent = tokio::time::timeout(timeout, send(instance.client(), request)) => sent,
                 // The connection can be slow to notice that the process has exited.
                 () = instance.gone() => Ok(Err(Status::unavailable("its process is gone"))),
             };
@@ -54,7 +70,7 @@ impl PluginAdapter {
                     }
                     format!("{verb}: {}", status_text(&status))
                 }
-                Err(_) => format!("{verb}: no answer within {} ms", timing.call_ms),
+                Err(_) => format!("{verb}: no answer within {} ms", timeout.as_millis()),
             };
             // A killed process stays listed briefly; wait so that the retry goes to its replacement.
             if unit.live().len() < 2 {

@@ -2,16 +2,27 @@
 
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
+use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-pub(super) type Client = AdapterClient<Channel>;
+/// The clients of a plugin's two services.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) adapter: AdapterClient<Channel>,
+    pub(super) jobs: JobsClient<Channel>,
+}
 
 /// The plugin's client on a channel.
 pub(super) fn client_of(channel: Channel) -> Client {
-    AdapterClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    Client {
+        adapter: AdapterClient::new(channel.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX),
+        jobs: JobsClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX),
+    }
 }
 
 /// Whether the plugin sent an invalid response, as opposed to none.
@@ -41,7 +52,15 @@ pub(super) fn status_text(status: &Status) -> String {
 /// Builds a closure that calls one client method and unwraps the response.
 macro_rules! send {
     ($verb:ident) => {
-        |mut client: $crate::client::Client, request| async move { Ok(client.$verb(request).await?.into_inner()) }
+        |mut client: $crate::client::Client, request| async move { Ok(client.adapter.$verb(request).await?.into_inner()) }
     };
 }
 pub(super) use send;
+
+/// Like [`send`], for the `Jobs` service.
+macro_rules! send_job {
+    ($verb:ident) => {
+        |mut client: $crate::client::Client, request| async move { Ok(client.jobs.$verb(request).await?.into_inner()) }
+    };
+}
+pub(super) use send_job;

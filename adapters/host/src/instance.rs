@@ -3,6 +3,7 @@
 use crate::client::{Client, breaks_protocol, status_text};
 use crate::config::Launch;
 use crate::group::Confined;
+use crate::jobs::JobSupport;
 use crate::life::{Lifecycle, StartFailed};
 use crate::link::Link;
 use crate::setting::Setting;
@@ -79,6 +80,7 @@ pub(super) struct Instance {
     client: Client,
     setting: Setting,
     about: OnceLock<(AdapterDescription, Capabilities)>,
+    jobs: OnceLock<Option<JobSupport>>,
     health: Mutex<AdapterHealth>,
     missed: AtomicU32,
     unready: AtomicU32,
@@ -161,6 +163,7 @@ impl Instance {
             client,
             setting: setting.clone(),
             about: OnceLock::new(),
+ jobs: OnceLock::new(),
             health: Mutex::new(AdapterHealth { ready: false, notes: vec!["not open yet".to_owned()] }),
             missed: AtomicU32::new(0),
             unready: AtomicU32::new(0),
@@ -199,8 +202,8 @@ impl Instance {
         };
         let request =
             self.setting.credentials.attach(request).map_err(|why| StartFailed::passing(why.reason.detail))?;
-        client.configure(request).await.map_err(call_error("configure"))?;
-        let about = client.describe(proto::DescribeRequest {}).await.map_err(call_error("describe"))?.into_inner();
+        client.adapter.configure(request).await.map_err(call_error("configure"))?;
+        let about = client.adapter.describe(proto::DescribeRequest {}).await.map_err(call_error("describe"))?.into_inner();
         let wrong = |error: adapter_protocol::wire::WireError| StartFailed::permanent(format!("describe: {error}"));
         let machines = self.hello.protocol >= PROTOCOL_MACHINES;
         let can = Capabilities {
@@ -216,6 +219,8 @@ impl Instance {
         // Pools refer to the plugin's name, not its backend kind.
         about.backend.clone_from(&self.setting.spec.name);
         let _ = self.about.set((about, can));
+        let support = client.jobs.describe_jobs(proto::DescribeRequest {}).await;
+        let _ = self.jobs.set(JobSupport::of(support, matches!(self.place, Place::Peer(_)) && !can.by_runner)?);
         loop {
             let health = self.ask_health().await.map_err(call_error("health"))?;
             if health.ready {
@@ -231,6 +236,10 @@ impl Instance {
 
     pub(super) fn about(&self) -> Option<&(AdapterDescription, Capabilities)> {
         self.about.get()
+    }
+
+    pub(super) fn jobs(&self) -> Option<JobSupport> {
+        self.jobs.get().copied().flatten()
     }
 
     pub(super) fn health(&self) -> AdapterHealth {
@@ -293,7 +302,7 @@ impl Instance {
 
     async fn ask_health(&self) -> Result<AdapterHealth, Status> {
         let request = self.setting.credentials.attach(proto::HealthRequest {}).map_err(|error| status_of(&error))?;
-        let reply = self.client().health(request).await?.into_inner();
+        let reply = self.client().adapter.health(request).await?.into_inner();
         let mut health =
             AdapterHealth::try_from(reply).map_err(|error| Status::internal(format!("health: {error}")))?;
         health.notes.truncate(NOTES_MAX);
@@ -353,7 +362,7 @@ async fn handshake(mut client: Client, setting: &Setting, number: u64) -> Result
         instance: format!("{}#{number}", setting.spec.name),
     };
     let reply = client
-        .handshake(request)
+        .adapter.handshake(request)
         .await
         .map_err(|status| StartFailed::passing(format!("handshake: {}", status_text(&status))))?
         .into_inner();

@@ -225,6 +225,7 @@ impl PluginHost {
             pools: Arc::new(pools.into()),
             timing: self.config.timing,
             programs_dir: self.config.data_dir.join("programs"),
+            files_dir: self.config.data_dir.join("files").join(&name),
             sockets_dir: self.sockets.path().to_owned(),
             output: Arc::new(output),
             node_version: self.config.node_version.clone(),

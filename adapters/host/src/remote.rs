@@ -8,13 +8,15 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus, on_one_server,
 };
+use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
-use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, proto, reason_from_wire, resource_of};
+use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, proto, reason_from_wire, resource_of};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipModel, Firmness, PoolSpec, Quantity, VolumePlace};
+use cpi::task::job::JobFeatures;
 use std::sync::Arc;
 use tokio::sync::{broadcast, mpsc};
 use tonic::Status;
@@ -121,10 +123,17 @@ impl Adapter for PluginAdapter {
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+        self.submit_job(request, RunOptions::default()).await
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features)
+    }
+
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
         if request.inputs.iter().any(|input| input.source.to_str().is_none()) {
             return Err(AdapterError::fatal(ReasonCode::Internal, "an input path is not UTF-8"));
         }
-        let key = request.key;
         // Capabilities are unknown until the plugin has started once.
         if self.unit.about().is_none() {
             drop(self.unit.take(None).await?);
@@ -138,14 +147,18 @@ impl Adapter for PluginAdapter {
             on_one_server(&request)?;
         }
         if can.by_runner {
+            crate::jobs::check_options(&options, self.job_features())?;
             return self.submit_via_gateway(request).await;
         }
-        let status = self.call("submit", proto::SubmitRequest::from(request), send!(submit)).await?;
-        let status: RunStatus = self.checked("submit", status)?;
-        if status.key != key {
-            return Err(self.broken("submit", &WireError { field: "key", expected: "the key of the request" }));
-        }
-        Ok(status)
+        self.submit_directly(request, options).await
+    }
+
+    async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        self.plugin_checkpoint(key, after).await
+    }
+
+    async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        self.plugin_progress(key).await
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
@@ -154,7 +167,7 @@ impl Adapter for PluginAdapter {
         }
         let status = self.platform_status(key).await?;
         // A platform keeps showing the jobs of removed runs for a while.
-        Ok(status.filter(|_| self.unit.runners().is_none()))
+        Ok(status.filter(|_| self.unit.runners().is_none()).map(|status| self.with_local_outputs(status)))
     }
 
     async fn waiting(&self, key: RunKey) -> Result<Option<Reason>, AdapterError> {
@@ -169,7 +182,7 @@ impl Adapter for PluginAdapter {
 
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
         let list = |mut client: Client, request| async move {
-            let mut stream = client.list_runs(request).await?.into_inner();
+            let mut stream = client.adapter.list_runs(request).await?.into_inner();
             let mut runs = Vec::new();
             while let Some(run) = stream.message().await? {
                 if runs.len() >= runs_max() {
@@ -183,7 +196,7 @@ impl Adapter for PluginAdapter {
         let runs: Result<Vec<RunStatus>, _> = runs.into_iter().map(|run| self.checked("list_runs", run)).collect();
         match self.unit.runners() {
             Some(link) => self.list_via_gateway(&link.gateway, runs?).await,
-            None => runs,
+            None => Ok(runs?.into_iter().map(|run| self.with_local_outputs(run)).collect()),
         }
     }
 
@@ -204,12 +217,11 @@ impl Adapter for PluginAdapter {
         let bytes_max = u32::try_from(bytes_max.min(LOG_CHUNK_BYTES_MAX)).unwrap_or(u32::MAX);
         let stream = proto::LogStream::from(stream).into();
         let request = proto::ReadLogRequest { key: Some(key.into()), stream, offset, bytes_max };
-        let chunk: LogChunk = self.checked("read_log", self.call("read_log", request, send!(read_log)).await?)?;
-        if chunk.offset != offset || chunk.bytes.len() > bytes_max as usize {
-            let error = WireError { field: "bytes", expected: "the offset and at most the length asked for" };
-            return Err(self.broken("read_log", &error));
-        }
-        Ok(chunk)
+        self.checked_chunk("read_log", self.call("read_log", request, send!(read_log)).await?, offset, bytes_max)
+    }
+
+    async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
+        self.plugin_log_index(key, offset, bytes_max).await
     }
 
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {
@@ -244,7 +256,12 @@ impl Adapter for PluginAdapter {
             self.call("remove", proto::RunKey::from(key), send!(remove)).await?;
             return by_runner::remove(&gateway, key).await;
         }
-        self.call("remove", proto::RunKey::from(key), send!(remove)).await.map(drop)
+        let removed = self.call("remove", proto::RunKey::from(key), send!(remove)).await;
+        // The node has no further use for its copies, even if the plugin is unreachable.
+        if self.unit.spec().launch == crate::Launch::Dialled {
+            self.unit.fetched.remove(&key).await;
+        }
+        removed.map(drop)
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -341,7 +358,7 @@ impl Adapter for PluginAdapter {
 
 impl PluginAdapter {
     /// Returns the capabilities, first waiting for the plugin if it has never started.
-    async fn can(&self) -> Result<Capabilities, AdapterError> {
+    pub(super) async fn can(&self) -> Result<Capabilities, AdapterError> {
         if let Some((_, can)) = self.unit.about() {
             return Ok(can);
         }

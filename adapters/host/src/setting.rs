@@ -19,6 +19,8 @@ pub(super) struct Setting {
     pub(super) pools: Arc<Mutex<Vec<PoolSpec>>>,
     pub(super) timing: Timing,
     pub(super) programs_dir: PathBuf,
+    /// Outputs and checkpoints that were fetched from a remote plugin.
+    pub(super) files_dir: PathBuf,
     pub(super) sockets_dir: PathBuf,
     pub(super) output: Arc<Output>,
     pub(super) node_version: String,

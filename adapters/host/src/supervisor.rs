@@ -5,6 +5,7 @@ use crate::client::{breaks_protocol, is_lost, status_text};
 use crate::config::Launch;
 use crate::instance::Instance;
 use crate::life::StartFailed;
+use crate::remote::PluginAdapter;
 use crate::setting::{GatewayLink, Hint};
 use crate::unit::Unit;
 use adapter_contract::contract::{RunEvent, RunState, RunStatus};
@@ -174,7 +175,7 @@ async fn probation(unit: &Unit, instance: &Instance) {
 }
 
 /// Forwards run events. Each new subscription first replays the state of all runs, which covers any missed events.
-async fn watch(unit: &Unit, instance: &Instance) {
+async fn watch(unit: &Arc<Unit>, instance: &Instance) {
     while !instance.is_gone() {
         match subscribe(unit, instance).await {
             Ok(()) => {}
@@ -193,13 +194,13 @@ async fn watch(unit: &Unit, instance: &Instance) {
     }
 }
 
-async fn subscribe(unit: &Unit, instance: &Instance) -> Result<(), Status> {
+async fn subscribe(unit: &Arc<Unit>, instance: &Instance) -> Result<(), Status> {
     let request = unit.setting.credentials.attach(proto::WatchRunsRequest {}).map_err(|error| status_of(&error))?;
-    let mut changes = instance.client().watch_runs(request).await?.into_inner();
+    let mut changes = instance.client().adapter.watch_runs(request).await?.into_inner();
     // The empty first message confirms the subscription.
     changes.message().await?;
     let request = unit.setting.credentials.attach(proto::ListRunsRequest {}).map_err(|error| status_of(&error))?;
-    let mut runs = instance.client().list_runs(request).await?.into_inner();
+    let mut runs = instance.client().adapter.list_runs(request).await?.into_inner();
     let mut count = 0;
     while let Some(run) = runs.message().await? {
         count += 1;
@@ -223,12 +224,14 @@ async fn subscribe(unit: &Unit, instance: &Instance) -> Result<(), Status> {
     Ok(())
 }
 
-fn forward_run_event(unit: &Unit, run: proto::RunStatus) -> Result<(), Status> {
+fn forward_run_event(unit: &Arc<Unit>, run: proto::RunStatus) -> Result<(), Status> {
     let run = RunStatus::try_from(run).map_err(|error| Status::internal(error.to_string()))?;
     if let Some(link) = unit.runners() {
         handle_runner_job_event(unit, link, run);
         return Ok(());
     }
+    // The dictionary plays no part in transfers.
+    let run = PluginAdapter::new(Arc::clone(unit), Arc::new(|_| true)).with_local_outputs(run);
     // Having no subscribers is not an error.
     let _ = unit.events.send(RunEvent { key: run.key, state: run.state });
     Ok(())

@@ -7,10 +7,12 @@ pub use swap::SwapError;
 
 use crate::config::{Launch, PluginSpec, Timing, Versions};
 use crate::instance::{Hello, Instance};
+use crate::jobs::JobSupport;
 use crate::life::StartFailed;
 use crate::link::{Link, Links};
 use crate::setting::{GatewayLink, Setting};
 use crate::supervisor;
+use crate::transfers::Fetched;
 use crate::version::Version;
 use adapter_contract::contract::{AdapterDescription, AdapterError, RunEvent};
 use adapter_contract::resources::Capabilities;
@@ -44,6 +46,7 @@ struct State {
     reason: Option<String>,
     history: VecDeque<String>,
     about: Option<(AdapterDescription, Capabilities)>,
+    jobs: Option<JobSupport>,
     schema: Option<serde_json::Value>,
 }
 
@@ -53,6 +56,7 @@ pub(super) struct Unit {
     pub(super) stop: CancellationToken,
     pub(super) reset: Notify,
     pub(super) events: broadcast::Sender<RunEvent>,
+    pub(super) fetched: Fetched,
     /// The serving process of each replica, if any.
     live: watch::Sender<Vec<Option<Arc<Instance>>>>,
     /// Calls take the read lock; a swap of an exclusive backend takes the write lock.
@@ -80,6 +84,7 @@ impl Unit {
         let state = State { current: Some(setting.spec.launch.clone()), reason, ..State::default() };
         Arc::new(Self {
             timing: setting.timing,
+            fetched: Fetched::new(setting.files_dir.clone()),
             setting,
             stop,
             reset: Notify::new(),
@@ -169,15 +174,25 @@ impl Unit {
 
     /// The last known description and capabilities. Among several remote instances, the newest version's.
     pub(super) fn about(&self) -> Option<(AdapterDescription, Capabilities)> {
-        if self.setting.spec.launch == Launch::Dialled {
-            let live = self.live();
-            let up = live.iter().filter(|instance| !instance.is_gone());
-            let newest = up.max_by_key(|instance| Version::of(&instance.hello.version));
-            if let Some(about) = newest.and_then(|instance| instance.about()) {
-                return Some(about.clone());
-            }
+        let newest = self.newest_remote().and_then(|instance| instance.about().cloned());
+        newest.or_else(|| lock(&self.state).about.clone())
+    }
+
+    /// What the `Jobs` service offers, chosen as in [`Self::about`]. `None` if the plugin lacks the service.
+    pub(super) fn jobs(&self) -> Option<JobSupport> {
+        self.newest_remote().map_or_else(|| lock(&self.state).jobs, |instance| instance.jobs())
+    }
+
+    pub(super) fn transfers_files(&self) -> bool {
+        self.jobs().is_some_and(|jobs| jobs.transfers_files)
+    }
+
+    fn newest_remote(&self) -> Option<Arc<Instance>> {
+        if self.setting.spec.launch != Launch::Dialled {
+            return None;
         }
-        lock(&self.state).about.clone()
+        let up = self.live().into_iter().filter(|instance| !instance.is_gone());
+        up.max_by_key(|instance| Version::of(&instance.hello.version))
     }
 
     /// Routes the calls of replica `slot` to `instance`.
@@ -185,6 +200,7 @@ impl Unit {
         if let Some(instance) = instance {
             let mut state = lock(&self.state);
             state.about = instance.about().cloned();
+            state.jobs = instance.jobs();
             state.schema = Some(instance.hello.config_schema.clone());
             state.quarantine = None;
             let Hello { backend, version, .. } = &instance.hello;

@@ -5,6 +5,8 @@
 
 mod credentials;
 mod dial;
+mod files;
+mod jobs;
 mod serve;
 mod server;
 mod service;
@@ -47,6 +49,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// JSON Schema of its configuration.
     fn config_schema(&self) -> serde_json::Value;
+
+    /// A folder for the inputs that a remote plugin receives. The default, a temporary folder, is deleted with each
+    /// connection, so an interrupted transfer starts again.
+    fn spool_dir(&self, config: &serde_json::Value) -> Option<std::path::PathBuf> {
+        let _ = config;
+        None
+    }
 
     /// Opens the backend.
     ///

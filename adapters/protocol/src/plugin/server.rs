@@ -5,6 +5,7 @@ use super::service::Service;
 use crate::wire::MESSAGE_BYTES_MAX;
 use crate::wire::proto::adapter_server;
 use crate::wire::proto::adapter_server::AdapterServer;
+use crate::wire::proto::jobs_server::JobsServer;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,20 +55,24 @@ pub enum ServePluginError {
 
 /// Builds the gRPC server for a backend, independent of the transport.
 pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: CancellationToken) -> Router {
-    builder.add_service(bounded(Service::new(backend, stop)))
+    let service = Arc::new(Service::new(backend, stop));
+    let jobs = JobsServer::from_arc(Arc::clone(&service))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    builder.add_service(bounded(service)).add_service(jobs)
 }
 
 pub(super) fn builder() -> Server {
     Server::builder().http2_max_header_list_size(HEADERS_BYTES_MAX)
 }
 
-/// Wraps `backend` as a gRPC service, for plugins with their own server.
+/// Wraps `backend` as a gRPC service, for plugins with their own server. It offers no job features.
 pub fn service(backend: impl Backend, stop: CancellationToken) -> AdapterServer<impl adapter_server::Adapter> {
-    bounded(Service::new(Arc::new(backend), stop))
+    bounded(Arc::new(Service::new(Arc::new(backend), stop)))
 }
 
-fn bounded(service: Service) -> AdapterServer<Service> {
-    AdapterServer::new(service)
+fn bounded(service: Arc<Service>) -> AdapterServer<Service> {
+    AdapterServer::from_arc(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

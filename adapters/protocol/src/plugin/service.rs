@@ -1,11 +1,12 @@
 //! The gRPC service: validates each call and forwards it to the adapter.
 
+use super::files::Files;
 use super::{Backend, credentials};
 use crate::wire::proto::adapter_server;
 use crate::wire::{
     LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, TEXT_BYTES_MAX, WireError, agree, proto, reason_to_wire, status_of,
 };
-use adapter_contract::contract::{Adapter, LogStream, RunKey, RunRequest, RunStatus};
+use adapter_contract::contract::{Adapter, LogStream, RunKey, RunRequest, RunState, RunStatus};
 use adapter_contract::ticket::RunnerTicket;
 use cpi::resource::PoolSpec;
 use futures::stream::{BoxStream, StreamExt as _};
@@ -18,21 +19,26 @@ use tonic::{Request, Response, Status};
 pub(super) struct Service {
     backend: Arc<dyn Backend>,
     adapter: OnceLock<Arc<dyn Adapter>>,
+    files: OnceLock<Files>,
     /// Held while the backend is being opened, so that two Configure calls do not open it twice.
     opening: Mutex<()>,
     protocol: AtomicU32,
     stop: CancellationToken,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Answer<T> = Result<Response<T>, Status>;
 
 impl Service {
     pub(super) fn new(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
         let opening = Mutex::new(());
-        Self { backend, adapter: OnceLock::new(), opening, protocol: AtomicU32::new(0), stop }
+        Self { backend, adapter: OnceLock::new(), files: OnceLock::new(), opening, protocol: AtomicU32::new(0), stop }
     }
 
-    fn adapter(&self) -> Result<&Arc<dyn Adapter>, Status> {
+    pub(super) fn files(&self) -> Result<&Files, Status> {
+        self.files.get().ok_or_else(|| Status::failed_precondition("call Configure first"))
+    }
+
+    pub(super) fn adapter(&self) -> Result<&Arc<dyn Adapter>, Status> {
         self.adapter.get().ok_or_else(|| Status::failed_precondition("call Configure first"))
     }
 
@@ -53,13 +59,13 @@ impl Service {
     }
 }
 
-fn wrong(error: WireError) -> Status {
+pub(super) fn wrong(error: WireError) -> Status {
     let refused =
         adapter_contract::contract::AdapterError::fatal(cpi::reason::ReasonCode::InvalidTask, error.to_string());
     status_of(&refused)
 }
 
-fn key(wire: Option<proto::RunKey>) -> Result<RunKey, Status> {
+pub(super) fn key(wire: Option<proto::RunKey>) -> Result<RunKey, Status> {
     wire.ok_or_else(|| Status::invalid_argument("key: expected a value"))?.try_into().map_err(wrong)
 }
 
@@ -95,8 +101,10 @@ impl adapter_server::Adapter for Service {
             let config = serde_json::from_str(&asked.config_json)
                 .map_err(|error| Status::invalid_argument(format!("config_json: {error}")))?;
             let pools: Result<Vec<PoolSpec>, _> = asked.pools.into_iter().map(TryInto::try_into).collect();
+            let spool = self.backend.spool_dir(&config);
             let opening = self.backend.open(config, pools.map_err(wrong)?);
             let opened = credentials::owned_by(asked.owner, opening).await.map_err(|e| status_of(&e))?;
+            let _ = self.files.set(Files::new(spool));
             let _ = self.adapter.set(opened);
             Ok(Response::new(proto::ConfigureReply {}))
         })
@@ -159,8 +167,11 @@ impl adapter_server::Adapter for Service {
         let (headers, _, asked) = request.into_parts();
         let key = key(Some(asked))?;
         credentials::with(&headers, async {
-            let run = adapter.status(key).await.map_err(|e| status_of(&e))?.map(Into::into);
-            Ok(Response::new(proto::GetRunReply { run }))
+            let run = adapter.status(key).await.map_err(|e| status_of(&e))?;
+            if run.as_ref().is_some_and(|run| run.state != RunState::Starting) {
+                self.files()?.clear_inputs(&key).await;
+            }
+            Ok(Response::new(proto::GetRunReply { run: run.map(Into::into) }))
         })
         .await
     }
@@ -251,6 +262,7 @@ impl adapter_server::Adapter for Service {
         let key = key(Some(asked))?;
         credentials::with(&headers, async {
             adapter.remove(key).await.map_err(|e| status_of(&e))?;
+            self.files()?.forget(&key).await;
             Ok(Response::new(proto::Done {}))
         })
         .await

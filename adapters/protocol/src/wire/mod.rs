@@ -4,15 +4,18 @@
 //! contract does not allow.
 
 mod fault;
+mod jobs;
 mod machines;
 mod tasks;
 mod tether;
 
 pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
+pub use jobs::features_of;
 pub use machines::resource_of;
+pub(crate) use tasks::digest;
 pub use tether::{Tether, TetherEnd};
 
-/// The protocol's types and stubs, generated from `proto/causeway/adapter/v1/adapter.proto`.
+/// The protocol's types and stubs, generated from the files in `proto/causeway/adapter/v1`.
 #[allow(missing_docs, clippy::all, reason = "generated; the proto file has the documentation")]
 pub mod proto {
     tonic::include_proto!("causeway.adapter.v1");
@@ -29,6 +32,8 @@ pub const PROTOCOL_MACHINES: u32 = 2;
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The largest log chunk.
 pub const LOG_CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The largest piece of a transferred file.
+pub const FILE_PIECE_BYTES_MAX: usize = 1 << 20;
 /// The longest text in a message.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The most items in one list of a message.

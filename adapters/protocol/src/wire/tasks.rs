@@ -34,12 +34,12 @@ impl TryFrom<proto::RunKey> for RunKey {
     }
 }
 
-pub(super) fn digest(field: &'static str, bytes: &[u8]) -> Result<ContentDigest, WireError> {
+pub(crate) fn digest(field: &'static str, bytes: &[u8]) -> Result<ContentDigest, WireError> {
     bytes.try_into().map(ContentDigest).map_err(|_| WireError::new(field, "32 bytes"))
 }
 
 /// Converts a path for the wire. A path that is not UTF-8 becomes empty, so the plugin fails to open it.
-fn path_text(path: &std::path::Path) -> String {
+pub(super) fn path_text(path: &std::path::Path) -> String {
     path.to_str().unwrap_or_default().to_owned()
 }
 
@@ -128,7 +128,8 @@ impl TryFrom<proto::SubmitRequest> for RunRequest {
             command: run.command,
             image: run.image.map(|image| text("image", image)).transpose()?,
             env: run.env.into_iter().collect(),
-            inputs: list("inputs", run.inputs, input)?,
+            // Each large file of a folder is an input, so only the message size limits their number.
+            inputs: run.inputs.into_iter().map(input).collect::<Result<_, WireError>>()?,
             outputs: list("outputs", run.outputs, output)?,
             volumes: list("volumes", run.volumes, volume)?,
             max_runtime_ms: run.max_runtime_ms,

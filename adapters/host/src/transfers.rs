@@ -1,0 +1,182 @@
+//! File transfers with a remote plugin, which does not share the node's disk.
+//!
+//! Inputs are sent before the run is submitted. When a run ends, its outputs are fetched in the background, and the run
+//! is reported as running until they are complete. All transfers resume, and every fetched file is verified.
+
+use crate::client::send_job;
+use crate::remote::PluginAdapter;
+use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus};
+use adapter_contract::job::CheckpointFound;
+use adapter_contract::run_key::name_of;
+use adapter_contract::sync::lock;
+use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
+use cpi::ids::ContentDigest;
+use cpi::reason::{Reason, ReasonCode};
+use sha2::Digest as _;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use tokio::fs::{self, File};
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
+use tokio_util::sync::CancellationToken;
+
+/// The files that were fetched from one plugin.
+pub(super) struct Fetched {
+    folder: PathBuf,
+    runs: Mutex<BTreeMap<RunKey, RunFiles>>,
+}
+
+#[derive(Default)]
+struct RunFiles {
+    is_fetching_outputs: bool,
+    /// The result with the outputs' paths on this machine, once they are fetched.
+    end: Option<RunEnd>,
+    /// Held while a checkpoint is fetched.
+    checkpoint: Arc<tokio::sync::Mutex<()>>,
+    removed: CancellationToken,
+}
+
+impl Fetched {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { folder, runs: Mutex::default() }
+    }
+
+    fn folder(&self, key: &RunKey) -> PathBuf {
+        self.folder.join(name_of(key))
+    }
+
+    /// Stops a run's transfers and deletes its files.
+    pub(super) async fn remove(&self, key: &RunKey) {
+        if let Some(run) = lock(&self.runs).remove(key) {
+            run.removed.cancel();
+        }
+        let _ = fs::remove_dir_all(self.folder(key)).await;
+    }
+}
+
+impl PluginAdapter {
+    /// Sends the parts of the inputs that the plugin does not have yet.
+    pub(super) async fn write_inputs(&self, request: &RunRequest) -> Result<(), AdapterError> {
+        for input in &request.inputs {
+            let lost = |error| AdapterError::passing(ReasonCode::InputLost, format!("input {}: {error}", input.path));
+            let mut file = File::open(&input.source).await.map_err(lost)?;
+            let size = file.metadata().await.map_err(lost)?.len();
+            let mut offset = 0;
+            loop {
+                let mut bytes = vec![0; (size - offset).min(FILE_PIECE_BYTES_MAX as u64) as usize];
+                file.seek(io::SeekFrom::Start(offset)).await.map_err(lost)?;
+                file.read_exact(&mut bytes).await.map_err(lost)?;
+                let (key, digest) = (Some(request.key.into()), input.digest.0.to_vec());
+                let piece = proto::WriteInputRequest { key, digest, offset, bytes };
+                let stored = self.call("write_input", piece, send_job!(write_input)).await?.stored;
+                if stored >= size {
+                    break;
+                }
+                if stored <= offset {
+                    return Err(self.unit.down(&format!("it lost the received part of input {}", input.path)));
+                }
+                offset = stored;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the paths of an ended run's outputs with those of local copies. If there are none yet, starts to fetch
+    /// them and reports the run as running; an event follows.
+    pub(super) fn with_local_outputs(&self, status: RunStatus) -> RunStatus {
+        let key = status.key;
+        let end = match status.state {
+            RunState::Ended(end) if !end.outputs.is_empty() && self.unit.transfers_files() => end,
+            state => return RunStatus { key, state },
+        };
+        let mut runs = lock(&self.unit.fetched.runs);
+        let run = runs.entry(key).or_default();
+        if let Some(end) = &run.end {
+            return RunStatus { key, state: RunState::Ended(end.clone()) };
+        }
+        if !std::mem::replace(&mut run.is_fetching_outputs, true) {
+            tokio::spawn(run.removed.clone().run_until_cancelled_owned(self.clone().fetch_outputs(key, end)));
+        }
+        RunStatus { key, state: RunState::Running }
+    }
+
+    async fn fetch_outputs(self, key: RunKey, mut end: RunEnd) {
+        let mut is_complete = true;
+        for mut output in std::mem::take(&mut end.outputs) {
+            output.source = self.unit.fetched.folder(&key).join(output.digest.hex());
+            match self.fetch(key, output.digest, output.size_bytes, &output.source).await {
+                Ok(()) => end.outputs.push(output),
+                Err(error) if error.retryable => {
+                    // The next status call resumes the transfer.
+                    tracing::warn!(task_id = %key.task, %error, "failed to fetch an output from a plugin; will retry");
+                    is_complete = false;
+                    break;
+                }
+                Err(error) => {
+                    let why = format!("{}: {}", output.path, error.reason.detail);
+                    end.reason.get_or_insert(Reason::new(ReasonCode::OutputMissing, why));
+                }
+            }
+        }
+        let mut runs = lock(&self.unit.fetched.runs);
+        let Some(run) = runs.get_mut(&key) else { return };
+        run.is_fetching_outputs = false;
+        if is_complete {
+            run.end = Some(end.clone());
+            let _ = self.unit.events.send(RunEvent { key, state: RunState::Ended(end) });
+        }
+    }
+
+    /// Fetches a checkpoint and deletes the earlier ones. Returns its path on this machine.
+    pub(super) async fn fetch_checkpoint(&self, key: RunKey, found: &CheckpointFound) -> Result<PathBuf, AdapterError> {
+        let turn = Arc::clone(&lock(&self.unit.fetched.runs).entry(key).or_default().checkpoint);
+        let _one = turn.lock().await;
+        let folder = self.unit.fetched.folder(&key).join("checkpoints");
+        let path = folder.join(found.digest.hex());
+        for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
+            if entry.path().with_extension("") != path {
+                let _ = fs::remove_file(entry.path()).await;
+            }
+        }
+        // A newer checkpoint may have replaced this one, so no failure is final.
+        let fetched = self.fetch(key, found.digest, found.size_bytes, &path).await;
+        fetched.map(|()| path).map_err(|error| AdapterError { retryable: true, ..error })
+    }
+
+    /// Copies a file of the run to `path`, which exists only once it is complete and verified.
+    async fn fetch(&self, key: RunKey, digest: ContentDigest, size: u64, path: &Path) -> Result<(), AdapterError> {
+        if path.exists() {
+            return Ok(());
+        }
+        let disk = |error| AdapterError::passing(ReasonCode::DiskFull, format!("{}: {error}", path.display()));
+        let part = path.with_extension("part");
+        fs::create_dir_all(path.parent().unwrap_or(path)).await.map_err(disk)?;
+        let mut file = File::options().create(true).append(true).open(&part).await.map_err(disk)?;
+        let mut offset = file.metadata().await.map_err(disk)?.len();
+        while offset < size {
+            let request = proto::ReadFileRequest { key: Some(key.into()), digest: digest.0.to_vec(), offset };
+            let bytes = self.call("read_file", request, send_job!(read_file)).await?.bytes;
+            if bytes.is_empty() {
+                break;
+            }
+            file.write_all(&bytes).await.map_err(disk)?;
+            offset += bytes.len() as u64;
+        }
+        file.flush().await.map_err(disk)?;
+        if digest_of(part.clone()).await.map_err(disk)? != digest {
+            let _ = fs::remove_file(&part).await;
+            return Err(AdapterError::fatal(ReasonCode::OutputMissing, "the content does not match its digest"));
+        }
+        fs::rename(&part, path).await.map_err(disk)
+    }
+}
+
+async fn digest_of(path: PathBuf) -> io::Result<ContentDigest> {
+    let hashed = tokio::task::spawn_blocking(move || {
+        let mut hash = sha2::Sha256::new();
+        io::copy(&mut std::fs::File::open(path)?, &mut hash)?;
+        Ok(ContentDigest(hash.finalize().into()))
+    });
+    hashed.await.map_err(io::Error::other)?
+}

@@ -1,0 +1,130 @@
+//! Conversions between contract and wire types for job options and checkpoints.
+
+use super::tasks::{digest, path_text};
+use super::{WireError, list, proto, text};
+use adapter_contract::job::{CheckpointFound, RunArchive, RunCheckpoint, RunOptions};
+use adapter_contract::vault::Secret;
+use cpi::task::job::{Download, JobFeatures, Upload};
+use std::collections::{BTreeMap, HashMap};
+
+/// Returns the features that a backend needs to honour `options`.
+pub fn features_of(options: &RunOptions) -> JobFeatures {
+    [
+        (!options.archives.is_empty(), JobFeatures::FOLDERS),
+        (!options.downloads.is_empty() || !options.uploads.is_empty(), JobFeatures::URLS),
+        (!options.secrets.env.is_empty(), JobFeatures::SECRETS),
+        (options.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
+        (options.grace_ms.is_some(), JobFeatures::GRACE_PERIOD),
+        (options.secrets.registry.is_some(), JobFeatures::IMAGE_PULL_SECRET),
+    ]
+    .into_iter()
+    .filter(|(is_used, _)| *is_used)
+    .fold(JobFeatures::NONE, |all, (_, feature)| all.with(feature))
+}
+
+fn exposed(secrets: &BTreeMap<String, Secret>) -> HashMap<String, Vec<u8>> {
+    secrets.iter().map(|(name, secret)| (name.clone(), secret.expose().to_vec())).collect()
+}
+
+fn concealed(secrets: HashMap<String, Vec<u8>>) -> BTreeMap<String, Secret> {
+    secrets.into_iter().map(|(name, value)| (name, Secret::new(value))).collect()
+}
+
+impl From<RunOptions> for proto::JobOptions {
+    fn from(options: RunOptions) -> Self {
+        let archive = |RunArchive { input, into }| proto::Archive { input, into };
+        let download = |download: Download| proto::Download {
+            path: download.path,
+            url: download.from,
+            digest: download.digest.map(|digest| digest.0.to_vec()).unwrap_or_default(),
+            executable: download.executable,
+        };
+        let upload = |Upload { path, to, optional }| proto::Upload { path, url: to, optional };
+        let checkpoint = |RunCheckpoint { path, every_ms }| proto::CheckpointFolder { path, every_ms };
+        Self {
+            grace_ms: options.grace_ms,
+            archives: options.archives.into_iter().map(archive).collect(),
+            downloads: options.downloads.into_iter().map(download).collect(),
+            uploads: options.uploads.into_iter().map(upload).collect(),
+            checkpoint: options.checkpoint.map(checkpoint),
+            secret_env: exposed(&options.secrets.env),
+            secret_storage: exposed(&options.secrets.storage),
+            secret_registry: options.secrets.registry.map(|secret| secret.expose().to_vec()),
+        }
+    }
+}
+
+impl TryFrom<proto::JobOptions> for RunOptions {
+    type Error = WireError;
+    fn try_from(wire: proto::JobOptions) -> Result<Self, WireError> {
+        let download = |download: proto::Download| {
+            let expected = (!download.digest.is_empty()).then(|| digest("downloads.digest", &download.digest));
+            Ok(Download {
+                path: text("downloads.path", download.path)?,
+                from: text("downloads.url", download.url)?,
+                digest: expected.transpose()?,
+                executable: download.executable,
+            })
+        };
+        let upload = |upload: proto::Upload| {
+            let (path, to) = (text("uploads.path", upload.path)?, text("uploads.url", upload.url)?);
+            Ok(Upload { path, to, optional: upload.optional })
+        };
+        let archive = |proto::Archive { input, into }| RunArchive { input, into };
+        let checkpoint = |proto::CheckpointFolder { path, every_ms }| RunCheckpoint { path, every_ms };
+        let mut options = Self::default();
+        options.grace_ms = wire.grace_ms;
+        options.archives = wire.archives.into_iter().map(archive).collect();
+        options.downloads = list("downloads", wire.downloads, download)?;
+        options.uploads = list("uploads", wire.uploads, upload)?;
+        options.checkpoint = wire.checkpoint.map(checkpoint);
+        options.secrets.env = concealed(wire.secret_env);
+        options.secrets.storage = concealed(wire.secret_storage);
+        options.secrets.registry = wire.secret_registry.map(Secret::new);
+        Ok(options)
+    }
+}
+
+impl From<CheckpointFound> for proto::Checkpoint {
+    fn from(found: CheckpointFound) -> Self {
+        let CheckpointFound { sequence, source, digest, size_bytes } = found;
+        Self { sequence, source: path_text(&source), digest: digest.0.to_vec(), size_bytes }
+    }
+}
+
+impl TryFrom<proto::Checkpoint> for CheckpointFound {
+    type Error = WireError;
+    fn try_from(wire: proto::Checkpoint) -> Result<Self, WireError> {
+        Ok(Self {
+            sequence: wire.sequence,
+            source: text("checkpoint.source", wire.source)?.into(),
+            digest: digest("checkpoint.digest", &wire.digest)?,
+            size_bytes: wire.size_bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cpi::ids::ContentDigest;
+
+    #[test]
+    fn every_option_and_secret_survives_the_wire() {
+        let mut options = RunOptions::default();
+        assert_eq!(features_of(&options), JobFeatures::NONE);
+        options.grace_ms = Some(0);
+        options.archives = vec![RunArchive { input: ".causeway/0".to_owned(), into: ".".to_owned() }];
+        let (path, from, digest) = ("a".to_owned(), "s3://b/a".to_owned(), Some(ContentDigest::of(b"a")));
+        options.downloads = vec![Download { path, from, digest, executable: true }];
+        options.uploads = vec![Upload { path: "out/".to_owned(), to: "s3://b/".to_owned(), optional: true }];
+        options.checkpoint = Some(RunCheckpoint { path: "saved".to_owned(), every_ms: 5 });
+        options.secrets.env.insert("A".to_owned(), Secret::new(b"one".to_vec()));
+        options.secrets.storage.insert("B".to_owned(), Secret::new(b"two".to_vec()));
+        options.secrets.registry = Some(Secret::new(vec![0xff]));
+        let received = RunOptions::try_from(proto::JobOptions::from(options.clone())).unwrap();
+        assert_eq!(format!("{received:?}"), format!("{options:?}"));
+        assert!(received.secrets.values().map(Secret::expose).eq(options.secrets.values().map(Secret::expose)));
+        assert_eq!(features_of(&received).names().len(), 6);
+    }
+}
