@@ -163,7 +163,7 @@ impl Instance {
             client,
             setting: setting.clone(),
             about: OnceLock::new(),
- jobs: OnceLock::new(),
+            jobs: OnceLock::new(),
             health: Mutex::new(AdapterHealth { ready: false, notes: vec!["not open yet".to_owned()] }),
             missed: AtomicU32::new(0),
             unready: AtomicU32::new(0),
@@ -203,7 +203,8 @@ impl Instance {
         let request =
             self.setting.credentials.attach(request).map_err(|why| StartFailed::passing(why.reason.detail))?;
         client.adapter.configure(request).await.map_err(call_error("configure"))?;
-        let about = client.adapter.describe(proto::DescribeRequest {}).await.map_err(call_error("describe"))?.into_inner();
+        let about =
+            client.adapter.describe(proto::DescribeRequest {}).await.map_err(call_error("describe"))?.into_inner();
         let wrong = |error: adapter_protocol::wire::WireError| StartFailed::permanent(format!("describe: {error}"));
         let machines = self.hello.protocol >= PROTOCOL_MACHINES;
         let can = Capabilities {
@@ -362,7 +363,8 @@ async fn handshake(mut client: Client, setting: &Setting, number: u64) -> Result
         instance: format!("{}#{number}", setting.spec.name),
     };
     let reply = client
-        .adapter.handshake(request)
+        .adapter
+        .handshake(request)
         .await
         .map_err(|status| StartFailed::passing(format!("handshake: {}", status_text(&status))))?
         .into_inner();

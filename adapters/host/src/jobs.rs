@@ -100,7 +100,8 @@ impl PluginAdapter {
             return Ok(None);
         }
         let reply = self.call("get_progress", proto::RunKey::from(key), send_job!(get_progress)).await?;
-        let printable = |text: String| text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
+        let printable =
+            |text: String| text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
         Ok(reply.text.map(printable))
     }
 
