@@ -3,6 +3,8 @@
 //! Codes are stable strings. Each has a precedence (the lowest is shown first if several apply), a human-readable
 //! description and a next step; `docs/reasons/` has a page for each. No other module defines reason codes.
 
+mod wire;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -133,7 +135,7 @@ impl fmt::Display for ReasonCode {
 }
 
 /// A reason code with details of the occurrence. `detail` is at most [`Reason::DETAIL_CHARS_MAX`] characters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 pub struct Reason {
     /// What happened.
     pub code: ReasonCode,

@@ -1,0 +1,52 @@
+//! The encoding of a [`Reason`].
+//!
+//! Release 0.1.0 cannot decode a code that was added after it. Binary formats therefore carry the closest released code,
+//! with the actual one in front of the detail, as in `[image_missing] manifest unknown`. Decoding reverses this.
+
+use super::{Fault, Reason, ReasonCode};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The last code of release 0.1.0.
+const LAST_RELEASED: ReasonCode = ReasonCode::Queued;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Reason")]
+struct Encoded<Text> {
+    code: ReasonCode,
+    detail: Text,
+}
+
+/// The released code with the same fault, so that older nodes retry in the same cases.
+fn stand_in(code: ReasonCode) -> ReasonCode {
+    match code.fault() {
+        Fault::Submitter => ReasonCode::StartFailed,
+        Fault::Provider => ReasonCode::Internal,
+        Fault::Federation => ReasonCode::NoCandidates,
+        Fault::Network => ReasonCode::PeerUnreachable,
+        Fault::None => ReasonCode::Queued,
+    }
+}
+
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.code <= LAST_RELEASED || serializer.is_human_readable() {
+            return Encoded { code: self.code, detail: &self.detail }.serialize(serializer);
+        }
+        let Self { code, detail } = Self::new(stand_in(self.code), format!("[{}] {}", self.code, self.detail));
+        Encoded { code, detail }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Reason {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let is_binary = !deserializer.is_human_readable();
+        let Encoded::<String> { code, detail } = Encoded::deserialize(deserializer)?;
+        let marked = detail.strip_prefix('[').filter(|_| is_binary).and_then(|rest| rest.split_once("] "));
+        let actual = marked.and_then(|(name, rest)| {
+            let mut newer = ReasonCode::ALL.iter().copied().filter(|newer| *newer > LAST_RELEASED);
+            let actual = newer.find(|newer| newer.code() == name && stand_in(*newer) == code)?;
+            Some(Self { code: actual, detail: rest.to_owned() })
+        });
+        Ok(actual.unwrap_or(Self { code, detail }))
+    }
+}
