@@ -12,5 +12,6 @@ pub mod membership;
 pub mod negotiation;
 pub mod operation;
 pub mod registry;
+pub mod schedule;
 mod table;
 pub mod time;

@@ -179,6 +179,8 @@ tables! {
     ENDED_RUNS = b'R';
     /// The latest checkpoint of each task.
     TASK_CHECKPOINTS = b'j';
+    /// Arrays, and tasks that wait for other tasks.
+    DEFERRED_TASKS = b'+';
     /// Tombstones of removed tasks, for custodians that were offline.
     TASK_TOMBSTONES = b'G';
     /// Limits and weights of projects and partner regions.

@@ -1,0 +1,321 @@
+//! Decides when the elements of an array become tasks: after its dependencies, and within its concurrency limit. A single
+//! task with dependencies is an array of one element.
+//!
+//! Sans-IO. After each input, call [`Schedule::poll_action`] until it returns `None`. The driver derives an element's task
+//! id from its position and round. After a crash it can therefore look up which tasks exist, so no element is created
+//! twice, and the [`Snapshot`] need not be written for each element. It must be written after `cancel` and `retry`,
+//! before any action that follows them.
+
+#[cfg(test)]
+mod tests;
+
+use crate::negotiation::TaskState;
+use cpi::ids::TaskId;
+use cpi::reason::{Reason, ReasonCode};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of elements that are being submitted at once.
+const CREATING_MAX: usize = 32;
+
+/// One element.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Element {
+    /// How often it was retried.
+    pub round: u8,
+    /// Whether the task of this round was created.
+    pub is_created: bool,
+    /// The state of that task. Without one: pending, or the way in which the array ended.
+    pub state: TaskState,
+}
+
+/// The durable part of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Maximum number of elements in progress.
+    pub concurrency: u32,
+    /// The dependencies that have not succeeded yet.
+    pub after: BTreeSet<TaskId>,
+    /// Whether [`Action::Prepare`] is done.
+    pub is_prepared: bool,
+    /// Why no more elements are created.
+    pub stopped: Option<Reason>,
+    /// The elements, by position.
+    pub elements: Vec<Element>,
+}
+
+/// Work for the driver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Take the inputs from the dependencies, which have all succeeded. Answer with [`Schedule::prepared`].
+    Prepare,
+    /// Submit the element at this position. Answer with [`Schedule::created`].
+    Create(u32),
+    /// Cancel the task of the element at this position.
+    Cancel(u32),
+}
+
+/// Why an action failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// It is repeated after [`Schedule::resume`].
+    Temporary(Reason),
+    /// All elements that are not tasks yet fail.
+    Permanent(Reason),
+}
+
+/// The progress of one array.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    snapshot: Snapshot,
+    /// No element before this position waits for its creation.
+    next: usize,
+    creating: BTreeSet<u32>,
+    /// Elements whose task has not ended.
+    live: BTreeSet<u32>,
+    to_cancel: BTreeSet<u32>,
+    is_preparing: bool,
+    /// The latest temporary failure, until an action succeeds.
+    obstacle: Option<Reason>,
+    is_paused: bool,
+    counts: BTreeMap<TaskState, u32>,
+}
+
+impl Schedule {
+    /// A schedule of `len` elements.
+    pub fn new(len: usize, concurrency: u32, after: BTreeSet<TaskId>) -> Self {
+        let elements = vec![Element { round: 0, is_created: false, state: TaskState::Pending }; len];
+        let is_prepared = after.is_empty();
+        Self::restore(Snapshot { concurrency, after, is_prepared, stopped: None, elements }, |_, _| None)
+    }
+
+    /// Continues from a snapshot. `find` returns the state of the task with a position and round, if that exists.
+    pub fn restore(mut snapshot: Snapshot, mut find: impl FnMut(u32, u8) -> Option<TaskState>) -> Self {
+        let (mut live, mut counts) = (BTreeSet::new(), BTreeMap::new());
+        for (position, element) in (0..).zip(&mut snapshot.elements) {
+            if !element.state.is_ended() {
+                let found = find(position, element.round);
+                (element.is_created, element.state) = (found.is_some(), found.unwrap_or(TaskState::Pending));
+                live.extend(found.filter(|state| !state.is_ended()).map(|_| position));
+            }
+            *counts.entry(element.state).or_default() += 1;
+        }
+        let mut schedule = Self {
+            snapshot,
+            next: 0,
+            creating: BTreeSet::new(),
+            live,
+            to_cancel: BTreeSet::new(),
+            is_preparing: false,
+            obstacle: None,
+            is_paused: false,
+            counts,
+        };
+        schedule.apply_stop();
+        schedule
+    }
+
+    /// The state to persist.
+    pub fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// The positions of the elements whose task has not ended.
+    pub fn live(&self) -> impl Iterator<Item = u32> {
+        self.live.iter().copied()
+    }
+
+    /// The number of elements in `state`.
+    pub fn count(&self, state: TaskState) -> u32 {
+        self.counts.get(&state).copied().unwrap_or(0)
+    }
+
+    /// The number of elements that have ended.
+    pub fn ended(&self) -> u32 {
+        self.counts.iter().filter(|(state, _)| state.is_ended()).map(|(_, count)| count).sum()
+    }
+
+    /// Whether cancellation was requested.
+    pub fn is_cancelled(&self) -> bool {
+        self.snapshot.stopped.as_ref().is_some_and(|reason| reason.code == ReasonCode::Cancelled)
+    }
+
+    /// The temporary failure that keeps elements from being created.
+    pub fn obstacle(&self) -> Option<&Reason> {
+        self.obstacle.as_ref().filter(|_| self.snapshot.stopped.is_none())
+    }
+
+    /// The state of the whole array. It is running from the start of its first element to the end of its last.
+    pub fn state(&self) -> TaskState {
+        let len = self.snapshot.elements.len() as u32;
+        if self.ended() < len {
+            let waiting = self.count(TaskState::Pending) + self.count(TaskState::Placing);
+            let has_begun = self.ended() + waiting < len || self.count(TaskState::Succeeded) + self.count(TaskState::Failed) > 0;
+            if has_begun { TaskState::Running } else { TaskState::Pending }
+        } else if self.count(TaskState::Succeeded) == len {
+            TaskState::Succeeded
+        } else if self.is_cancelled() || self.count(TaskState::Cancelled) == len {
+            TaskState::Cancelled
+        } else {
+            TaskState::Failed
+        }
+    }
+
+    /// A dependency has ended. `failure` says how, unless it succeeded.
+    pub fn dependency_ended(&mut self, task: TaskId, failure: Option<String>) {
+        match failure {
+            None => {
+                self.snapshot.after.remove(&task);
+            }
+            Some(detail) if self.snapshot.after.contains(&task) => {
+                self.stop(Reason::new(ReasonCode::DependencyFailed, detail));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// The result of [`Action::Prepare`].
+    pub fn prepared(&mut self, result: Result<(), Failure>) {
+        self.is_preparing = false;
+        self.snapshot.is_prepared |= result.is_ok();
+        self.settle(result.err());
+    }
+
+    /// The result of [`Action::Create`], with the task's current state.
+    pub fn created(&mut self, position: u32, result: Result<TaskState, Failure>) {
+        if !self.creating.remove(&position) {
+            return;
+        }
+        if let Ok(state) = result {
+            self.snapshot.elements[position as usize].is_created = true;
+            self.live.insert(position);
+            if self.is_cancelled() {
+                self.to_cancel.insert(position);
+            }
+            self.observe(position, state);
+        } else {
+            self.next = self.next.min(position as usize);
+            if let Some(state) = self.stopped_state() {
+                self.set(position, state);
+            }
+        }
+        self.settle(result.err());
+    }
+
+    /// The task of an element's current round has this state.
+    pub fn observe(&mut self, position: u32, state: TaskState) {
+        if self.live.contains(&position) {
+            self.set(position, state);
+            if state.is_ended() {
+                self.live.remove(&position);
+                self.to_cancel.remove(&position);
+            }
+        }
+    }
+
+    /// Repeats what failed temporarily, and cancellations that have not taken effect. Call it periodically.
+    pub fn resume(&mut self) {
+        self.is_paused = false;
+        if self.is_cancelled() {
+            self.to_cancel.clone_from(&self.live);
+        }
+    }
+
+    /// Cancels all elements that have not ended.
+    pub fn cancel(&mut self) {
+        if !self.state().is_ended() {
+            self.snapshot.stopped = Some(ReasonCode::Cancelled.into());
+            self.apply_stop();
+        }
+    }
+
+    /// Gives the failed and cancelled elements another round, and returns their number. Does nothing while a
+    /// cancellation is in progress.
+    pub fn retry(&mut self) -> u32 {
+        if self.is_cancelled() && !self.state().is_ended() {
+            return 0;
+        }
+        let mut retried = 0;
+        for position in 0..self.snapshot.elements.len() {
+            let element = &mut self.snapshot.elements[position];
+            let round = element.round.checked_add(element.is_created.into());
+            if let (TaskState::Failed | TaskState::Cancelled, Some(round)) = (element.state, round) {
+                (element.round, element.is_created) = (round, false);
+                self.set(position as u32, TaskState::Pending);
+                retried += 1;
+            }
+        }
+        if retried > 0 {
+            (self.snapshot.stopped, self.obstacle, self.is_paused, self.next) = (None, None, false, 0);
+        }
+        retried
+    }
+
+    /// Returns the next action, or `None` if there is none.
+    #[must_use]
+    pub fn poll_action(&mut self) -> Option<Action> {
+        if let Some(position) = self.to_cancel.pop_first() {
+            return Some(Action::Cancel(position));
+        }
+        let Snapshot { concurrency, after, is_prepared, stopped, elements } = &self.snapshot;
+        if stopped.is_some() || self.is_paused || !after.is_empty() {
+            return None;
+        }
+        if !is_prepared {
+            return (!std::mem::replace(&mut self.is_preparing, true)).then_some(Action::Prepare);
+        }
+        // After a failure, probe with one element.
+        let at_once = if self.obstacle.is_some() { 1 } else { CREATING_MAX };
+        if self.creating.len() >= at_once || self.creating.len() + self.live.len() >= *concurrency as usize {
+            return None;
+        }
+        while let Some(element) = elements.get(self.next) {
+            let position = self.next as u32;
+            self.next += 1;
+            if !element.is_created && !element.state.is_ended() && self.creating.insert(position) {
+                return Some(Action::Create(position));
+            }
+        }
+        None
+    }
+
+    fn settle(&mut self, failure: Option<Failure>) {
+        match failure {
+            None if self.is_paused => {}
+            None => self.obstacle = None,
+            Some(Failure::Temporary(reason)) => (self.obstacle, self.is_paused) = (Some(reason), true),
+            Some(Failure::Permanent(reason)) => self.stop(reason),
+        }
+    }
+
+    fn stop(&mut self, reason: Reason) {
+        if self.snapshot.stopped.is_none() {
+            self.snapshot.stopped = Some(reason);
+            self.apply_stop();
+        }
+    }
+
+    /// The state in which the elements end that will not become tasks.
+    fn stopped_state(&self) -> Option<TaskState> {
+        let state = if self.is_cancelled() { TaskState::Cancelled } else { TaskState::Failed };
+        self.snapshot.stopped.as_ref().map(|_| state)
+    }
+
+    /// If the schedule is stopped, ends the elements that wait for their creation.
+    fn apply_stop(&mut self) {
+        let Some(state) = self.stopped_state() else { return };
+        for position in 0..self.snapshot.elements.len() as u32 {
+            let element = self.snapshot.elements[position as usize];
+            if !element.is_created && !element.state.is_ended() && !self.creating.contains(&position) {
+                self.set(position, state);
+            }
+        }
+        self.resume();
+    }
+
+    fn set(&mut self, position: u32, state: TaskState) {
+        let before = std::mem::replace(&mut self.snapshot.elements[position as usize].state, state);
+        *self.counts.entry(before).or_default() -= 1;
+        *self.counts.entry(state).or_default() += 1;
+    }
+}
