@@ -1,6 +1,7 @@
 //! The executor's event loop: one task that owns the state of all runs in this region and spawns slow operations in the
 //! background.
 
+use crate::activity::{ACTIVITY_POLL_INTERVAL, Activity};
 use crate::backends::Backends;
 use crate::channel::{RunCommand, RunLease, RunReport, RunReportState};
 use crate::events::{BackendEvent, listen_to_all};
@@ -101,6 +102,8 @@ impl RunExecutor {
         };
         let mut poll_timer = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut activity_timer = tokio::time::interval(ACTIVITY_POLL_INTERVAL);
+        activity_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -118,6 +121,7 @@ impl RunExecutor {
                     Some(command) => executor.handle_command(command),
                     None => return,
                 },
+                _ = activity_timer.tick(), if !executor.jobs.is_empty() => executor.poll_activity(),
                 _ = poll_timer.tick() => {
                     executor.poll_runs();
                     executor.sweep();
@@ -162,6 +166,7 @@ impl RunExecutor {
                     cancel: false,
                     release: false,
                     stop: CancellationToken::new(),
+                    activity: Activity::default(),
                 };
                 self.jobs.insert(key, job);
                 return Some(key);
@@ -387,6 +392,7 @@ impl RunExecutor {
                 Ok(None) => self.lose(key, "the backend does not know the run"),
                 Err(error) => self.lose(key, &error.to_string()),
             },
+            Done::Activity(key, text) => self.note_activity(key, text),
             Done::Finished(key, outcome) => self.over(key, RunReportState::Ended(outcome)),
         }
     }

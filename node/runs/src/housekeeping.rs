@@ -12,8 +12,8 @@ use tokio::time::Instant;
 const UNCLAIMED_KEPT: Duration = Duration::from_secs(600);
 /// Initial and maximum interval for polling a cancelled run.
 const CANCEL_POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
-/// A run still alive this long after cancellation is left to the platform's operator.
-const ENDING_MAX: Duration = Duration::from_secs(3600);
+/// A run still alive this long after cancellation is left to the platform's operator. It exceeds any grace period.
+const ENDING_MAX: Duration = Duration::from_secs(2 * 3600);
 
 impl RunExecutor {
     /// Like [`Self::forget`], but tries every backend because the run's backend is unknown.

@@ -46,6 +46,7 @@ pub(super) struct Job {
     pub release: bool,
     /// Cancels this job's background work.
     pub stop: CancellationToken,
+    pub activity: crate::activity::Activity,
 }
 
 /// The result of a background operation.
@@ -56,6 +57,8 @@ pub(super) enum Done {
     Submitted(RunKey, Result<RunStatus, AdapterError>),
     /// `Adapter::status`, for a reattached or polled run.
     Found(RunKey, Result<Option<RunState>, AdapterError>),
+    /// `Adapter::progress`.
+    Activity(RunKey, Option<String>),
     /// Outputs and logs were stored.
     Finished(RunKey, Box<RunOutcome>),
 }

@@ -14,6 +14,7 @@
 //! `job::Done`. This crate persists no run state: after a restart, runs are found in their backends and leases in the
 //! negotiation's records. Commands and reports may be repeated.
 
+mod activity;
 pub mod backends;
 pub mod channel;
 mod events;

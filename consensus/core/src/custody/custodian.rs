@@ -82,6 +82,8 @@ pub struct Custodian {
     pub(super) peers: BTreeMap<MemberId, Peer>,
     /// The custodians that each origin allows, if it restricts them.
     pub(super) allowed: BTreeMap<MemberId, AllowList>,
+    /// Each member's latest incarnation, and whether it understands job options.
+    pub(super) releases: BTreeMap<MemberId, (u64, bool)>,
     /// Tasks waiting to be claimed.
     pub(super) queue: BTreeSet<TaskId>,
     pub(super) claiming: usize,
@@ -111,6 +113,7 @@ impl Custodian {
             tasks: Table::default(),
             members: BTreeMap::new(),
             peers: BTreeMap::new(),
+            releases: BTreeMap::new(),
             queue: BTreeSet::new(),
             claiming: 0,
             adopted: BTreeSet::new(),
@@ -166,6 +169,7 @@ impl Custodian {
             }
             Input::Gone(member) => {
                 self.members.remove(&member);
+                self.releases.remove(&member);
             }
             Input::Reachable { member, reachable } => {
                 if let Some(info) = self.members.get_mut(&member) {

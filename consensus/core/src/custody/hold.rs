@@ -9,10 +9,11 @@ use super::quorum::durability_of;
 use super::record::CustodyRecord;
 use super::ring;
 use super::ring::CUSTODIANS;
-use crate::negotiation::{RestoredTask, TaskEvent, TaskRecord};
+use crate::negotiation::{RestoredTask, TaskEvent, TaskRecord, features_of};
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
+use cpi::task::job::JobFeatures;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -337,7 +338,7 @@ impl Custodian {
         }
         let excluded: BTreeMap<MemberId, Vec<MemberId>> =
             self.allowed.keys().map(|origin| (*origin, [self.excluded_by(*origin), lost.clone()].concat())).collect();
-        let mut changes = Vec::new();
+        let (older, mut changes) = (self.older_members(), Vec::new());
         for (id, kept) in &mut self.tasks {
             let Kept { task: Some(task), record, role: Role::Holding(holding), .. } = kept else { continue };
             let ready = holding.working && !holding.reseating && record.former.is_none() && record.end.is_none();
@@ -345,8 +346,11 @@ impl Custodian {
                 continue;
             }
             let left = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
-            let avoid = excluded.get(&record.origin).unwrap_or(&lost);
-            let Some(set) = ring::complete(record.origin, left, avoid, &task.need.residency, &self.members) else {
+            let mut avoid = excluded.get(&record.origin).unwrap_or(&lost).clone();
+            if !older.is_empty() && features_of(&task.document) != JobFeatures::NONE {
+                avoid.extend(&older);
+            }
+            let Some(set) = ring::complete(record.origin, left, &avoid, &task.need.residency, &self.members) else {
                 continue;
             };
             holding.reseating = true;

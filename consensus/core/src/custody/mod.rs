@@ -86,6 +86,7 @@ mod kept;
 mod message;
 mod quorum;
 mod record;
+mod releases;
 mod ring;
 
 pub use action::{Action, Found, Input};

@@ -29,6 +29,11 @@ const OUTLIVES_LEASE_AT: u32 = 12;
 /// Bit of [`ClassDigest::chip_parts`] that is set while the region's disk is full. Older releases ignore it, and see
 /// only that the region is draining.
 const DISK_FULL_AT: u32 = 11;
+/// Bit of [`ClassDigest::chip_parts`] that is set if the backend supports any job feature. Older releases ignore it.
+const JOBS_AT: u32 = 10;
+/// A node that understands job options numbers its digests from here. Release 0.1.0 starts at 1, and would need 13 years
+/// without a restart to get this far.
+pub const JOBS_SEQUENCE: u64 = 1 << 31;
 /// Bit of [`PoolDigest::queue`] that marks a manual pool. Its lead time in seconds then begins at [`LEAD_TIME_AT`].
 /// Older releases see a very long queue, and give the pool the worst start term.
 const MANUAL: u32 = 1 << 31;
@@ -106,7 +111,7 @@ pub struct ClassDigest {
     pub whole_chips: u32,
     /// Bit n (0 to 9) is set if some chip has at least n and fewer than n + 1 tenths free. The top four bits hold
     /// backend capabilities: see [`Self::volumes`] (14 and 15), [`Self::gangs`] (13) and [`Self::stops_on_lapse`] (12).
-    /// Bit 11 is [`PoolDigest::is_disk_full`].
+    /// Bit 11 is [`PoolDigest::is_disk_full`], and bit 10 [`Self::has_job_features`].
     pub chip_parts: u16,
 }
 
@@ -123,6 +128,11 @@ pub(super) fn with_abilities(parts: u16, volumes: VolumePlace, gangs: bool, stop
 /// The bit of [`ClassDigest::chip_parts`] that reports a full disk.
 pub(super) fn disk_bit(is_full: bool) -> u16 {
     u16::from(is_full) << DISK_FULL_AT
+}
+
+/// The bit of [`ClassDigest::chip_parts`] that reports job features.
+pub(super) fn jobs_bit(has_features: bool) -> u16 {
+    u16::from(has_features) << JOBS_AT
 }
 
 /// Forms [`PoolDigest::queue`]. A lead time is cut to 48 days.
@@ -162,6 +172,11 @@ impl ClassDigest {
     /// Whether the pool's backend runs one task on several servers at once.
     pub fn gangs(&self) -> bool {
         self.chip_parts & (1 << GANGS_AT) != 0
+    }
+
+    /// Whether the pool's backend supports any job feature.
+    pub fn has_job_features(&self) -> bool {
+        self.chip_parts & jobs_bit(true) != 0
     }
 
     /// Whether the pool's runs stop by themselves when their lease expires.

@@ -157,9 +157,15 @@ impl TaskEvent {
         self.detail.strip_prefix(PROMISE_PREFIX).and_then(|rest| rest.strip_suffix(" ms")?.parse().ok()).unwrap_or(0)
     }
 
+    /// Whether the event only reports progress, which its detail describes.
+    pub fn is_progress(&self) -> bool {
+        self.kind == EventKind::Waiting && self.reason.is_none() && !self.detail.is_empty()
+    }
+
     /// The reason to display for the task after this event, given the one `shown` before it.
     pub fn shows(&self, shown: Option<Reason>) -> Option<Reason> {
         match self.kind {
+            _ if self.is_progress() => shown,
             EventKind::Started | EventKind::Accepted => None,
             EventKind::Ended
             | EventKind::Waiting

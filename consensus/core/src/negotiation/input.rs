@@ -79,6 +79,8 @@ pub enum RunNotice {
     Ended(Box<RunOutcome>),
     /// The executor cannot find the run, and the loss is permanent.
     Lost(Reason),
+    /// What the run is doing besides its command, such as pulling an image.
+    Activity(String),
 }
 
 /// An event for the state machine to handle.

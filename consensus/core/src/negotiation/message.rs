@@ -5,6 +5,7 @@
 
 use super::contents::CONTENTS_MAX;
 use super::counter::{Counter, ROUNDS_MAX};
+use super::event::DETAIL_CHARS_MAX;
 use super::need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, VARIANTS_MAX};
 use super::outcome::RunOutcome;
 use super::target::Target;
@@ -61,7 +62,8 @@ pub struct Ask {
     pub ttl_ms: u64,
     /// Bargaining round: 1, plus one for each counter-offer that the origin replied to.
     pub round: u8,
-    /// The task document as JSON text, if the provider may commit.
+    /// The task document as JSON text, if the provider may commit. Otherwise the bits of the task's job features as a
+    /// JSON number, if it needs any.
     pub document: Option<Bytes>,
     /// Members that may adopt the task and take over the lease; empty if the ask commits nothing.
     pub custodians: Vec<MemberId>,
@@ -214,6 +216,8 @@ pub enum Progress {
     },
     /// The run lost its lease and is frozen.
     Frozen,
+    /// What the run is doing besides its command, such as pulling an image. Not sent to release 0.1.0.
+    Activity(String),
 }
 
 /// Provider to origin: the run ended. Signed, persisted before sending, and retransmitted until acknowledged.
@@ -390,6 +394,7 @@ impl Message {
             Self::Renewed(m) => m.superseded.len() + m.unanswered.len() <= RENEW_ITEMS_MAX,
             Self::Seek(_, contents) => contents.len() <= CONTENTS_MAX,
             Self::Has(_, contents) => contents.len() <= CONTENTS_MAX,
+            Self::Progress(_, Progress::Activity(text)) => text.len() <= 4 * DETAIL_CHARS_MAX,
             Self::Release(_) | Self::Bound(_) | Self::Cancel(_) | Self::Progress(..) | Self::EndAck(_) => true,
         }
     }

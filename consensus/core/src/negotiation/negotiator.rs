@@ -3,10 +3,11 @@
 use super::action::Action;
 use super::config::NegotiationConfig;
 use super::credit::Credit;
-use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, PoolDigest, disk_bit, with_abilities, with_lead_time};
+use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, JOBS_SEQUENCE, PoolDigest, disk_bit, jobs_bit, with_abilities, with_lead_time};
 use super::directory::Directory;
 use super::event::requester;
-use super::input::Input;
+use super::features::features_of;
+use super::input::{Input, RunNotice};
 use super::keeping::CustodyBridge;
 use super::message::Message;
 use super::need::Need;
@@ -24,6 +25,7 @@ use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
+use cpi::task::job::JobFeatures;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
@@ -105,11 +107,9 @@ impl Negotiator {
         match input {
             Input::Submit(submission) => {
                 let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
-                match custodian.check_allowed(residency, submission.wishes.durability) {
-                    Ok(()) => {
-                        let custodians = custodian.choose(residency, submission.wishes.durability);
-                        origin.submit(now, *submission, custodians, out);
-                    }
+                let features = features_of(&submission.document);
+                match custodian.choose_for(residency, submission.wishes.durability, features) {
+                    Ok(custodians) => origin.submit(now, *submission, features, custodians, out),
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
             }
@@ -140,6 +140,7 @@ impl Negotiator {
             }
             Input::Digest(digest) => {
                 let member = digest.member;
+                self.keeping.custodian.note_release(member, digest.incarnation, digest.sequence >= JOBS_SEQUENCE);
                 if origin.directory_mut().learn(digest, now.mono) {
                     origin.wake(now, member, out);
                 }
@@ -192,6 +193,8 @@ impl Negotiator {
             Input::PriceSchedule(pool, schedule) => provider.set_schedule(now, pool, schedule),
             Input::Allowance(project, allowance) => origin.set_allowance(&project, allowance),
             Input::Woke => provider.woke(now),
+            Input::Run(attempt, RunNotice::Activity(_))
+                if provider.holder_of(&attempt).is_some_and(|holder| !self.keeping.custodian.knows_jobs(holder)) => {}
             Input::Run(attempt, notice) => provider.run(now, attempt, notice, out),
             Input::Fetched { attempt, result } => origin.fetched(now, attempt, result, out),
             Input::PeerBusy { member, attempt, question: was_ask } => {
@@ -315,6 +318,11 @@ impl Negotiator {
         self.origin.budget_refusal(project, currency, price_hour_micro)
     }
 
+    /// The limit of a project that keeps it from adding a task to the `deferred` ones that this machine does not know yet.
+    pub fn admission_refusal(&self, project: &str, need: &Need, deferred: u64) -> Option<Reason> {
+        self.origin.admission_refusal(project, need, deferred)
+    }
+
     /// The quota or reservation at this origin that a waiting task is held back by, with current figures.
     pub fn held_by(&self, task: TaskId) -> Option<Reason> {
         self.origin.held_by(task)
@@ -346,6 +354,7 @@ impl Negotiator {
                 largest_fit: if_open(&c.name, capacity.largest_fit(index as u16, class as u16)),
                 whole_chips: capacity.chips_free(index as u16, class as u16).0,
                 chip_parts: with_abilities(capacity.chips_free(index as u16, class as u16).1, volumes, gangs, stops)
+                    | jobs_bit(self.provider.job_features(&spec.name) != JobFeatures::NONE)
                     | disk_bit(self.provider.is_disk_full()),
             });
             PoolDigest {

@@ -94,7 +94,7 @@ pub fn start(parts: DigestParts) -> tokio::task::JoinHandle<()> {
         told: BTreeMap::new(),
         rtts: BTreeMap::new(),
         published: None,
-        sequence: 0,
+        sequence: consensus_core::negotiation::JOBS_SEQUENCE,
         parts,
     };
     tokio::spawn(driver.run())

@@ -3,6 +3,7 @@
 use super::inventories::Inventories;
 use consensus_core::negotiation::{OwnPool, Restrictions};
 use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
+use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,15 @@ pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &Inven
         OwnPool { spec, commands, images, volumes, gangs, stops_on_lapse }
     });
     pools.collect()
+}
+
+/// The job features of each declared pool's backend. As in [`own_pools`], a plugin that has never started has all.
+pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeMap<String, JobFeatures> {
+    let of = |pool: &PoolSpec| {
+        let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
+        started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features())
+    };
+    declared.iter().map(|pool| (pool.name.clone(), of(pool))).collect()
 }
 
 /// Returns plugin `name`'s pools that are shared with other users of the platform, with their latest reported classes.

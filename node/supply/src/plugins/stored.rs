@@ -1,6 +1,6 @@
 //! Applies the pools that are defined at run time to the backends and the negotiator. `node-intake` stores them.
 
-use super::inventory_state::own_pools;
+use super::inventory_state::{job_features, own_pools};
 use super::manager::{Plugins, lock};
 use super::registering::RegisterError;
 use adapter_builtin::local::OpenLocalError;
@@ -193,7 +193,9 @@ impl Plugins {
         let builtin = self.builtin.lock().await;
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
         let ready_in_ms = self.lead_times(&config);
-        (config.pools.clone(), Restrictions { own_only_pools, ready_in_ms, ..self.stored().restrictions.clone() })
+        let job_features = job_features(&config.pools, &self.backends);
+        let stored = self.stored().restrictions.clone();
+        (config.pools.clone(), Restrictions { own_only_pools, ready_in_ms, job_features, ..stored })
     }
 
     /// Sends the current pools and restrictions to the negotiator. After an error, the monitoring loop retries.

@@ -85,7 +85,7 @@ impl Origin {
         let mut claimed: Vec<Place> = Vec::new();
         for (index, member) in full.iter().copied().enumerate().take(REGIONS_MAX) {
             let Some(region) = self.directory.get(member) else { continue };
-            for target in places(region, &task.need) {
+            for target in places(region, task) {
                 let place = place(member, &target);
                 let present = self.claims.by_place.get(&place).and_then(|claims| claims.get(&rank.2));
                 if present.is_some_and(|present| present.rank <= rank)

@@ -6,6 +6,7 @@ use crate::custody::CustodyRecord;
 use crate::negotiation::action::Action;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::external::Scores;
+use crate::negotiation::features::features_of;
 use crate::negotiation::input::Submission;
 use crate::negotiation::message::Message;
 use crate::negotiation::need::Preferences;
@@ -15,12 +16,13 @@ use crate::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Retry;
+use cpi::task::job::JobFeatures;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Origin {
     /// Accepts a task, to be replicated to `custodians`. This member is the first of them.
-    pub fn submit(&mut self, now: Now, submission: Submission, custodians: Vec<MemberId>, out: &mut Outbox) {
+    pub fn submit(&mut self, now: Now, submission: Submission, features: JobFeatures, custodians: Vec<MemberId>, out: &mut Outbox) {
         let id = submission.task;
         let refusal = if self.tasks.len() >= self.config.tasks_max {
             Some(Reason::new(
@@ -76,6 +78,8 @@ impl Origin {
             need: submission.need,
             wishes: submission.wishes,
             document: submission.document,
+            features,
+            activity: (0, now.mono),
             retry: submission.retry,
         });
         let record = TaskRecord {
@@ -143,6 +147,8 @@ impl Origin {
             need: record.need,
             need_digest,
             wishes: preferences,
+            features: features_of(&record.document),
+            activity: (0, now.mono),
             document: record.document,
             retry,
             deadline_at,

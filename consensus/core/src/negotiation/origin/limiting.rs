@@ -112,6 +112,15 @@ impl Origin {
         self.projects.all[self.projects.find(project)?].refusal(sizes(need), true)
     }
 
+    /// Why a project cannot accept a task that starts later, if `deferred` such tasks count as open.
+    pub fn admission_refusal(&self, project: &str, need: &Need, deferred: u64) -> Option<Reason> {
+        let project = &self.projects.all[self.projects.find(project)?];
+        let needed = Usage { open_tasks: deferred + 1, ..Usage::default() };
+        let open = project.account.quota.exceeded(&project.account.usage, &needed);
+        let open = open.map(|limit| project.reason(Obstacle { limit, needed, is_oversized: false }));
+        open.or_else(|| project.refusal(sizes(need), false))
+    }
+
     /// Why a submission's project cannot accept it. A planned task cannot wait, so it needs room now.
     pub(super) fn quota_refusal(&self, submission: &Submission) -> Option<Reason> {
         let project = &self.projects.all[self.projects.find(project_of(&submission.principal))?];

@@ -232,7 +232,7 @@ impl Origin {
         for rank in &self.waiting.front(WOKEN_BY_DIGEST) {
             let Some(task) = self.tasks.get(&rank.1) else { continue };
             let request = ranking_request(&self.directory, &self.config, self.me, task, now, false);
-            let Ok(fit) = judge(&request, &VariantShapes::default(), member, region) else { continue };
+            let Ok(fit) = judge(&request, task.features, &VariantShapes::default(), member, region) else { continue };
             headroom = headroom.min(fit.slots.max(1));
             woken.push(*rank);
             // Each project gets enough tasks woken to fill the room; the order of `ready` then divides it.

@@ -7,6 +7,7 @@ use super::task::{Phase, Task};
 use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
 use crate::negotiation::decision::Answer;
 use crate::negotiation::event::{Actor, EventKind, TaskState, promise_detail};
+use crate::negotiation::features::ask_document;
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
@@ -272,7 +273,7 @@ impl Origin {
             mode,
             ttl_ms,
             round: round_before + 1,
-            document: (mode == AskMode::CommitIf).then(|| task.document.clone()),
+            document: ask_document(mode, &task.document, task.features),
             custodians: task.custody.custodians.clone(),
         };
         if let Some(asked) = round.asked.get_mut(&member) {

@@ -43,7 +43,7 @@ impl Origin {
         let full = ranking.refusals.iter().filter(|refused| is_full(refused.reason.code)).map(|refused| refused.member);
         let members = full.chain(ranking.candidates.iter().map(|candidate| candidate.member));
         let is_any_busy = members.filter_map(|member| self.directory.get(member)).any(|region| {
-            places(region, &task.need).iter().any(|target| {
+            places(region, task).iter().any(|target| {
                 region.ready_in_ms(target).is_none()
                     && region.admits(&target.pool, &task.wishes, self.directory.dictionary())
             })

@@ -8,10 +8,11 @@ use super::task::{Phase, Task};
 use super::{Due, Origin, ranking_request};
 use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::features::ask_document;
 use crate::negotiation::message::{Ask, AskMode, Limits, Message};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::ranking::lead_time::keep_in_time;
-use crate::negotiation::ranking::rank::{Ranking, rank};
+use crate::negotiation::ranking::rank::{Ranking, rank_with};
 use crate::negotiation::ranking::verdict::{counted, permanent_reason};
 use crate::negotiation::record::Record;
 use crate::time::Now;
@@ -213,7 +214,7 @@ impl Origin {
                 mode,
                 ttl_ms,
                 round: 1,
-                document: (mode == AskMode::CommitIf).then(|| task.document.clone()),
+                document: ask_document(mode, &task.document, task.features),
                 custodians: task.custody.custodians.clone(),
             };
             let taken = candidate.targets.first().map(|t| (t.clone(), candidate.quantity));
@@ -364,7 +365,7 @@ pub(super) fn ranked(
     now: Now,
     verbose: bool,
 ) -> Ranking {
-    let mut ranking = rank(&ranking_request(directory, config, me, task, now, verbose), directory.iter());
+    let mut ranking = rank_with(&ranking_request(directory, config, me, task, now, verbose), task.features, directory.iter());
     projects.all[task.charge.project].keep_budgeted(directory, &task.need, &mut ranking);
     keep_in_time(directory, task.deadline_at.map(|at| at.since_ms(now.mono)), &mut ranking);
     ranking

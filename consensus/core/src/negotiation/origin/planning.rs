@@ -10,11 +10,12 @@ use super::{Due, Origin};
 use crate::negotiation::action::Action;
 use crate::negotiation::decision::{Answer, Clause, Ranked, Refused};
 use crate::negotiation::input::{PlanRequest, Submission};
+use crate::negotiation::features::{ask_document, features_of};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::{Choice, PlanResult, PlannedOffer};
 use crate::negotiation::ranking::lead_time::{keep_in_time, with_lead_time};
-use crate::negotiation::ranking::rank::rank;
+use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::ranking::score::{offered, weighted, weights_for};
 use crate::negotiation::region::Region;
@@ -53,7 +54,7 @@ impl Origin {
             egress_gib_micro: self.config.egress_gib_micro,
             verbose: true,
         };
-        let mut ranking = rank(&ranking_input, self.directory.iter());
+        let mut ranking = rank_with(&ranking_input, features_of(&request.document), self.directory.iter());
         if let Some(project) = project.and_then(|name| self.projects.find(name)) {
             self.projects.all[project].keep_budgeted(&self.directory, &request.need, &mut ranking);
         }
@@ -322,7 +323,7 @@ fn ask(request: &PlanRequest, candidate: &Ranked, fence: Fence, mode: AskMode) -
         mode,
         ttl_ms: 5_000,
         round: 1,
-        document: None,
+        document: ask_document(mode, &request.document, features_of(&request.document)),
         custodians: Vec::new(),
     }
 }

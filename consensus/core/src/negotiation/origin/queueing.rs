@@ -9,14 +9,15 @@ use super::hindsight::WaitCalibrator;
 use super::task::{Expected, Phase, Task};
 use crate::negotiation::counter::Counter;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
+use crate::negotiation::features::ask_document;
 use crate::negotiation::message::{Ask, AskMode, Decline, Limits, Message, TARGETS_MAX};
-use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::region::Region;
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
+use cpi::task::job::JobFeatures;
 use rand::RngExt as _;
 
 /// Minimum interval between estimate requests for one task, in ms.
@@ -61,7 +62,8 @@ impl Task {
 }
 
 /// The targets in a region that would fit the task if they were empty.
-pub(super) fn places(region: &Region, need: &Need) -> Vec<Target> {
+pub(super) fn places(region: &Region, task: &Task) -> Vec<Target> {
+    let need = &task.need;
     let Some(digest) = &region.digest else { return Vec::new() };
     let mut places = Vec::new();
     for (variant, way) in need.variants.iter().enumerate() {
@@ -69,6 +71,7 @@ pub(super) fn places(region: &Region, need: &Need) -> Vec<Target> {
             let fitting = pool.classes.iter().filter(|class| {
                 let quantity = way.at(class.chip.as_ref(), class.volumes());
                 !way.lacks_volumes(class.volumes())
+                    && (task.features == JobFeatures::NONE || class.has_job_features())
                     && !way.lacks_gangs(class.gangs())
                     && !need.lacks_stop(class.stops_on_lapse())
                     && (way.ranks == 1 || class.servers >= way.ranks)
@@ -113,7 +116,7 @@ impl Origin {
             return;
         }
         let member = home.unwrap_or_else(|| full[self.rng.random_range(0..full.len())]);
-        let targets = self.directory.get(member).map(|region| places(region, &task.need)).unwrap_or_default();
+        let targets = self.directory.get(member).map(|region| places(region, task)).unwrap_or_default();
         if targets.is_empty() {
             return;
         }
@@ -127,7 +130,7 @@ impl Origin {
             mode: AskMode::Quote,
             ttl_ms: self.config.ask_deadline_ms_max,
             round: 1,
-            document: None,
+            document: ask_document(AskMode::Quote, &task.document, task.features),
             custodians: Vec::new(),
         };
         self.stats.asks += 1;

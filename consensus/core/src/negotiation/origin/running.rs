@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 const FETCHES_MAX: u32 = 8;
 /// Number of evictions that use up no attempt, so that providers cannot keep a task open for ever.
 const EVICTIONS_MAX: u32 = 20;
+/// Maximum number of activity reports in a task's history, and the minimum interval between them.
+const ACTIVITIES_MAX: u32 = 500;
+const ACTIVITY_EVERY_MS: u64 = 500;
 
 impl Origin {
     /// A quorum has stored the binding, so the provider may start.
@@ -162,6 +165,16 @@ impl Origin {
                         target,
                         String::new(),
                     );
+                    out.persist(task.take_records());
+                }
+            }
+            Progress::Activity(text) => {
+                let (count, next_at) = task.activity;
+                if count < ACTIVITIES_MAX && next_at <= now.mono && !text.is_empty() {
+                    task.activity = (count + 1, now.mono.plus_ms(ACTIVITY_EVERY_MS));
+                    // A waiting event without a reason: older custodians could not read a new kind.
+                    let (actor, state) = (Actor::Provider(from), task.state);
+                    task.record_event(now, actor, EventKind::Waiting, state, None, Some(from), target, text);
                     out.persist(task.take_records());
                 }
             }

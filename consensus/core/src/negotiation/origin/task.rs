@@ -18,6 +18,7 @@ use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use cpi::task::Retry;
+use cpi::task::job::JobFeatures;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -89,6 +90,10 @@ pub struct Task {
     pub wishes: Preferences,
     /// The document as JSON text.
     pub document: Bytes,
+    /// The job features that the document needs.
+    pub features: JobFeatures,
+    /// How many activity reports of its runs were recorded, and when the next may be.
+    pub activity: (u32, Monotonic),
     /// The retry policy.
     pub retry: Retry,
     /// The task's deadline, if any.

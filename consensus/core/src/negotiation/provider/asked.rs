@@ -8,6 +8,7 @@ use super::{Due, Provider, Refusal, random_id, refuse};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
 use crate::negotiation::document::{input_bytes, read_document};
+use crate::negotiation::features::{features_asked, unsupported};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, ClassUpdate, Decline, Message, Offer};
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
@@ -16,6 +17,7 @@ use crate::time::Now;
 use bytes::Bytes;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,9 +34,10 @@ const BATCH_MAX: usize = 1_024;
 const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
 
 /// Refuses a document that exceeds its need. Admission checks the need, but the run follows the document.
-fn is_covered(need: &Need, document: &[u8]) -> Result<(), Refusal> {
+/// Returns the features that the document needs.
+fn is_covered(need: &Need, document: &[u8]) -> Result<JobFeatures, Refusal> {
     match read_document(document) {
-        Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => Ok(()),
+        Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => Ok(task.features()),
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }
@@ -94,13 +97,35 @@ impl Provider {
         }
     }
 
-    fn answer(&mut self, now: Now, from: MemberId, ask: Ask, rng: &mut ChaCha8Rng, out: &mut Outbox) {
+    /// Checks that a pool supports `features`.
+    fn supports(&self, pool: &str, features: JobFeatures) -> Result<(), Refusal> {
+        match features.without(self.job_features(pool)) {
+            JobFeatures::NONE => Ok(()),
+            missing => Err(refuse(ReasonCode::BackendUnsupported, unsupported(format_args!("pool {pool}"), missing))),
+        }
+    }
+
+    /// Drops the targets whose pools lack a feature of the task. Fails if none is left.
+    fn keep_supported(&self, ask: &mut Ask) -> Result<(), Refusal> {
+        let (features, mut first) = (features_asked(ask), Ok(()));
+        if features != JobFeatures::NONE {
+            first = ask.targets.first().map_or(Ok(()), |target| self.supports(&target.pool, features));
+            ask.targets.retain(|target| self.supports(&target.pool, features).is_ok());
+        }
+        if ask.targets.is_empty() { first } else { Ok(()) }
+    }
+
+    fn answer(&mut self, now: Now, from: MemberId, mut ask: Ask, rng: &mut ChaCha8Rng, out: &mut Outbox) {
         let attempt = Attempt { task: ask.task, fence: ask.fence };
         if self.repeat(now, from, attempt, (ask.mode, ask.round), out) {
             return;
         }
         if let Some(code) = self.supersede(now, from, attempt, out) {
             self.decline(now, from, attempt, (ask.mode, ask.round), (code.into(), 0), (Vec::new(), None), out);
+            return;
+        }
+        if let Err(refusal) = self.keep_supported(&mut ask) {
+            self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
             return;
         }
         let commit = ask.mode == AskMode::CommitIf;
@@ -199,7 +224,8 @@ impl Provider {
             self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
             return;
         }
-        if let Err(refusal) = is_covered(&award.need, &award.document) {
+        let features = is_covered(&award.need, &award.document);
+        if let Err(refusal) = features.and_then(|features| self.supports(&award.target.pool, features)) {
             self.drop_hold(&attempt, false);
             self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
             return;

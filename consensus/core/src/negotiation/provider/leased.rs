@@ -8,6 +8,7 @@ use super::{Due, Provider, random_id};
 use crate::custody;
 use crate::negotiation::action::{Action, RunOrder};
 use crate::negotiation::capacity::{Seat, Seats, Slot};
+use crate::negotiation::event::DETAIL_CHARS_MAX;
 use crate::negotiation::input::RunNotice;
 use crate::negotiation::message::{Accepted, Attempt, Ended, Message, Progress};
 use crate::negotiation::need::Need;
@@ -190,12 +191,21 @@ impl Provider {
                 lease.frozen = true;
                 out.send(origin, Message::Progress(attempt, Progress::Frozen));
             }
+            RunNotice::Activity(text) => {
+                let text = text.chars().take(DETAIL_CHARS_MAX).collect();
+                out.send(origin, Message::Progress(attempt, Progress::Activity(text)));
+            }
             RunNotice::Ended(outcome) => self.end(now, attempt, *outcome, out),
             RunNotice::Failed(reason) | RunNotice::Lost(reason) => {
                 let outcome = RunOutcome { reason: Some(reason), ..RunOutcome::default() };
                 self.end(now, attempt, outcome, out);
             }
         }
+    }
+
+    /// The member to which a run is reported.
+    pub fn holder_of(&self, attempt: &Attempt) -> Option<MemberId> {
+        self.leases.get(attempt).map(|lease| lease.record.origin)
     }
 
     pub(super) fn say_accepted(&self, attempt: Attempt, out: &mut Outbox) {

@@ -2,6 +2,7 @@
 //! cannot lift them directly.
 
 use super::Provider;
+use cpi::task::job::JobFeatures;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The restrictions on all local pools. Existing runs and offers are not affected.
@@ -15,6 +16,8 @@ pub struct Restrictions {
     pub own_only_pools: BTreeMap<String, String>,
     /// The manual pools, each with the time in ms after which a work order opened now is expected to start its run.
     pub ready_in_ms: BTreeMap<String, u64>,
+    /// The job features to which each pool is limited. A pool that is not listed supports none.
+    pub job_features: BTreeMap<String, JobFeatures>,
 }
 
 impl Restrictions {
@@ -23,6 +26,7 @@ impl Restrictions {
         self.closed_pools.extend(other.closed_pools);
         self.own_only_pools.extend(other.own_only_pools);
         self.ready_in_ms.extend(other.ready_in_ms);
+        self.job_features.extend(other.job_features);
         for (pool, classes) in other.closed_classes {
             self.closed_classes.entry(pool).or_default().extend(classes);
         }
@@ -44,6 +48,11 @@ impl Provider {
     /// The lead time of a manual pool.
     pub fn ready_in_ms(&self, pool: &str) -> Option<u64> {
         self.restrictions.ready_in_ms.get(pool).copied()
+    }
+
+    /// The job features that a pool supports.
+    pub fn job_features(&self, pool: &str) -> JobFeatures {
+        self.restrictions.job_features.get(pool).copied().unwrap_or_default()
     }
 
     /// The current restrictions.

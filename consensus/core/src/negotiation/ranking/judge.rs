@@ -6,6 +6,7 @@ use super::score::{fragmentation_of, raw_terms, slots_of, total_micro};
 use crate::negotiation::amount::{in_words_for, share_of};
 use crate::negotiation::decision::{Answer, Clause, Ranked, Terms};
 use crate::negotiation::digest::PoolDigest;
+use crate::negotiation::features::unsupported;
 use crate::negotiation::message::TARGETS_MAX;
 use crate::negotiation::need::Need;
 use crate::negotiation::region::{Region, Wanted};
@@ -15,6 +16,7 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::{admits, cleared, province};
 use cpi::resource::Quantity;
+use cpi::task::job::JobFeatures;
 use std::cell::OnceCell;
 
 /// Which clause keeps a region out, and why.
@@ -37,6 +39,7 @@ impl VariantShapes {
 /// The region's best targets, or the refusal of the pool that came closest.
 pub(crate) fn judge(
     request: &RankingRequest<'_>,
+    features: JobFeatures,
     ways: &VariantShapes,
     member: MemberId,
     region: &Region,
@@ -99,7 +102,7 @@ pub(crate) fn judge(
             for (variant, way) in request.need.variants.iter().enumerate() {
                 let known = lookups.get(variant).map_or(ClassLookup::Nothing, class_lookup);
                 let wanted = Wanted { pool, class, way };
-                match fit(request, region, &wanted, known) {
+                match fit(request, features, region, &wanted, known) {
                     Ok((quantity, price)) => {
                         let target =
                             Target { variant: variant as u16, pool: pool.name.clone(), class: class.name.clone() };
@@ -212,6 +215,7 @@ pub(crate) fn judge(
 /// Checks one variant against one server class. Returns the total quantity and the hourly price.
 fn fit(
     request: &RankingRequest<'_>,
+    features: JobFeatures,
     region: &Region,
     wanted: &Wanted<'_>,
     known: ClassLookup,
@@ -244,6 +248,11 @@ fn fit(
         return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
             let what = if way.image { "images" } else { "commands" };
             format!("{place}/{} does not run {what}", pool.name)
+        }));
+    }
+    if features != JobFeatures::NONE && !class.has_job_features() {
+        return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
+            unsupported(format_args!("{place}/{}", pool.name), features)
         }));
     }
     let volumes = class.volumes();

@@ -9,6 +9,7 @@ use super::score::score;
 use crate::negotiation::decision::{DECISION_REGIONS_MAX, Ranked, Refused};
 use crate::negotiation::region::Region;
 use cpi::ids::MemberId;
+use cpi::task::job::JobFeatures;
 
 /// The outcome of ranking.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,11 +22,20 @@ pub struct Ranking {
 
 /// Ranks `regions` for the task in `question`.
 pub fn rank<'a>(request: &RankingRequest<'_>, regions: impl Iterator<Item = (&'a MemberId, &'a Region)>) -> Ranking {
+    rank_with(request, JobFeatures::NONE, regions)
+}
+
+/// Like [`rank`], for a task that needs `features`.
+pub(crate) fn rank_with<'a>(
+    request: &RankingRequest<'_>,
+    features: JobFeatures,
+    regions: impl Iterator<Item = (&'a MemberId, &'a Region)>,
+) -> Ranking {
     let mut ranking = Ranking::default();
     let ways = VariantShapes::default();
     ranking.candidates.reserve(regions.size_hint().0.min(DECISION_REGIONS_MAX));
     for (&member, region) in regions {
-        match judge(request, &ways, member, region) {
+        match judge(request, features, &ways, member, region) {
             Ok(ranked) => ranking.candidates.push(ranked),
             Err((clause, reason)) => ranking.refusals.push(Refused { member, reason, clause }),
         }

@@ -23,7 +23,10 @@ pub(crate) fn permanent_reason(refusals: &[Refused]) -> Reason {
         }
         None => ReasonCode::NoCandidates,
     };
-    Reason::new(code, counted(refusals))
+    // Name what is missing, because the code alone covers many features.
+    let unsupported = closest.filter(|r| code == ReasonCode::BackendUnsupported && !r.reason.detail.is_empty());
+    let example = unsupported.map_or_else(String::new, |refused| format!("; {}", refused.reason.detail));
+    Reason::new(code, counted(refusals) + &example)
 }
 
 /// Formats the number of refusals per code.

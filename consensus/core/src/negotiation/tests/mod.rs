@@ -3,6 +3,7 @@
 
 mod credit;
 mod external;
+mod features;
 mod gangs;
 mod gravity;
 mod guests;
