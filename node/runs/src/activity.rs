@@ -32,7 +32,10 @@ impl RunExecutor {
             let transfers = !job.spec.job.downloads.is_empty() || !job.spec.job.uploads.is_empty();
             let activity = &mut job.activity;
             let may_be_busy = job.phase == Phase::Starting || (job.phase == Phase::Running && transfers);
-            if !may_be_busy || activity.is_polling || *activity.next_at.get_or_insert(now + ACTIVITY_POLL_INTERVAL) > now {
+            if !may_be_busy
+                || activity.is_polling
+                || *activity.next_at.get_or_insert(now + ACTIVITY_POLL_INTERVAL) > now
+            {
                 continue;
             }
             activity.is_polling = true;

@@ -110,7 +110,10 @@ impl Region {
         loop {
             match self.next().await {
                 RunReportState::Ended(outcome) => return *outcome,
-                RunReportState::Staged | RunReportState::Started | RunReportState::Frozen | RunReportState::Activity(_) => {}
+                RunReportState::Staged
+                | RunReportState::Started
+                | RunReportState::Frozen
+                | RunReportState::Activity(_) => {}
                 other => panic!("{other:?}"),
             }
         }

@@ -69,7 +69,9 @@ pub use contents::long_contents;
 pub use counter::{Counter, Line, ROUNDS_MAX, Side};
 pub use credit::{CREDIT_NEWCOMER, CreditPolicy, CreditScores, CreditTerm};
 pub use decision::{Answer, Clause, Decision, Ranked, Refused, Terms};
-pub use digest::{ClassDigest, DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, Digest, IDENTIFIERS_MAX, JOBS_SEQUENCE, PoolDigest};
+pub use digest::{
+    ClassDigest, DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, Digest, IDENTIFIERS_MAX, JOBS_SEQUENCE, PoolDigest,
+};
 pub use directory::Directory;
 pub use document::{input_bytes, read_document};
 pub use event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};

@@ -3,7 +3,9 @@
 use super::action::Action;
 use super::config::NegotiationConfig;
 use super::credit::Credit;
-use super::digest::{ClassDigest, Digest, IDENTIFIERS_MAX, JOBS_SEQUENCE, PoolDigest, disk_bit, jobs_bit, with_abilities, with_lead_time};
+use super::digest::{
+    ClassDigest, Digest, IDENTIFIERS_MAX, JOBS_SEQUENCE, PoolDigest, disk_bit, jobs_bit, with_abilities, with_lead_time,
+};
 use super::directory::Directory;
 use super::event::requester;
 use super::features::features_of;

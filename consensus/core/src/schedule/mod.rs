@@ -150,7 +150,8 @@ impl Schedule {
         let len = self.snapshot.elements.len() as u32;
         if self.ended() < len {
             let waiting = self.count(TaskState::Pending) + self.count(TaskState::Placing);
-            let has_begun = self.ended() + waiting < len || self.count(TaskState::Succeeded) + self.count(TaskState::Failed) > 0;
+            let has_begun =
+                self.ended() + waiting < len || self.count(TaskState::Succeeded) + self.count(TaskState::Failed) > 0;
             if has_begun { TaskState::Running } else { TaskState::Pending }
         } else if self.count(TaskState::Succeeded) == len {
             TaskState::Succeeded

@@ -22,7 +22,14 @@ use std::sync::Arc;
 
 impl Origin {
     /// Accepts a task, to be replicated to `custodians`. This member is the first of them.
-    pub fn submit(&mut self, now: Now, submission: Submission, features: JobFeatures, custodians: Vec<MemberId>, out: &mut Outbox) {
+    pub fn submit(
+        &mut self,
+        now: Now,
+        submission: Submission,
+        features: JobFeatures,
+        custodians: Vec<MemberId>,
+        out: &mut Outbox,
+    ) {
         let id = submission.task;
         let refusal = if self.tasks.len() >= self.config.tasks_max {
             Some(Reason::new(

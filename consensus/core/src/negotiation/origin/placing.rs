@@ -365,7 +365,8 @@ pub(super) fn ranked(
     now: Now,
     verbose: bool,
 ) -> Ranking {
-    let mut ranking = rank_with(&ranking_request(directory, config, me, task, now, verbose), task.features, directory.iter());
+    let mut ranking =
+        rank_with(&ranking_request(directory, config, me, task, now, verbose), task.features, directory.iter());
     projects.all[task.charge.project].keep_budgeted(directory, &task.need, &mut ranking);
     keep_in_time(directory, task.deadline_at.map(|at| at.since_ms(now.mono)), &mut ranking);
     ranking

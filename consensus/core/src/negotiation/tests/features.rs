@@ -43,7 +43,10 @@ fn every_feature_is_found_in_a_document() {
     for (fields, expected) in [
         (json!({ "outputs": [{ "path": "out" }], "env": { "A": "secret" } }), JobFeatures::NONE),
         (json!({ "outputs": [{ "path": "out/" }] }), JobFeatures::FOLDERS),
-        (json!({ "inputs": [{ "path": ".", "digest": digest, "size_bytes": 1, "folder": true }] }), JobFeatures::FOLDERS),
+        (
+            json!({ "inputs": [{ "path": ".", "digest": digest, "size_bytes": 1, "folder": true }] }),
+            JobFeatures::FOLDERS,
+        ),
         (json!({ "inputs": [{ "path": "in", "from": "s3://bucket/key" }] }), JobFeatures::URLS),
         (json!({ "secrets": ["TOKEN"] }), JobFeatures::SECRETS),
         (json!({ "checkpoint": { "path": "saved" } }), JobFeatures::CHECKPOINTS),
