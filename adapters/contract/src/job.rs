@@ -22,6 +22,10 @@ pub struct RunOptions {
     pub uploads: Vec<Upload>,
     /// The folder to save periodically and at termination.
     pub checkpoint: Option<RunCheckpoint>,
+    /// Whether the inputs' `source` files were verified, exist for this run alone, and are deleted once it has started.
+    /// A backend in the node's process may then give the files themselves to the run, instead of copies.
+    #[serde(skip)]
+    pub inputs_are_disposable: bool,
     /// Never serialised with the rest, so that storing the options stores no secret.
     #[serde(skip)]
     pub secrets: RunSecrets,

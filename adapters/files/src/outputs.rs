@@ -3,7 +3,7 @@
 
 mod names;
 
-pub use names::{archive_folder, archive_name, archived_output, is_result_of};
+pub use names::{archive_folder, archive_name, archived_output, executable_marker, executable_outputs, is_result_of};
 
 use crate::archive::tree::{Folder, Resolved, kind};
 use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, Skipped, to_file};

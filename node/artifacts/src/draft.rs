@@ -10,10 +10,13 @@ use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use tokio::sync::OwnedMutexGuard;
 
 /// Free disk space is checked after this many bytes are written.
 const SPACE_CHECK_BYTES: u64 = 16 << 20;
+/// A background sync starts after this many pieces (32 MiB), so that the final one has little left to wait for.
+const WRITE_BACK_PIECES: u64 = 256;
 
 /// A stored artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,8 @@ pub(super) struct Draft {
     hash: sha2::Sha256,
     size: u64,
     unseen: u64,
+    /// The last background sync. The kernel reports a write error only once, so its result must not be lost.
+    write_back: Option<JoinHandle<std::io::Result<()>>>,
     store: ArtifactStore,
     /// Whether to keep the partial file on drop.
     resumable: bool,
@@ -89,6 +94,7 @@ impl Draft {
             hash: sha2::Sha256::new(),
             size: 0,
             unseen: 0,
+            write_back: None,
             store: store.clone(),
             resumable: false,
             _turn: None,
@@ -136,7 +142,18 @@ impl Draft {
         self.file.write_all_at(&self.piece, offset_of(self.pieces)).map_err(PutError::disk)?;
         self.pieces += 1;
         self.piece.clear();
+        if self.pieces.is_multiple_of(WRITE_BACK_PIECES) && self.write_back.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.await_write_back()?;
+            let file = self.file.try_clone().map_err(PutError::disk)?;
+            // Without a thread, the final sync does all the work.
+            self.write_back = std::thread::Builder::new().spawn(move || file.sync_data()).ok();
+        }
         Ok(())
+    }
+
+    fn await_write_back(&mut self) -> Result<(), PutError> {
+        let Some(thread) = self.write_back.take() else { return Ok(()) };
+        thread.join().expect("a sync does not panic").map_err(PutError::disk)
     }
 
     /// Moves the draft to its final path. Fails if `expected` is given and the content digest differs.
@@ -154,6 +171,7 @@ impl Draft {
         }
         self.write_piece(true)?;
         self.file.write_all_at(&self.seal.head(&digest), 0).map_err(PutError::disk)?;
+        self.await_write_back()?;
         self.file.sync_all().map_err(PutError::disk)?;
         let path = self.path.take().expect("a draft is finished once");
         store.name(&path, &digest).map_err(|error| {

@@ -6,10 +6,16 @@ use crate::pins::PinOwner;
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use cpi::ids::ContentDigest;
+use node_storage::encrypted::cipher::PIECE_BYTES;
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Smaller inputs are decrypted by one thread.
+const TWO_THREADS_BYTES_MIN: u64 = 16 << 20;
 
 impl ArtifactStore {
     fn inputs_of(&self, key: RunKey) -> PathBuf {
@@ -21,16 +27,18 @@ impl ArtifactStore {
         self.inputs_of(key).join(digest.hex())
     }
 
-    /// Decrypts artifacts to plain files for run `key`, which must have pinned them. The files are synced, because a
-    /// job may request them after this node restarts. Blocking.
+    /// Decrypts artifacts to plain files for run `key`, which must have pinned them. Blocking.
+    ///
+    /// The files are not synced. They are always written again here, and a job that requests them after a power cut
+    /// verifies their digests.
     ///
     /// # Errors
     /// `PutError::Source` if an artifact is missing or corrupt.
     pub fn lay_out(&self, key: RunKey, digests: &[ContentDigest]) -> Result<(), PutError> {
         let folder = self.inputs_of(key);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(PutError::disk)?;
-        let written = digests.iter().try_for_each(|digest| self.lay_out_one(&folder, digest));
-        let written = written.and_then(|()| sync(&folder).map_err(PutError::disk));
+        let distinct: BTreeSet<&ContentDigest> = digests.iter().collect();
+        let written = distinct.into_iter().try_for_each(|digest| self.lay_out_one(&folder, digest));
         // If the run was unpinned meanwhile, nothing else would remove these files.
         if written.is_err() || self.pins().get(&PinOwner::Run(key)).is_none() {
             self.clear_inputs(key).map_err(PutError::Disk)?;
@@ -39,25 +47,29 @@ impl ArtifactStore {
     }
 
     fn lay_out_one(&self, folder: &Path, digest: &ContentDigest) -> Result<(), PutError> {
-        let path = folder.join(digest.hex());
-        if path.exists() {
-            return Ok(());
-        }
         self.check_space()?;
         let content = self.source(digest).map_err(PutError::Source)?;
         let content = content.ok_or_else(|| PutError::Source(io::ErrorKind::NotFound.into()))?;
         let draft = folder.join(".draft");
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
-        let mut file = file.map_err(PutError::disk)?;
-        let mut at = 0;
-        while at < content.size_bytes() {
-            let piece = content.read(at).inspect_err(|error| self.note_failure(digest, error));
-            let piece = piece.map_err(PutError::Source)?;
-            file.write_all(&piece).map_err(PutError::disk)?;
-            at += piece.len() as u64;
-        }
-        file.sync_all().map_err(PutError::disk)?;
-        std::fs::rename(&draft, &path).map_err(PutError::disk)
+        let file = file.map_err(PutError::disk)?;
+        let next = AtomicU64::new(0);
+        let copy = || -> Result<(), PutError> {
+            loop {
+                let at = next.fetch_add(PIECE_BYTES, Ordering::Relaxed);
+                if at >= content.size_bytes() {
+                    return Ok(());
+                }
+                let piece = content.read(at).inspect_err(|error| self.note_failure(digest, error));
+                file.write_all_at(&piece.map_err(PutError::Source)?, at).map_err(PutError::disk)?;
+            }
+        };
+        // One thread decrypts while the other writes.
+        std::thread::scope(|scope| {
+            let second = (content.size_bytes() >= TWO_THREADS_BYTES_MIN).then(|| scope.spawn(copy));
+            copy().and(second.map_or(Ok(()), |thread| thread.join().expect("copying does not panic")))
+        })?;
+        std::fs::rename(&draft, folder.join(digest.hex())).map_err(PutError::disk)
     }
 
     /// Removes the plain inputs of a run, if there are any. Blocking.
@@ -88,8 +100,4 @@ fn remove(folder: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }

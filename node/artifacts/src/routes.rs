@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
-use node_api::artifacts::StoredView;
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, StoredView};
 use node_api::problem::ApiError;
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path};
@@ -77,6 +77,27 @@ pub async fn post(
 ) -> Result<(StatusCode, Json<StoredView>), ApiError> {
     let (digest, size_bytes) = store(&state, creator.owner(&state, Permission::Submit)?.project, body, None).await?;
     Ok((StatusCode::CREATED, Json(StoredView { digest: digest.to_string(), size_bytes })))
+}
+
+/// Returns those of the given artifacts that the caller must upload before a task can use them.
+#[utoipa::path(post, path = "/v1/artifacts:missing", tag = "artifacts", request_body = DigestList,
+    responses((status = 200, description = "The artifacts to upload", body = MissingArtifacts)))]
+pub async fn missing(
+    State(state): State<AppState>,
+    caller: Caller,
+    Json(DigestList { digests }): Json<DigestList>,
+) -> Result<Json<MissingArtifacts>, ApiError> {
+    if digests.len() > DIGESTS_MAX {
+        return Err(ApiError::parameter("digests", format!("expected at most {DIGESTS_MAX}")));
+    }
+    let mut missing = Vec::new();
+    for digest in digests {
+        tokio::task::coop::consume_budget().await;
+        if readable_size(&state, &caller, &digest_of(&digest)?).await?.is_none() {
+            missing.push(digest);
+        }
+    }
+    Ok(Json(MissingArtifacts { missing }))
 }
 
 /// Checks whether an artifact is stored and returns its size.
@@ -150,10 +171,11 @@ fn range_start(headers: &HeaderMap, size: u64) -> Result<u64, ApiError> {
     }
 }
 
-/// The routes of this feature. Bodies are streams of any length; the store enforces their limit.
+/// The routes of this feature. Uploads are streams of any length; the store enforces their limit.
 pub fn router() -> OpenApiRouter<AppState> {
     OpenApiRouter::new()
         .routes(routes!(put, get, head))
         .routes(routes!(post))
         .layer(axum::extract::DefaultBodyLimit::disable())
+        .routes(routes!(missing))
 }

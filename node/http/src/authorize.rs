@@ -51,6 +51,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("POST", "/v1/tasks", AnyProject(Submit)),
     ("POST", "/v1/plans", AnyProject(Submit)),
     ("POST", "/v1/artifacts", AnyProject(Submit)),
+    ("POST", "/v1/artifacts:missing", AnyProject(Submit)),
     ("PUT", "/v1/artifacts/{digest}", AnyProject(Submit)),
     ("HEAD", "/v1/artifacts/{digest}", AnyProject(Submit)),
     ("GET", "/v1/artifacts/{digest}", Region(Catalog)),

@@ -32,6 +32,7 @@ const POSTED_READS: &[&str] = &[
     "/v1/identifiers:decode",
     "/v1/identifiers:encode",
     "/v1/tasks:validate",
+    "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",
 ];
 
@@ -168,7 +169,7 @@ fn limit_writes(state: &AppState, method: &Method, template: &str) -> Result<(),
 }
 
 fn time_limit(state: &AppState, method: &Method, template: &str) -> Duration {
-    let transfer = template.starts_with("/v1/artifacts") && matches!(*method, Method::PUT | Method::POST);
+    let transfer = matches!(template, "/v1/artifacts" | "/v1/artifacts/{digest}") && matches!(*method, Method::PUT | Method::POST);
     let is_slow = transfer || template == "/v1/audit:verify";
     if is_slow { Duration::from_secs(24 * 3600) } else { Duration::from_millis(state.limits().request_timeout_ms) }
 }

@@ -185,7 +185,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         let trace = job.lease.trace;
         tracing::debug!(%trace, task_id = %key.task, fence = %key.fence, origin = %job.lease.origin, "preparing run");
-        if job.spec.inputs.is_empty() {
+        if job.spec.inputs.is_empty() && job.spec.job.folders.is_empty() {
             job.phase = Phase::Staged;
             self.report(key, RunReportState::Staged);
             return;
@@ -233,11 +233,14 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         // Staging may have been slow. The run gets the rest of its lease, and freezes immediately if none is left.
         job.lease.lease_ttl_ms = millis_left(job.lease_until);
-        let request = match stage::request(&job.lease, &job.spec, self.fetcher.store()) {
+        let mut request = match stage::request(&job.lease, &job.spec, self.fetcher.store()) {
             Ok(request) => request,
             Err(reason) => return self.fail(key, reason),
         };
-        let options = stage::options(&job.spec);
+        let mut options = stage::options(&job.spec);
+        if let Err(reason) = crate::folders::add(&job.spec.job.folders, self.fetcher.store(), &mut request, &mut options) {
+            return self.fail(key, reason);
+        }
         job.phase = Phase::Starting;
         let trace = job.lease.trace;
         tracing::info!(%trace, task_id = %key.task, fence = %key.fence, pool = job.lease.pool, "starting run");

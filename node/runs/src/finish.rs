@@ -3,12 +3,14 @@
 
 use crate::job::figures_of;
 use adapter_contract::contract::{Adapter, AdapterError, LogStream, RunEnd, RunKey};
+use adapter_files::outputs::executable_marker;
 use bytes::Bytes;
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{ArtifactStore, PinOwner, PutError, Stored};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -97,6 +99,12 @@ async fn store_output(
         if let Some(stored) = put_log(key, stream, adapter, store, log_bytes_max).await? {
             outcome.logs.push(file_ref(name, stored));
         }
+    }
+    let is_executable = |path| std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0);
+    let flags: Vec<bool> = end.outputs.iter().take(OUTPUTS_MAX).map(|output| is_executable(&output.source)).collect();
+    // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
+    if let Some((path, file)) = executable_marker(&flags).zip(outcome.outputs.iter().min_by_key(|file| file.size_bytes)) {
+        outcome.logs.push(FileRef { path, ..file.clone() });
     }
     let digests: Vec<_> = outcome.outputs.iter().chain(&outcome.logs).map(|file| file.digest).collect();
     if !digests.is_empty() {

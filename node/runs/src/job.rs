@@ -2,6 +2,7 @@
 
 use crate::channel::{RunLease, RunReportState};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
+use adapter_files::outputs::is_result_of;
 use consensus_core::negotiation::RunOutcome;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
@@ -91,5 +92,10 @@ pub(super) fn figures_of(end: &RunEnd) -> RunOutcome {
 /// whole outcome on every resend.
 pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskSpec) {
     let mut named: BTreeSet<&str> = spec.outputs.iter().map(|output| output.path.as_str()).collect();
-    end.outputs.retain(|found| named.remove(found.path.as_str()));
+    let mut kept = BTreeSet::new();
+    end.outputs.retain(|found| {
+        let archived = || named.iter().copied().find(|declared| is_result_of(declared, &found.path));
+        let declared = named.get(found.path.as_str()).copied().or_else(archived);
+        declared.is_some_and(|declared| named.remove(declared)) && kept.insert(found.path.clone())
+    });
 }

@@ -20,6 +20,7 @@ pub mod channel;
 mod events;
 mod executor;
 mod finish;
+mod folders;
 mod housekeeping;
 mod job;
 pub mod logs;

@@ -34,29 +34,27 @@ pub(super) async fn stage(
 ) -> Result<(), Reason> {
     // Limit each input to its declared size.
     let wanted = |input: &InputFile| Ok::<_, Reason>((digest(input)?, input.size_bytes.unwrap_or(bytes_max)));
-    let wanted: Vec<(ContentDigest, u64)> = spec.inputs.iter().map(wanted).collect::<Result<_, _>>()?;
+    let mut wanted: Vec<(ContentDigest, u64)> = spec.inputs.iter().map(wanted).collect::<Result<_, _>>()?;
+    let too_large =
+        || Reason::new(ReasonCode::StagingFull, format!("the inputs exceed this region's limit of {bytes_max} bytes"));
+    if !spec.job.folders.is_empty() {
+        let folders = spec.job.folders.clone();
+        if folders.iter().map(|folder| folder.size_bytes).fold(0, u64::saturating_add) > bytes_max {
+            return Err(too_large());
+        }
+        let manifests = folders.iter().map(|folder| (folder.digest, folder.size_bytes)).collect();
+        fetch_all(lease, fetcher, manifests).await?;
+        let store = fetcher.store().clone();
+        let parts = tokio::task::spawn_blocking(move || crate::folders::parts(&folders, &store)).await;
+        wanted.extend(parts.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))??);
+    }
     if wanted.is_empty() {
         return Ok(());
     }
-    // Pin before fetching, so the garbage collector cannot remove an input that has just arrived. The pin has no
-    // readers, so it gives nobody access to an input that turns out not to be the origin's.
-    let pinned: Vec<ContentDigest> = wanted.iter().map(|(digest, _)| *digest).collect();
-    let (store, key, digests) = (fetcher.store().clone(), lease.key, pinned.clone());
-    tokio::task::spawn_blocking(move || store.pin(PinOwner::Run(key), pinned, []))
-        .await
-        .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-        .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))?;
-    futures::stream::iter(wanted)
-        .map(|(digest, size_bytes_max)| async move { fetch_from_any(lease, fetcher, digest, size_bytes_max).await })
-        .buffer_unordered(INPUTS_AT_ONCE)
-        .try_collect::<()>()
-        .await?;
-    let lengths = spec.inputs.iter().filter_map(|input| fetcher.store().size(input.digest.as_ref()?));
-    if lengths.fold(0, u64::saturating_add) > bytes_max {
-        return Err(Reason::new(
-            ReasonCode::StagingFull,
-            format!("the inputs exceed this region's limit of {bytes_max} bytes"),
-        ));
+    let (key, digests) = (lease.key, wanted.iter().map(|(digest, _)| *digest).collect::<Vec<_>>());
+    fetch_all(lease, fetcher, wanted).await?;
+    if digests.iter().filter_map(|digest| fetcher.store().size(digest)).fold(0, u64::saturating_add) > bytes_max {
+        return Err(too_large());
     }
     let store = fetcher.store().clone();
     tokio::task::spawn_blocking(move || store.lay_out(key, &digests))
@@ -69,6 +67,23 @@ pub(super) async fn stage(
             }
             error => reason_of(&FetchError::Store(error)),
         })
+}
+
+/// Pins and fetches artifacts, each of at most the given length.
+async fn fetch_all(lease: &RunLease, fetcher: &ArtifactFetcher, wanted: Vec<(ContentDigest, u64)>) -> Result<(), Reason> {
+    // Pin before fetching, so the garbage collector cannot remove an input that has just arrived. The pin has no
+    // readers, so it gives nobody access to an input that turns out not to be the origin's.
+    let pinned: Vec<ContentDigest> = wanted.iter().map(|(digest, _)| *digest).collect();
+    let (store, key) = (fetcher.store().clone(), lease.key);
+    tokio::task::spawn_blocking(move || store.pin(PinOwner::Run(key), pinned, []))
+        .await
+        .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+        .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))?;
+    futures::stream::iter(wanted)
+        .map(|(digest, size_bytes_max)| async move { fetch_from_any(lease, fetcher, digest, size_bytes_max).await })
+        .buffer_unordered(INPUTS_AT_ONCE)
+        .try_collect()
+        .await
 }
 
 /// Fetches an input from the origin, falling back to the custodians, which may have a copy.
@@ -157,6 +172,7 @@ pub(super) fn request(lease: &RunLease, spec: &TaskDocument, store: &ArtifactSto
 pub(super) fn options(spec: &TaskDocument) -> RunOptions {
     let (job, mut options) = (&spec.job, RunOptions::default());
     options.grace_ms = job.grace_period.map(|grace| grace.ms);
+    options.inputs_are_disposable = true;
     options.downloads.clone_from(&job.downloads);
     options.uploads.clone_from(&job.uploads);
     options.checkpoint =

@@ -43,6 +43,8 @@ impl From<TaskError> for ApiError {
                 Self::field(FieldError::new(format!("inputs.{path}"), detail)).reason(ReasonCode::InputLost)
             }
             TaskError::KeyReused { .. } | TaskError::KeyOutlives { .. } => Self::new(Code::IdempotencyMismatch, detail),
+            TaskError::Expired { .. } => Self::new(Code::NotFound, detail)
+                .hint("Run the task again. The region's operator can raise `artifacts.result_ttl_s`."),
             TaskError::Key => Self::parameter("Idempotency-Key", detail),
             TaskError::Refused(reason) if reason.code == ReasonCode::QuotaExceeded => node_api::quotas::refusal(reason),
             TaskError::Refused(reason) => reason.into(),

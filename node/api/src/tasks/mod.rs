@@ -112,12 +112,24 @@ pub struct CarbonView {
 /// An output file. Its content is in the origin's artifact store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArtifactView {
-    /// Path as declared in `outputs`.
+    /// Path as declared in `outputs`. For a folder or a pattern, the name of its tar archive.
     pub path: String,
     /// `sha256:` and 64 hexadecimal digits.
     pub digest: String,
     /// Size in bytes.
     pub size_bytes: u64,
+    /// If this is a tar archive, the folder or pattern in `outputs` that it holds, such as `checkpoints/`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_of: Option<String>,
+    /// If this is a tar archive, the folder to unpack it in, such as `checkpoints`; `.` for the top.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpack_into: Option<String>,
+    /// Whether the file is executable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub executable: bool,
+    /// Whether the content was deleted after `artifacts.result_ttl_s`. Set only in the list of a task's artifacts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expired: bool,
 }
 
 /// An optional output that a successful task did not return.

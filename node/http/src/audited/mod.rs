@@ -31,6 +31,7 @@ const READS: &[&str] = &[
     "/v1/identifiers:encode",
     "/v1/plans",
     "/v1/tasks:validate",
+    "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",
     "/v1/sso/device",
     "/v1/sso/device:poll",

@@ -325,6 +325,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/credit/probes",
     "/v1/plans",
     "/v1/tasks:validate",
+    "/v1/artifacts:missing",
     "/v1/scheduling-policy",
     "/v1/scheduling-policy:reset",
     "/v1/scheduling-policy:preview",

@@ -12,15 +12,13 @@
 //! CRYPTO 2015.
 
 use super::keys::{KEY_BYTES, NodeKeys};
-use chacha20poly1305::aead::stream::{NewStream, StreamBE32, StreamPrimitive as _};
-use chacha20poly1305::{ChaCha20Poly1305, Key};
 use cpi::ids::ContentDigest;
 use hmac::{Hmac, Mac as _};
+use rustls::crypto::ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256;
+use rustls::quic::PacketKey;
 use sha2::Sha256;
 use std::io;
 use zeroize::Zeroizing;
-
-type Pieces = StreamBE32<ChaCha20Poly1305>;
 
 /// File type and format version. Starts each file and is authenticated together with the digest.
 const MAGIC: &[u8; 8] = b"CWSEAL01";
@@ -65,8 +63,7 @@ impl Seal {
         mac.update(&salt);
         let key: Zeroizing<[u8; 32]> = Zeroizing::new(mac.finalize().into_bytes().into());
         // The key is unique to this file, so the piece number is enough as a nonce.
-        let pieces = <Pieces as NewStream<ChaCha20Poly1305>>::new(Key::from_slice(&*key), &Default::default());
-        Self { salt, pieces }
+        Self { salt, pieces: Pieces::new(&key) }
     }
 
     /// Builds the file header. Never call this with two different digests on one cipher: that would reuse a nonce.
@@ -89,6 +86,35 @@ impl Seal {
     }
 }
 
+/// STREAM with a zero nonce prefix, a big-endian 32-bit position and a byte that marks the last piece.
+///
+/// It uses the assembly ChaCha20-Poly1305 of `ring`, which rustls exposes as a QUIC packet key: the plain AEAD of RFC
+/// 8439, whose nonce is the IV xor the packet number.
+struct Pieces(Box<dyn PacketKey>);
+
+impl Pieces {
+    fn new(key: &[u8; 32]) -> Self {
+        let aead = TLS13_CHACHA20_POLY1305_SHA256.tls13().and_then(|suite| suite.quic).expect("a suite of QUIC");
+        Self(aead.packet_key((*key).into(), [0_u8; 12].into()))
+    }
+
+    fn nonce(place: u32, is_last: bool) -> u64 {
+        (u64::from(place) << 8) | u64::from(is_last)
+    }
+
+    fn encrypt_in_place(&self, place: u32, is_last: bool, data: &[u8], piece: &mut Vec<u8>) -> Result<(), rustls::Error> {
+        let tag = self.0.encrypt_in_place(Self::nonce(place, is_last), data, piece)?;
+        piece.extend_from_slice(tag.as_ref());
+        Ok(())
+    }
+
+    fn decrypt_in_place(&self, place: u32, is_last: bool, data: &[u8], piece: &mut Vec<u8>) -> Result<(), rustls::Error> {
+        let length = self.0.decrypt_in_place(Self::nonce(place, is_last), data, piece)?.len();
+        piece.truncate(length);
+        Ok(())
+    }
+}
+
 fn place(number: u64) -> io::Result<u32> {
     let place = u32::try_from(number).ok().filter(|place| *place < DIGEST_NUMBER);
     place.ok_or_else(|| io::Error::new(io::ErrorKind::FileTooLarge, "content exceeds the limit of 512 TiB"))
@@ -103,4 +129,27 @@ pub fn offset_of(number: u64) -> u64 {
 pub fn content_length(file_bytes: u64) -> Option<u64> {
     let sealed = file_bytes.checked_sub(HEAD_BYTES)?;
     sealed.checked_sub(sealed.div_ceil(SEALED_PIECE_BYTES).max(1) * TAG_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chacha20poly1305::ChaCha20Poly1305;
+    use chacha20poly1305::aead::stream::{NewStream, StreamBE32, StreamPrimitive as _};
+
+    #[test]
+    fn pieces_are_those_of_the_implementation_that_release_0_1_0_used() {
+        let key = [7_u8; 32];
+        let released = <StreamBE32<_> as NewStream<ChaCha20Poly1305>>::new(&key.into(), &Default::default());
+        for (place, is_last, length) in [(0, false, 131_072), (1, true, 0), (70_000, true, 999), (u32::MAX, true, 32)] {
+            let plain: Vec<u8> = (0..length).map(|at: usize| at as u8).collect();
+            let (mut ours, mut theirs) = (plain.clone(), plain.clone());
+            Pieces::new(&key).encrypt_in_place(place, is_last, MAGIC, &mut ours).unwrap();
+            released.encrypt_in_place(place, is_last, MAGIC, &mut theirs).unwrap();
+            assert_eq!(ours, theirs);
+            assert!(Pieces::new(&key).decrypt_in_place(place, !is_last, MAGIC, &mut ours).is_err());
+            Pieces::new(&key).decrypt_in_place(place, is_last, MAGIC, &mut theirs).unwrap();
+            assert_eq!(theirs, plain);
+        }
+    }
 }

@@ -8,6 +8,8 @@ use super::ResultFetcher;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
+use cpi::reason::Reason;
+use cpi::task::job::FolderInput;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -38,7 +40,10 @@ pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
         let size_bytes = input.size_bytes.unwrap_or(record.need.input_bytes);
         Some(FileRef { path: input.path.clone(), digest: input.digest?, size_bytes })
     };
-    spec.inputs.iter().map(file).collect()
+    // The size of a whole folder is an upper bound for its manifest.
+    let manifest =
+        |folder: &FolderInput| Some(FileRef { path: folder.path.clone(), digest: folder.digest, size_bytes: folder.size_bytes });
+    spec.inputs.iter().map(file).chain(spec.job.folders.iter().map(manifest)).collect()
 }
 
 /// Returns the results of a closed task that `me` should copy. The origin copies all; other custodians copy none if the
@@ -69,15 +74,18 @@ impl Copies {
                 Record::Kept(kept) if kept.task == custody.task => Some(kept),
                 _ => None,
             });
-            if let Some(files) = kept.and_then(|kept| inputs_to_copy(kept)) {
-                self.copy(custody.task, holder, files, vec![self.me, custody.origin]);
+            if let Some((kept, files)) = kept.and_then(|kept| Some((kept, inputs_to_copy(kept)?)))
+                && !files.is_empty()
+            {
+                let folders = read_document(&kept.document).map(|spec| spec.job.folders).unwrap_or_default();
+                self.copy(custody.task, holder, files, folders, vec![self.me, custody.origin]);
             }
-            self.copy(custody.task, holder, results_to_copy(custody, self.me), Vec::new());
+            self.copy(custody.task, holder, results_to_copy(custody, self.me), Vec::new(), Vec::new());
         }
     }
 
-    /// Fetches `files` in the background, then confirms the copy to each member in `told`.
-    fn copy(&self, task: TaskId, from: MemberId, files: Vec<FileRef>, told: Vec<MemberId>) {
+    /// Fetches `files` and the parts of `folders` in the background, then confirms the copy to each member in `told`.
+    fn copy(&self, task: TaskId, from: MemberId, files: Vec<FileRef>, folders: Vec<FolderInput>, told: Vec<MemberId>) {
         if files.is_empty() {
             return;
         }
@@ -85,7 +93,7 @@ impl Copies {
         tokio::spawn(async move {
             let Ok(slot) = slots.acquire().await else { return };
             let fetch = || async {
-                let fetched = fetcher.fetch_results(task, from, files.clone()).await;
+                let fetched = fetch_all(&*fetcher, task, from, &files, &folders).await;
                 if let Err(reason) = &fetched {
                     tracing::debug!(task_id = %task, member = %from, %reason, "attempt to copy task files failed");
                 }
@@ -104,6 +112,21 @@ impl Copies {
             }
         });
     }
+}
+
+async fn fetch_all(
+    fetcher: &dyn ResultFetcher,
+    task: TaskId,
+    from: MemberId,
+    files: &[FileRef],
+    folders: &[FolderInput],
+) -> Result<(), Reason> {
+    fetcher.fetch_results(task, from, files.to_vec()).await?;
+    for folder in folders {
+        let parts = fetcher.folder_parts(folder.clone()).await?;
+        fetcher.fetch_results(task, from, parts).await?;
+    }
+    Ok(())
 }
 
 /// Retries with exponential backoff. Returns whether one of [`TRIES`] attempts succeeded.

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, FileRef};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::FolderInput;
 use node_artifacts::Transfer;
 
 /// Fetches a run's files into the local artifact store and reports what the store holds.
@@ -27,6 +28,11 @@ pub trait ResultFetcher: Send + Sync {
     /// # Errors
     /// The reason for the failure. The caller retries if its code is retryable.
     async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<Transfer, Reason>;
+
+    /// The parts of a folder input whose own artifact is stored.
+    async fn folder_parts(&self, _folder: FolderInput) -> Result<Vec<FileRef>, Reason> {
+        Ok(Vec::new())
+    }
 
     /// Notifies a member that this node holds the task's inputs. Returns whether the member recorded it.
     async fn confirm_copy(&self, _task: TaskId, _to: MemberId) -> bool {

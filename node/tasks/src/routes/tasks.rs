@@ -1,6 +1,7 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
 use super::documents::DocumentBody;
+use crate::service::inputs::{InputArtifact, named_inputs};
 use crate::service::{TaskError, TaskService};
 use crate::tickets::Tickets;
 use axum::extract::State;
@@ -62,6 +63,7 @@ enum RepeatedOrValid {
         (status = 200, description = "The task created earlier with this key, or the result of a dry run", body = RepeatedOrValid)))]
 pub async fn submit(
     State(state): State<AppState>,
+    service: Result<Service<Arc<TaskService>>, ApiError>,
     creator: Creator,
     headers: HeaderMap,
     Query(query): Query<SubmitQuery>,
@@ -78,10 +80,9 @@ pub async fn submit(
     if query.dry_run {
         return Ok((StatusCode::OK, Json(RepeatedOrValid::Valid { valid: true })).into_response());
     }
-    for (input, digest) in spec.inputs.iter().filter_map(|input| Some((input, input.digest?))) {
-        if !may_read(&state, &creator.caller, &digest).await? {
-            return Err(TaskError::InputMissing { path: input.path.clone(), digest: digest.to_string() }.into());
-        }
+    check_readable(&state, &creator.caller, named_inputs(&spec)).await?;
+    if !spec.job.folders.is_empty() {
+        check_readable(&state, &creator.caller, service?.0.folder_parts(&spec)?).await?;
     }
     let Submitted { mut task, created } = state.services().tasks()?.submit_document(&owner, key, spec, plan).await?;
     if headers.get(TICKET_HEADER).is_some_and(|value| value == "true")
@@ -102,6 +103,16 @@ pub async fn submit(
     Ok(response)
 }
 
+/// Refuses inputs that the caller knows only by their digests, as if they were not stored.
+async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArtifact<'_>>) -> Result<(), ApiError> {
+    for input in inputs {
+        if !may_read(state, caller, &input.digest).await? {
+            return Err(input.missing().into());
+        }
+    }
+    Ok(())
+}
+
 /// Collects offers and refusals for a task without submitting it. Capacity for the best offer is held for a limited
 /// time.
 #[utoipa::path(post, path = "/v1/plans", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
@@ -113,7 +124,7 @@ pub async fn plan(
     DocumentBody(spec): DocumentBody,
 ) -> Result<Json<PlanView>, ApiError> {
     let (owner, mut hidden) = (creator.owner(&state, Permission::Submit)?, Vec::new());
-    for digest in spec.inputs.iter().filter_map(|input| input.digest) {
+    for InputArtifact { digest, .. } in named_inputs(&spec) {
         if !may_read(&state, &creator.caller, &digest).await? {
             hidden.push(digest);
         }
@@ -220,11 +231,18 @@ pub struct ArtifactsQuery {
     responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
 pub async fn artifacts(
     State(state): State<AppState>,
+    service: Result<Service<Arc<TaskService>>, ApiError>,
     Path(id): Path<String>,
     Query(query): Query<ArtifactsQuery>,
 ) -> Result<Json<Page<ArtifactView>>, ApiError> {
     let id = task_id(&id)?;
-    let task = state.services().tasks()?.get(id).await?;
+    let mut task = state.services().tasks()?.get(id).await?;
+    if service.is_ok_and(|service| matches!(service.0.check_retention(id), Err(TaskError::Expired { .. }))) {
+        let store = state.services().artifacts()?;
+        for output in &mut task.artifacts {
+            output.expired = output.digest.parse().is_ok_and(|digest| store.size(&digest).is_none());
+        }
+    }
     if query.wait {
         state.services().tasks()?.await_results(id).await?;
     }

@@ -94,6 +94,12 @@ pub enum TaskError {
         /// The region in which the run and its log were lost, if they were.
         lost_in: Option<String>,
     },
+    /// The task ended so long ago that its logs and outputs were deleted.
+    #[error("the task's logs and outputs have expired: this node keeps them for {kept} after a task ends")]
+    Expired {
+        /// `artifacts.result_ttl_s`.
+        kept: cpi::units::DurationText,
+    },
     /// The events asked for are no longer kept.
     #[error("the requested events are no longer kept: list the tasks again, then start a new watch")]
     Gone,

@@ -11,8 +11,10 @@ mod classification;
 pub mod data;
 mod error;
 pub(crate) mod explain;
+pub(crate) mod inputs;
 pub(crate) mod list;
 mod log_size;
+pub(crate) mod outputs;
 pub mod places;
 mod plan_owners;
 pub mod plans;
@@ -41,7 +43,7 @@ pub use error::TaskError;
 use explain::explain_view;
 use node_api::access::{DEFAULT_PROJECT, Owner, Permission, Rights};
 use node_api::tasks::{EventView, ExplainView, PlanView, Submitted, TaskView};
-use node_artifacts::{ArtifactStore, PinOwner};
+use node_artifacts::{ArtifactStore};
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::logs::LogService;
@@ -258,7 +260,7 @@ impl TaskService {
                 return Err(TaskError::Refused(reason));
             }
         }
-        self.keep_inputs(task, &spec).await?;
+        let inputs = self.keep_inputs(task, &spec).await?;
         // Check again: an unpinned input may have been garbage-collected since the first check.
         if let Err(error) = self.find_inputs(&spec) {
             self.forget_inputs(task, &spec).await;
@@ -278,8 +280,7 @@ impl TaskService {
         };
         match self.parts.negotiation.submit(submission).await {
             Ok(_) => {
-                let inputs = spec.inputs.iter().filter_map(|input| input.digest);
-                inputs.for_each(|digest| self.parts.store.count_for(project, digest));
+                inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));
                 Ok(AcceptedTask { task, created: true, _turns: turns })
             }
             // The task may already be on disk and resume after a restart, so keep its inputs pinned.
@@ -350,40 +351,6 @@ impl TaskService {
     pub(crate) fn check(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
         self.read(spec, false, &inputs).map(drop)
-    }
-
-    /// Checks that every input is in the store and has its declared size.
-    fn find_inputs(&self, spec: &TaskDocument) -> Result<(), TaskError> {
-        for input in &spec.inputs {
-            let size = input.digest.as_ref().and_then(|digest| self.parts.store.size(digest));
-            if size.is_none() || input.size_bytes.is_some_and(|stated| Some(stated) != size) {
-                let digest = input.digest.map_or_else(|| "its content".to_owned(), |d| d.to_string());
-                return Err(TaskError::InputMissing { path: input.path.clone(), digest });
-            }
-        }
-        Ok(())
-    }
-
-    async fn keep_inputs(&self, task: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
-        let digests: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
-        if digests.is_empty() {
-            return Ok(());
-        }
-        let store = self.parts.store.clone();
-        let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), digests, []));
-        pinned.await.map_err(std::io::Error::other)??;
-        Ok(())
-    }
-
-    async fn forget_inputs(&self, task: TaskId, spec: &TaskDocument) {
-        if spec.inputs.is_empty() {
-            return;
-        }
-        let store = self.parts.store.clone();
-        let unpinned = tokio::task::spawn_blocking(move || store.unpin(PinOwner::Task(task))).await;
-        if !matches!(unpinned, Ok(Ok(()))) {
-            tracing::warn!(task_id = %task, "failed to unpin the inputs of a refused task");
-        }
     }
 
     /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.

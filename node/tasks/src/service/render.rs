@@ -1,18 +1,17 @@
 //! Renders tasks and events for the API.
 
+use super::outputs::{file_view, is_executable_marker, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
-use consensus_core::negotiation::{Actor, EndedRun, EventKind, FileRef, TaskEvent, TaskState, read_document};
+use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::OutputFile;
 use node_api::access::Owner;
 use node_api::tasks::{
-    ArtifactView, EventView, MissingOutputView, PlaceView, ReasonView, RunView, TaskView, UsageView,
+    EventView, PlaceView, ReasonView, RunView, TaskView, UsageView,
 };
 use node_api::time::rfc3339;
 use node_membership::known::KnownMembers;
-use std::collections::BTreeSet;
 
 /// Renders a task as seen at member `me`, without its carbon footprint.
 pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> TaskView {
@@ -79,26 +78,11 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
             memory_peak_bytes: o.memory_peak_bytes,
         }),
         carbon: None,
-        artifacts: outcome.map_or_else(Vec::new, |o| files_view(&o.outputs)),
-        missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(declared, &o.outputs)),
+        artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, o)),
+        missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(&declared, &o.outputs)),
         checkpoint: None,
         ticket: None,
     }
-}
-
-/// Lists the declared outputs that a run did not return. This needs nothing from the backend, so it covers all of them.
-fn missing(declared: Vec<OutputFile>, returned: &[FileRef]) -> Vec<MissingOutputView> {
-    let returned: BTreeSet<&str> = returned.iter().map(|file| file.path.as_str()).collect();
-    let view = |OutputFile { path, .. }| {
-        let detail = if path.contains(['*', '?', '[']) {
-            "patterns are not expanded: list each file in `outputs`, or pack them with tar and list the archive"
-        } else {
-            "the run left no readable file there. If it is a folder, list its files or pack it with tar; if it is a \
-            link, make it relative and keep its target in the run's folder"
-        };
-        MissingOutputView { path, detail: detail.to_owned() }
-    };
-    declared.into_iter().filter(|output| !returned.contains(output.path.as_str())).map(view).collect()
 }
 
 /// Returns the reason for a task's state. A pending task without a reason has not been considered yet, so it shows
@@ -111,15 +95,6 @@ fn shown_reason(state: TaskState, said: Option<&Reason>) -> Option<ReasonView> {
     }
 }
 
-fn files_view(files: &[FileRef]) -> Vec<ArtifactView> {
-    let view = |file: &FileRef| ArtifactView {
-        path: file.path.clone(),
-        digest: file.digest.to_string(),
-        size_bytes: file.size_bytes,
-    };
-    files.iter().map(view).collect()
-}
-
 fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
     RunView {
         run: run.run,
@@ -129,7 +104,7 @@ fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
         signal: run.signal,
         reason: run.reason.as_ref().map(Into::into),
         ended_at: rfc3339(run.at),
-        logs: run.logs.as_deref().map(files_view),
+        logs: run.logs.as_ref().map(|logs| logs.iter().filter(|log| !is_executable_marker(log)).map(file_view).collect()),
     }
 }
 

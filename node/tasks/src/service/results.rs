@@ -10,6 +10,7 @@ use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::FolderInput;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
 use node_runs::logs::ReadLogError;
@@ -30,6 +31,16 @@ impl TaskService {
         let custody = self.find(id)?.custody;
         let outcome = custody.end.as_ref().and_then(|end| end.outcome.as_ref());
         self.bring(&custody, outcome.map_or(&[], |outcome| &outcome.outputs)).await
+    }
+
+    /// Fails if a task ended longer ago than its results are kept. They may be stored a while longer.
+    pub(crate) fn check_retention(&self, id: TaskId) -> Result<(), TaskError> {
+        match self.find(id)?.custody.end {
+            Some(end) if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms => {
+                Err(TaskError::Expired { kept: cpi::units::DurationText { ms: self.parts.results_ms } })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fetches results from the custodian that closed the task, falling back to the others. Does nothing if the results
@@ -156,6 +167,7 @@ impl TaskService {
         // Another origin could name any digest as its task's log, and read it with a ticket.
         let belongs = custody.origin == self.parts.mesh.me() || self.parts.store.names(custody.task, &file.digest);
         let Some(mut content) = self.parts.store.open_content(&file.digest).await?.filter(|_| belongs) else {
+            self.check_retention(custody.task)?;
             let detail = format!("{} is no longer kept", file.path);
             return Err(TaskError::Refused(Reason::new(ReasonCode::InputLost, detail)));
         };
@@ -207,6 +219,16 @@ impl ResultFetcher for ArtifactFetcher {
             Ok(Err(error)) => Err(Reason::new(ReasonCode::DiskFull, error.to_string())),
             Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
         }
+    }
+
+    async fn folder_parts(&self, folder: FolderInput) -> Result<Vec<FileRef>, Reason> {
+        let store = self.store().clone();
+        let read = move || {
+            let manifest = store.folder_parts(&folder).map_err(|error| error.reason(&folder))?;
+            let part = |(digest, size_bytes)| FileRef { path: folder.path.clone(), digest, size_bytes };
+            Ok(manifest.parts().map(part).collect())
+        };
+        tokio::task::spawn_blocking(read).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
     }
 
     async fn confirm_copy(&self, task: TaskId, to: MemberId) -> bool {

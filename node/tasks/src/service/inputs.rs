@@ -1,0 +1,94 @@
+//! Checks and pins the artifacts that a task's inputs consist of: its files, and the manifests and parts of its folders.
+
+use super::TaskService;
+use super::error::TaskError;
+use adapter_files::folder::PARTS_MAX;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::TaskSpec;
+use cpi::task::job::{FolderInput, TaskDocument};
+use node_artifacts::{FolderError, PinOwner};
+
+/// One artifact of an input.
+pub(crate) struct InputArtifact<'a> {
+    /// The input's path.
+    pub path: &'a str,
+    pub digest: ContentDigest,
+    /// The length that the document or the manifest states.
+    size_bytes: Option<u64>,
+}
+
+impl InputArtifact<'_> {
+    pub fn missing(&self) -> TaskError {
+        TaskError::InputMissing { path: self.path.to_owned(), digest: self.digest.to_string() }
+    }
+}
+
+fn files(spec: &TaskSpec) -> impl Iterator<Item = InputArtifact<'_>> {
+    let inputs = spec.inputs.iter();
+    inputs.filter_map(|file| Some(InputArtifact { path: &file.path, digest: file.digest?, size_bytes: file.size_bytes }))
+}
+
+fn manifest(folder: &FolderInput) -> InputArtifact<'_> {
+    InputArtifact { path: &folder.path, digest: folder.digest, size_bytes: None }
+}
+
+/// The artifacts that the document itself names.
+pub(crate) fn named_inputs(spec: &TaskDocument) -> Vec<InputArtifact<'_>> {
+    files(spec).chain(spec.job.folders.iter().map(manifest)).collect()
+}
+
+impl TaskService {
+    /// The artifacts that the manifests of the document's folders name. Its errors reveal what the manifests contain, so
+    /// check first that the caller may read them.
+    pub(crate) fn folder_parts<'a>(&self, spec: &'a TaskDocument) -> Result<Vec<InputArtifact<'a>>, TaskError> {
+        let mut all = Vec::new();
+        for folder in &spec.job.folders {
+            let parts = self.parts.store.folder_parts(folder).map_err(|error| match error {
+                FolderError::Missing => manifest(folder).missing(),
+                error => TaskError::Refused(error.reason(folder)),
+            })?;
+            let part = |(digest, size)| InputArtifact { path: &folder.path, digest, size_bytes: Some(size) };
+            all.extend(parts.parts().map(part));
+            if all.len() > PARTS_MAX {
+                let why = format!("the folders of one task may have at most {PARTS_MAX} parts together");
+                return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Checks that all artifacts of the inputs are in the store and have their stated sizes, and returns them.
+    pub(super) fn find_inputs(&self, spec: &TaskDocument) -> Result<Vec<ContentDigest>, TaskError> {
+        if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
+            return Err(TaskError::InputMissing { path: input.path.clone(), digest: "its content".to_owned() });
+        }
+        let check = |input: InputArtifact<'_>| match self.parts.store.size(&input.digest) {
+            Some(size) if input.size_bytes.is_none_or(|stated| stated == size) => Ok(input.digest),
+            _ => Err(input.missing()),
+        };
+        named_inputs(spec).into_iter().chain(self.folder_parts(spec)?).map(check).collect()
+    }
+
+    /// Pins the artifacts of the inputs for `task`, and returns them.
+    pub(super) async fn keep_inputs(&self, task: TaskId, spec: &TaskDocument) -> Result<Vec<ContentDigest>, TaskError> {
+        let digests = self.find_inputs(spec)?;
+        if !digests.is_empty() {
+            let (store, pinned) = (self.parts.store.clone(), digests.clone());
+            let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), pinned, []));
+            pinned.await.map_err(std::io::Error::other)??;
+        }
+        Ok(digests)
+    }
+
+    pub(super) async fn forget_inputs(&self, task: TaskId, spec: &TaskDocument) {
+        if spec.inputs.is_empty() && spec.job.folders.is_empty() {
+            return;
+        }
+        let store = self.parts.store.clone();
+        let unpinned = tokio::task::spawn_blocking(move || store.unpin(PinOwner::Task(task))).await;
+        if !matches!(unpinned, Ok(Ok(()))) {
+            tracing::warn!(task_id = %task, "failed to unpin the inputs of a refused task");
+        }
+    }
+}
