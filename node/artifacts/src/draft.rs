@@ -142,7 +142,8 @@ impl Draft {
         self.file.write_all_at(&self.piece, offset_of(self.pieces)).map_err(PutError::disk)?;
         self.pieces += 1;
         self.piece.clear();
-        if self.pieces.is_multiple_of(WRITE_BACK_PIECES) && self.write_back.as_ref().is_none_or(JoinHandle::is_finished) {
+        if self.pieces.is_multiple_of(WRITE_BACK_PIECES) && self.write_back.as_ref().is_none_or(JoinHandle::is_finished)
+        {
             self.await_write_back()?;
             let file = self.file.try_clone().map_err(PutError::disk)?;
             // Without a thread, the final sync does all the work.

@@ -60,6 +60,10 @@ impl ArtifactStore {
         } else {
             (Manifest::new(vec![ArchivePart { digest: folder.digest, size_bytes }], Vec::new()), size_bytes)
         };
-        if found == folder.size_bytes { Ok(manifest) } else { Err(FolderError::Size { stated: folder.size_bytes, found }) }
+        if found == folder.size_bytes {
+            Ok(manifest)
+        } else {
+            Err(FolderError::Size { stated: folder.size_bytes, found })
+        }
     }
 }

@@ -238,7 +238,9 @@ impl RunExecutor {
             Err(reason) => return self.fail(key, reason),
         };
         let mut options = stage::options(&job.spec);
-        if let Err(reason) = crate::folders::add(&job.spec.job.folders, self.fetcher.store(), &mut request, &mut options) {
+        if let Err(reason) =
+            crate::folders::add(&job.spec.job.folders, self.fetcher.store(), &mut request, &mut options)
+        {
             return self.fail(key, reason);
         }
         job.phase = Phase::Starting;

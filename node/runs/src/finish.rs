@@ -103,7 +103,8 @@ async fn store_output(
     let is_executable = |path| std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0);
     let flags: Vec<bool> = end.outputs.iter().take(OUTPUTS_MAX).map(|output| is_executable(&output.source)).collect();
     // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
-    if let Some((path, file)) = executable_marker(&flags).zip(outcome.outputs.iter().min_by_key(|file| file.size_bytes)) {
+    if let Some((path, file)) = executable_marker(&flags).zip(outcome.outputs.iter().min_by_key(|file| file.size_bytes))
+    {
         outcome.logs.push(FileRef { path, ..file.clone() });
     }
     let digests: Vec<_> = outcome.outputs.iter().chain(&outcome.logs).map(|file| file.digest).collect();

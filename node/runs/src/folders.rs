@@ -42,7 +42,8 @@ pub(super) fn add(
     options: &mut RunOptions,
 ) -> Result<(), Reason> {
     let (key, manifests) = (request.key, manifests(folders, store)?);
-    let input = |path, digest, executable| RunInput { path, source: store.input_path(key, &digest), digest, executable };
+    let input =
+        |path, digest, executable| RunInput { path, source: store.input_path(key, &digest), digest, executable };
     let mut taken: BTreeSet<String> = request.inputs.iter().map(|input| input.path.clone()).collect();
     for (folder, manifest) in folders.iter().zip(&manifests).rev() {
         for file in &manifest.files {

@@ -70,7 +70,11 @@ pub(super) async fn stage(
 }
 
 /// Pins and fetches artifacts, each of at most the given length.
-async fn fetch_all(lease: &RunLease, fetcher: &ArtifactFetcher, wanted: Vec<(ContentDigest, u64)>) -> Result<(), Reason> {
+async fn fetch_all(
+    lease: &RunLease,
+    fetcher: &ArtifactFetcher,
+    wanted: Vec<(ContentDigest, u64)>,
+) -> Result<(), Reason> {
     // Pin before fetching, so the garbage collector cannot remove an input that has just arrived. The pin has no
     // readers, so it gives nobody access to an input that turns out not to be the origin's.
     let pinned: Vec<ContentDigest> = wanted.iter().map(|(digest, _)| *digest).collect();

@@ -102,13 +102,25 @@ impl Pieces {
         (u64::from(place) << 8) | u64::from(is_last)
     }
 
-    fn encrypt_in_place(&self, place: u32, is_last: bool, data: &[u8], piece: &mut Vec<u8>) -> Result<(), rustls::Error> {
+    fn encrypt_in_place(
+        &self,
+        place: u32,
+        is_last: bool,
+        data: &[u8],
+        piece: &mut Vec<u8>,
+    ) -> Result<(), rustls::Error> {
         let tag = self.0.encrypt_in_place(Self::nonce(place, is_last), data, piece)?;
         piece.extend_from_slice(tag.as_ref());
         Ok(())
     }
 
-    fn decrypt_in_place(&self, place: u32, is_last: bool, data: &[u8], piece: &mut Vec<u8>) -> Result<(), rustls::Error> {
+    fn decrypt_in_place(
+        &self,
+        place: u32,
+        is_last: bool,
+        data: &[u8],
+        piece: &mut Vec<u8>,
+    ) -> Result<(), rustls::Error> {
         let length = self.0.decrypt_in_place(Self::nonce(place, is_last), data, piece)?.len();
         piece.truncate(length);
         Ok(())

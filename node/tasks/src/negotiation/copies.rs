@@ -41,8 +41,9 @@ pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
         Some(FileRef { path: input.path.clone(), digest: input.digest?, size_bytes })
     };
     // The size of a whole folder is an upper bound for its manifest.
-    let manifest =
-        |folder: &FolderInput| Some(FileRef { path: folder.path.clone(), digest: folder.digest, size_bytes: folder.size_bytes });
+    let manifest = |folder: &FolderInput| {
+        Some(FileRef { path: folder.path.clone(), digest: folder.digest, size_bytes: folder.size_bytes })
+    };
     spec.inputs.iter().map(file).chain(spec.job.folders.iter().map(manifest)).collect()
 }
 

@@ -26,7 +26,8 @@ impl InputArtifact<'_> {
 
 fn files(spec: &TaskSpec) -> impl Iterator<Item = InputArtifact<'_>> {
     let inputs = spec.inputs.iter();
-    inputs.filter_map(|file| Some(InputArtifact { path: &file.path, digest: file.digest?, size_bytes: file.size_bytes }))
+    inputs
+        .filter_map(|file| Some(InputArtifact { path: &file.path, digest: file.digest?, size_bytes: file.size_bytes }))
 }
 
 fn manifest(folder: &FolderInput) -> InputArtifact<'_> {

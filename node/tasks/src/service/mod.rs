@@ -43,7 +43,7 @@ pub use error::TaskError;
 use explain::explain_view;
 use node_api::access::{DEFAULT_PROJECT, Owner, Permission, Rights};
 use node_api::tasks::{EventView, ExplainView, PlanView, Submitted, TaskView};
-use node_artifacts::{ArtifactStore};
+use node_artifacts::ArtifactStore;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::logs::LogService;

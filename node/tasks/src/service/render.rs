@@ -7,9 +7,7 @@ use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskSta
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
-use node_api::tasks::{
-    EventView, PlaceView, ReasonView, RunView, TaskView, UsageView,
-};
+use node_api::tasks::{EventView, PlaceView, ReasonView, RunView, TaskView, UsageView};
 use node_api::time::rfc3339;
 use node_membership::known::KnownMembers;
 
@@ -104,7 +102,10 @@ fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
         signal: run.signal,
         reason: run.reason.as_ref().map(Into::into),
         ended_at: rfc3339(run.at),
-        logs: run.logs.as_ref().map(|logs| logs.iter().filter(|log| !is_executable_marker(log)).map(file_view).collect()),
+        logs: run
+            .logs
+            .as_ref()
+            .map(|logs| logs.iter().filter(|log| !is_executable_marker(log)).map(file_view).collect()),
     }
 }
 
