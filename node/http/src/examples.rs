@@ -100,6 +100,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "members_revoke_token" => json!({ "token": "causeway-join-1-AQcL" }),
         "members_rotate_keys" => json!({ "signing_key": DIGEST.trim_start_matches("sha256:") }),
         "members_set_policy" => json!({ "admission_approvals": 1 }),
+        "artifacts_missing" => json!({ "digests": [DIGEST] }),
         "secrets_set" => json!({ "value": "hf_example" }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "tariffs_set" => json!({
