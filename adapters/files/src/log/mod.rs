@@ -3,11 +3,13 @@
 mod file;
 mod index;
 mod mask;
+#[cfg(test)]
+mod tests;
 
 pub use file::{LogFile, gap_marker, length, read, read_kept, sync};
 pub use index::{INDEX, Mark, STREAMS, index_bytes_max, name};
 
-use adapter_contract::contract::LogStream;
+use adapter_contract::contract::{LogChunk, LogStream};
 use mask::Masker;
 use std::io;
 use std::path::Path;
@@ -90,4 +92,10 @@ impl LogWriter {
 
 fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Reads the index in `folder` for [`Adapter::log_index`](adapter_contract::contract::Adapter::log_index).
+pub fn read_index(folder: &Path, offset: u64, bytes_max: usize, ended: bool) -> io::Result<LogChunk> {
+    let (offset, bytes) = read_kept(&folder.join(INDEX), offset, bytes_max)?;
+    Ok(LogChunk { offset, end: ended && bytes.is_empty(), bytes })
 }

@@ -1,13 +1,33 @@
-//! Transfers between a run's folder and URLs.
+//! Transfers between a run's folder and URLs: `https://`, `http://` and `s3://` inputs, and `s3://` outputs.
+//!
+//! The caller runs them with the run's own user and network. Each call has a runtime on the calling thread, so it may
+//! block on the disk.
+
+mod checksum;
+mod download;
+mod fetch;
+mod http;
+mod s3;
+#[cfg(test)]
+mod tests;
+mod upload;
+mod walk;
 
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-/// What a transfer may use. Nothing is read from this process's environment or from `~/.aws`.
+/// Files that move at once.
+const FILES_AT_ONCE: usize = 8;
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a transfer may use. Credentials are never read from this process's environment, `~/.aws` or a metadata service.
 #[derive(Clone, Default)]
 pub struct Settings {
     /// The run's environment, overlaid with its storage secrets: `AWS_*`, the proxy variables and `SSL_CERT_FILE`.
@@ -18,6 +38,14 @@ pub struct Settings {
     pub cancel: Arc<AtomicBool>,
 }
 
+impl Settings {
+    /// Returns the first of these variables that is not empty.
+    fn variable(&self, names: &[&str]) -> Option<&str> {
+        let values = names.iter().filter_map(|name| self.env.get(*name));
+        values.map(|value| value.trim_start_matches('\u{feff}').trim()).find(|value| !value.is_empty())
+    }
+}
+
 /// Fetches `downloads` into the run's folder `root`. Blocks; do not call it on a thread of an async runtime.
 /// `progress` receives one line of text, at most once a second.
 pub fn download(
@@ -26,8 +54,11 @@ pub fn download(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    let _ = (root, settings, progress);
-    downloads.first().map_or(Ok(()), |first| Err(Reason::new(ReasonCode::BackendUnsupported, &first.path)))
+    if downloads.is_empty() {
+        return Ok(());
+    }
+    let session = Session::new(root, settings)?;
+    block_on(session.watch(download::all(&session, downloads), progress))
 }
 
 /// Sends `uploads` from the run's folder `root`. Blocks, and reports progress, as [`download`] does. If a required
@@ -38,6 +69,71 @@ pub fn upload(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    let _ = (root, settings, progress);
-    uploads.first().map_or(Ok(()), |first| Err(Reason::new(ReasonCode::BackendUnsupported, &first.path)))
+    if uploads.is_empty() {
+        return Ok(());
+    }
+    let session = Session::new(root, settings)?;
+    let uploader = upload::Uploader::new(&session);
+    block_on(async {
+        let result = session.watch(uploader.all(uploads), progress).await;
+        uploader.abort_unfinished().await;
+        result
+    })
+}
+
+fn block_on(work: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
+    let runtime = runtime.map_err(|error| Reason::new(ReasonCode::Internal, format!("starting a transfer: {error}")))?;
+    let result = runtime.block_on(work);
+    // Do not wait for a name lookup that hangs.
+    runtime.shutdown_background();
+    result
+}
+
+/// The state that the files of one call share.
+struct Session<'a> {
+    root: &'a Path,
+    settings: &'a Settings,
+    http: http::Http,
+    /// What is being done, as in "downloading data".
+    activity: RefCell<String>,
+    files: Cell<u64>,
+    bytes: Cell<u64>,
+}
+
+impl<'a> Session<'a> {
+    fn new(root: &'a Path, settings: &'a Settings) -> Result<Self, Reason> {
+        let http = http::Http::new(root, settings)?;
+        Ok(Self { root, settings, http, activity: RefCell::default(), files: Cell::new(0), bytes: Cell::new(0) })
+    }
+
+    /// Runs `work` until it ends or is cancelled, and reports its progress.
+    async fn watch(
+        &self,
+        work: impl Future<Output = Result<(), Reason>>,
+        progress: &mut dyn FnMut(&str),
+    ) -> Result<(), Reason> {
+        let mut work = std::pin::pin!(work);
+        let mut reported: Option<Instant> = None;
+        while !self.settings.cancel.load(Ordering::Relaxed) {
+            if let Ok(result) = tokio::time::timeout(CANCEL_POLL_INTERVAL, &mut work).await {
+                return result;
+            }
+            if reported.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                reported = Some(Instant::now());
+                let (files, mebibytes) = (self.files.get(), self.bytes.get() as f64 / f64::from(1 << 20));
+                progress(&format!("{}: {mebibytes:.1} MiB, {files} files complete", self.activity.borrow()));
+            }
+        }
+        Err(ReasonCode::Cancelled.into())
+    }
+}
+
+/// Puts the URL or path that failed in front of a reason's detail.
+fn about(subject: &str, reason: Reason) -> Reason {
+    // A long subject must leave space for the cause.
+    let skipped = subject.chars().count().saturating_sub(Reason::DETAIL_CHARS_MAX / 2);
+    let subject: String = subject.chars().skip(skipped).collect();
+    let dots = if skipped > 0 { "..." } else { "" };
+    Reason::new(reason.code, format!("{dots}{subject}: {}", reason.detail))
 }

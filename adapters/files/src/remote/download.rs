@@ -1,0 +1,139 @@
+//! Turns a run's URL inputs into files: single objects, and S3 prefixes as folders.
+
+use super::fetch::{Source, fetch};
+use super::http::disk_failure;
+use super::s3::Store;
+use super::{FILES_AT_ONCE, Session, about};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::Download;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use reqwest::Url;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+/// Fetches the prefixes in their order, and then the single files, which may replace files of a prefix.
+pub(super) async fn all(session: &Session<'_>, downloads: &[Download]) -> Result<(), Reason> {
+    let (prefixes, files): (Vec<_>, Vec<_>) = downloads.iter().partition(|download| is_prefix(&download.from));
+    for download in prefixes {
+        prefix(session, download).await?;
+    }
+    let each = |download: &Download| {
+        let download = download.clone();
+        async move { file(session, &download).await.map_err(|reason| about(&shown(&download.from), reason)) }
+    };
+    stream::iter(files).map(each).buffer_unordered(FILES_AT_ONCE).try_collect().await
+}
+
+fn is_prefix(url: &str) -> bool {
+    url.strip_prefix("s3://").is_some_and(|rest| rest.ends_with('/') || !rest.contains('/'))
+}
+
+/// Returns a URL without the parts that may hold credentials.
+fn shown(url: &str) -> String {
+    match Url::parse(url) {
+        _ if url.starts_with("s3://") => url.to_owned(),
+        Ok(url) => format!("{}{}", url.origin().ascii_serialization(), url.path()),
+        Err(_) => "the input".to_owned(),
+    }
+}
+
+async fn file(session: &Session<'_>, download: &Download) -> Result<(), Reason> {
+    session.activity.replace(format!("downloading {}", download.path));
+    let file = create_file(session.root, &download.path, download.executable)?;
+    if !download.from.starts_with("s3://") {
+        let invalid = |error| Reason::new(ReasonCode::ObjectMissing, format!("not a valid URL: {error}"));
+        return fetch(session, Source::Web(Url::parse(&download.from).map_err(invalid)?), download.digest, file).await;
+    }
+    let (store, key) = Store::open(&download.from, session.settings)?;
+    let fetched = fetch(session, Source::Object(&store, key), download.digest, file).await;
+    if fetched.as_ref().is_err_and(|reason| reason.code == ReasonCode::ObjectMissing)
+        && store.list(&session.http, &format!("{key}/"), None).await.is_ok_and(|page| !page.contents.is_empty())
+    {
+        return Err(Reason::new(ReasonCode::ObjectMissing, "this is a prefix: end the URL with / to fetch a folder"));
+    }
+    fetched
+}
+
+async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason> {
+    session.activity.replace(format!("downloading {}", download.path));
+    let failed = |reason| about(&download.from, reason);
+    let (store, prefix) = Store::open(&download.from, session.settings).map_err(failed)?;
+    let (store, mut token, mut is_empty) = (&store, None, true);
+    loop {
+        let page = store.list(&session.http, prefix, token.as_deref()).await.map_err(failed)?;
+        is_empty &= page.contents.is_empty();
+        let each = |key: String| async move {
+            let fetched = object(session, store, download, prefix, &key).await;
+            fetched.map_err(|reason| about(&format!("s3://{}/{key}", store.bucket().name()), reason))
+        };
+        let keys = stream::iter(page.contents).map(|object| object.key);
+        keys.map(each).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+        match page.next_continuation_token {
+            None if is_empty => return Err(failed(Reason::new(ReasonCode::ObjectMissing, "no object has this prefix"))),
+            None => return Ok(()),
+            next if next == token => {
+                return Err(failed(Reason::new(ReasonCode::TransferFailed, "the server repeats a page of the listing")));
+            }
+            next => token = next,
+        }
+    }
+}
+
+/// Fetches one object of a prefix. A key that ends with `/` stands for a folder.
+async fn object(
+    session: &Session<'_>,
+    store: &Store<'_>,
+    download: &Download,
+    prefix: &str,
+    key: &str,
+) -> Result<(), Reason> {
+    let is_plain = |name: &&str| name.split_terminator('/').all(|part| !matches!(part, "" | "." | ".."));
+    let name = key.strip_prefix(prefix).filter(is_plain).ok_or_else(|| {
+        Reason::new(ReasonCode::UnsafePath, "a key with `..`, `.` or `//` cannot become a file of the input's folder")
+    })?;
+    let path = format!("{}/{name}", download.path);
+    if path.ends_with('/') {
+        return create_folder(session.root, &path).map(drop);
+    }
+    fetch(session, Source::Object(store, key), None, create_file(session.root, &path, download.executable)?).await
+}
+
+fn outside(path: &str) -> Reason {
+    Reason::new(ReasonCode::UnsafePath, format!("{path} is outside the run's folder"))
+}
+
+/// Creates a folder and its parents. Follows a link only if it stays in `root`.
+fn create_folder(root: &Path, path: &str) -> Result<PathBuf, Reason> {
+    let mut folder = root.to_owned();
+    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part == ".." {
+            return Err(outside(path));
+        }
+        folder.push(part);
+        match fs::symlink_metadata(&folder) {
+            Ok(metadata) if metadata.is_symlink() => {
+                let root = root.canonicalize().map_err(|error| disk_failure(&error))?;
+                if !folder.canonicalize().is_ok_and(|target| target.starts_with(root)) {
+                    return Err(outside(path));
+                }
+            }
+            Ok(metadata) if metadata.is_dir() => {}
+            _ => fs::create_dir(&folder).map_err(|error| disk_failure(&error))?,
+        }
+    }
+    Ok(folder)
+}
+
+/// Creates an empty file. An existing file or link is replaced, never written through.
+fn create_file(root: &Path, path: &str, executable: bool) -> Result<File, Reason> {
+    let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let path = create_folder(root, folder)?.join(name);
+    let create = || File::options().write(true).create_new(true).mode(if executable { 0o755 } else { 0o644 }).open(&path);
+    match create() {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
+        other => other,
+    }
+    .map_err(|error| disk_failure(&error))
+}

@@ -1,0 +1,209 @@
+//! Sends a run's outputs to S3. Every request carries the MD5 of its body, which the server verifies.
+
+use super::http::{self, Failure, disk_failure, error_code, header};
+use super::s3::{SIGNED_FOR, Store, not_s3, with_namespace};
+use super::walk::{self, Output};
+use super::{FILES_AT_ONCE, Session, about};
+use crate::archive::ArchiveError;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::Upload;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use md5::{Digest as _, Md5};
+use reqwest::{Body, Url};
+use rusty_s3::actions::CreateMultipartUpload;
+use rusty_s3::{Bucket, Credentials, S3Action as _};
+use std::cell::RefCell;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Larger files are sent in parts of this size, or of a 10,000th of the file.
+const PART_BYTES: u64 = 16 << 20;
+/// The most parts that S3 accepts.
+const PARTS_MAX: u64 = 10_000;
+const PARTS_AT_ONCE: usize = 4;
+/// A part is read twice in pieces of this size, to hash it and to send it, and is never in memory as a whole.
+const PIECE_BYTES: u64 = 64 << 10;
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Uploader<'a> {
+    session: &'a Session<'a>,
+    unfinished: RefCell<Vec<Multipart>>,
+}
+
+/// A multipart upload that has begun. The store keeps its parts, and charges for them, until it is aborted.
+struct Multipart {
+    bucket: Bucket,
+    credentials: Option<Credentials>,
+    key: String,
+    id: String,
+}
+
+impl<'a> Uploader<'a> {
+    pub fn new(session: &'a Session<'a>) -> Self {
+        Self { session, unfinished: RefCell::default() }
+    }
+
+    /// Sends as many of the outputs as possible, and returns the first failure.
+    pub async fn all(&self, uploads: &[Upload]) -> Result<(), Reason> {
+        let mut result = Ok(());
+        for upload in uploads {
+            self.session.activity.replace(format!("uploading {}", upload.path));
+            result = result.and(self.output(upload).await);
+        }
+        result
+    }
+
+    pub async fn abort_unfinished(&self) {
+        let http = &self.session.http;
+        let unfinished = self.unfinished.take();
+        let aborts = unfinished.iter().map(|Multipart { bucket, credentials, key, id }| {
+            http.retry(async move || {
+                let url = bucket.abort_multipart_upload(credentials.as_ref(), key, id).sign(SIGNED_FOR);
+                let response = http.send(http.client.delete(url), &AtomicU64::new(0)).await?;
+                if response.status().is_success() { Ok(()) } else { Err(Failure::of(response).await) }
+            })
+        });
+        // The run reports the failure that led here.
+        let _ = tokio::time::timeout(ABORT_TIMEOUT, futures::future::join_all(aborts)).await;
+    }
+
+    async fn output(&self, upload: &Upload) -> Result<(), Reason> {
+        let (store, to) = Store::open(&upload.to, self.session.settings).map_err(|why| about(&upload.to, why))?;
+        let prefix = if to.is_empty() || to.ends_with('/') { to.to_owned() } else { format!("{to}/") };
+        let missing = || match upload.optional {
+            true => Ok(()),
+            false => Err(Reason::new(ReasonCode::OutputMissing, format!("{}: no such file or folder", upload.path))),
+        };
+        let mut walk = match walk::open(self.session.root, &upload.path) {
+            Err(error) if error.is_not_found() => return missing(),
+            Err(error) => return Err(not_sent(&error)),
+            Ok(Output::File(file)) if prefix == to => {
+                let name = upload.path.rsplit('/').next().unwrap_or_default();
+                return self.file(&store, format!("{prefix}{name}"), file).await;
+            }
+            Ok(Output::File(file)) => return self.file(&store, to.to_owned(), file).await,
+            Ok(Output::Files(walk)) => walk,
+        };
+        let keyed = |(path, file): (PathBuf, File)| match path.to_str() {
+            Some(path) => Ok((format!("{prefix}{path}"), file)),
+            None => Err(Reason::new(ReasonCode::OutputMissing, format!("{path:?}: a key must be UTF-8"))),
+        };
+        let mut skipped = None;
+        let files = walk.by_ref().filter_map(|found| {
+            let found = found.map_err(|error| not_sent(&error)).and_then(keyed);
+            found.map_err(|reason| _ = skipped.get_or_insert(reason)).ok()
+        });
+        let sent = stream::iter(files).map(|(key, file)| self.file(&store, key, file));
+        sent.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+        match skipped {
+            Some(reason) => Err(reason),
+            None if walk.has_matched => Ok(()),
+            None => missing(),
+        }
+    }
+
+    async fn file(&self, store: &Store<'_>, key: String, file: File) -> Result<(), Reason> {
+        let file = Arc::new(file);
+        let sent = match file.metadata().map(|metadata| metadata.len()) {
+            Ok(size) if size > PART_BYTES => self.multipart(store, &key, &file, size).await,
+            Ok(size) => self.put(store, &key, None, &file, 0..size).await.map(drop),
+            Err(error) => Err(disk_failure(&error)),
+        };
+        sent.map_err(|reason| about(&format!("s3://{}/{key}", store.bucket().name()), reason))?;
+        self.session.files.update(|files| files + 1);
+        Ok(())
+    }
+
+    async fn multipart(&self, store: &Store<'_>, key: &str, file: &Arc<File>, size: u64) -> Result<(), Reason> {
+        let (http, credentials) = (&self.session.http, store.credentials.as_ref());
+        let create = async || {
+            let url = store.bucket().create_multipart_upload(credentials, key).sign(SIGNED_FOR);
+            let text = with_namespace(&self.post(store, url, String::new()).await?, "InitiateMultipartUploadResult");
+            Ok(CreateMultipartUpload::parse_response(&text).map_err(|_| not_s3())?.upload_id().to_owned())
+        };
+        let id: String = http.retry(create).await?;
+        let bucket = store.bucket();
+        let begun =
+            Multipart { bucket: bucket.clone(), credentials: credentials.cloned(), key: key.into(), id: id.clone() };
+        self.unfinished.borrow_mut().push(begun);
+
+        let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
+        let parts = (1..=size.div_ceil(part_bytes)).map(|number| {
+            let range = (number - 1) * part_bytes..size.min(number * part_bytes);
+            self.put(store, key, Some((number as u16, id.as_str())), file, range)
+        });
+        let etags: Vec<String> = stream::iter(parts).buffered(PARTS_AT_ONCE).try_collect().await?;
+
+        let complete = async || {
+            let action = bucket.complete_multipart_upload(credentials, key, &id, etags.iter().map(String::as_str));
+            let text = self.post(store, action.sign(SIGNED_FOR), action.body()).await?;
+            // The server sends the status before it joins the parts, and may still fail.
+            if text.contains("<CompleteMultipartUploadResult") {
+                return Ok(());
+            }
+            Err(Failure::transient(format!("the parts were not joined: {}", error_code(&text).unwrap_or("no result"))))
+        };
+        http.retry(complete).await?;
+        self.unfinished.borrow_mut().retain(|upload| upload.id != id);
+        Ok(())
+    }
+
+    async fn post(&self, store: &Store<'_>, url: Url, body: String) -> Result<String, Failure> {
+        let http = &self.session.http;
+        let request = http.client.post(url).header("content-length", body.len()).body(body);
+        http::text(store.successful(http.send(request, &AtomicU64::new(0)).await?).await?).await
+    }
+
+    /// Sends a range of a file as an object or, with a part's number and an upload's id, as a part. Returns its ETag.
+    async fn put(
+        &self,
+        store: &Store<'_>,
+        key: &str,
+        part: Option<(u16, &str)>,
+        file: &Arc<File>,
+        range: Range<u64>,
+    ) -> Result<String, Reason> {
+        let (http, credentials) = (&self.session.http, store.credentials.as_ref());
+        let attempt = async || {
+            let mut md5 = Md5::new();
+            for piece in pieces(file, range.clone()) {
+                md5.update(piece?);
+            }
+            let md5 = data_encoding::BASE64.encode(&md5.finalize());
+            let bucket = store.bucket();
+            let url = match part {
+                Some((number, id)) => bucket.upload_part(credentials, key, number, id).sign(SIGNED_FOR),
+                None => bucket.put_object(credentials, key).sign(SIGNED_FOR),
+            };
+            let sent = Arc::new(AtomicU64::new(0));
+            let counter = Arc::clone(&sent);
+            let body = pieces(file, range.clone()).inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
+            let request = http.client.put(url).header("content-md5", md5);
+            let request = request.header("content-length", range.end - range.start);
+            let response = http.send(request.body(Body::wrap_stream(stream::iter(body))), &sent).await?;
+            header(&store.successful(response).await?, "etag").map(str::to_owned).ok_or_else(not_s3)
+        };
+        let etag = http.retry(attempt).await?;
+        self.session.bytes.update(|bytes| bytes + (range.end - range.start));
+        Ok(etag)
+    }
+}
+
+fn pieces(file: &Arc<File>, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
+    let (file, end) = (Arc::clone(file), range.end);
+    range.step_by(PIECE_BYTES as usize).map(move |offset| {
+        let mut piece = vec![0; PIECE_BYTES.min(end - offset) as usize];
+        file.read_exact_at(&mut piece, offset).map(|()| piece)
+    })
+}
+
+fn not_sent(error: &ArchiveError) -> Reason {
+    let is_unsafe = matches!(error, ArchiveError::Unsafe { .. });
+    Reason::new(if is_unsafe { ReasonCode::UnsafePath } else { ReasonCode::OutputMissing }, error.to_string())
+}
