@@ -11,7 +11,7 @@ CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20 --seconds 50
-LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh packaging/postinst packaging/prerm
+LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh packaging/postinst packaging/prerm
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
@@ -45,6 +45,7 @@ setup: ## install the system packages and the RocksDB library that the build nee
 
 tools: setup $(PORTAL) ## install everything else that `make test` and `make check` need
 	@scripts/setup.sh test
+	@scripts/seaweedfs.sh >/dev/null
 	@scripts/setup.sh lint
 	@$(NPM) >/dev/null
 
@@ -67,6 +68,7 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 
 test: setup ## all tests, the simulator's fault scenarios and the portal's browser tests
 	@scripts/setup.sh test
+	@scripts/seaweedfs.sh >/dev/null
 	@$(NPM) >/dev/null
 	$(CARGO) test --workspace --no-fail-fast
 	$(SWEEP)
