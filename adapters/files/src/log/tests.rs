@@ -69,7 +69,8 @@ fn any_writes_keep_both_ends_masked_and_within_the_limit() {
         for now_ms in 0..random.random_range(0..200) {
             let stream = STREAMS[random.random_range(0..2)];
             let size = if random.random_bool(0.05) { 3000 } else { 6 };
-            let bytes: Vec<u8> = (0..random.random_range(0..size)).map(|_| b"aabb\n"[random.random_range(0..5)]).collect();
+            let bytes: Vec<u8> =
+                (0..random.random_range(0..size)).map(|_| b"aabb\n"[random.random_range(0..5)]).collect();
             writer.write_at(stream, &bytes, now_ms);
             written[stream as usize].extend(bytes);
             if random.random_bool(0.03) {

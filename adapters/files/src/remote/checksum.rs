@@ -38,7 +38,9 @@ impl Checksum {
         stated("x-amz-checksum-crc32c", Hasher::Crc32c(0))
             .or_else(|| stated("x-amz-checksum-crc32", Hasher::Crc32(flate2::Crc::new())))
             .or_else(|| stated("x-amz-checksum-sha256", Hasher::Sha256(Sha256::new())))
-            .or_else(|| Some(Self { hasher: Hasher::Md5(Md5::new()), expected: md5_etag(response)?, header: Some("ETag") }))
+            .or_else(|| {
+                Some(Self { hasher: Hasher::Md5(Md5::new()), expected: md5_etag(response)?, header: Some("ETag") })
+            })
     }
 
     pub fn update(&mut self, bytes: &[u8]) {

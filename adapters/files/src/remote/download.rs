@@ -71,10 +71,15 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
         let keys = stream::iter(page.contents).map(|object| object.key);
         keys.map(each).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         match page.next_continuation_token {
-            None if is_empty => return Err(failed(Reason::new(ReasonCode::ObjectMissing, "no object has this prefix"))),
+            None if is_empty => {
+                return Err(failed(Reason::new(ReasonCode::ObjectMissing, "no object has this prefix")));
+            }
             None => return Ok(()),
             next if next == token => {
-                return Err(failed(Reason::new(ReasonCode::TransferFailed, "the server repeats a page of the listing")));
+                return Err(failed(Reason::new(
+                    ReasonCode::TransferFailed,
+                    "the server repeats a page of the listing",
+                )));
             }
             next => token = next,
         }
@@ -130,7 +135,8 @@ fn create_folder(root: &Path, path: &str) -> Result<PathBuf, Reason> {
 fn create_file(root: &Path, path: &str, executable: bool) -> Result<File, Reason> {
     let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
     let path = create_folder(root, folder)?.join(name);
-    let create = || File::options().write(true).create_new(true).mode(if executable { 0o755 } else { 0o644 }).open(&path);
+    let create =
+        || File::options().write(true).create_new(true).mode(if executable { 0o755 } else { 0o644 }).open(&path);
     match create() {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
         other => other,

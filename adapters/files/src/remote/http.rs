@@ -146,7 +146,8 @@ impl Http {
         // A machine without certificates can still use `http://`.
         let client = builder().tls_certs_merge(certificates.clone()).build();
         let client = client.or_else(|_| builder().tls_certs_only(certificates).build());
-        let client = client.map_err(|_| invalid("a certificate in SSL_CERT_FILE or AWS_CA_BUNDLE is invalid".into()))?;
+        let client =
+            client.map_err(|_| invalid("a certificate in SSL_CERT_FILE or AWS_CA_BUNDLE is invalid".into()))?;
         Ok(Self { client, has_responded: Cell::new(false) })
     }
 

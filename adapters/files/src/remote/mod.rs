@@ -83,7 +83,8 @@ pub fn upload(
 
 fn block_on(work: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-    let runtime = runtime.map_err(|error| Reason::new(ReasonCode::Internal, format!("starting a transfer: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| Reason::new(ReasonCode::Internal, format!("starting a transfer: {error}")))?;
     let result = runtime.block_on(work);
     // Do not wait for a name lookup that hangs.
     runtime.shutdown_background();

@@ -45,7 +45,10 @@ impl Server {
 }
 
 fn settings(env: &[(&str, &str)]) -> Settings {
-    Settings { env: env.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(), ..Settings::default() }
+    Settings {
+        env: env.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        ..Settings::default()
+    }
 }
 
 fn response(status: u16, headers: &str, body: &str) -> String {
@@ -106,7 +109,8 @@ fn content_is_verified_by_the_digest_or_the_servers_checksum() {
         assert_eq!(fetch("s3://b/k", None, &server.settings()).unwrap_err().code, ReasonCode::InputCorrupt);
         assert_eq!(fetch(&server.url, Some("abc"), &server.settings()).unwrap_err().code, ReasonCode::InputCorrupt);
     }
-    let server = Server::start(move |_, _| response(200, &format!("{md5}x-amz-server-side-encryption: aws:kms\r\n"), "x"));
+    let server =
+        Server::start(move |_, _| response(200, &format!("{md5}x-amz-server-side-encryption: aws:kms\r\n"), "x"));
     assert_eq!(fetch("s3://b/k", None, &server.settings()).unwrap(), "x");
 }
 
@@ -136,7 +140,8 @@ fn redirects_are_bounded_and_never_leave_https() {
 
 #[test]
 fn the_runs_proxy_is_used_unless_the_host_is_excepted() {
-    let (proxy, server) = (Server::start(|_, _| response(200, "", "proxy")), Server::start(|_, _| response(200, "", "direct")));
+    let (proxy, server) =
+        (Server::start(|_, _| response(200, "", "proxy")), Server::start(|_, _| response(200, "", "direct")));
     assert_eq!(fetch(&server.url, None, &settings(&[("http_proxy", &proxy.url)])).unwrap(), "proxy");
     let excepted = settings(&[("HTTP_PROXY", &proxy.url), ("NO_PROXY", "127.0.0.1")]);
     assert_eq!(fetch(&server.url, None, &excepted).unwrap(), "direct");
@@ -161,7 +166,8 @@ fn downloads_stay_in_the_folder_and_within_the_storage_limit() {
 
 #[test]
 fn the_bucket_is_addressed_as_the_endpoint_needs() {
-    let address = |url, env: &[(&str, &str)]| s3::Store::open(url, &settings(env)).unwrap().0.bucket().base_url().to_string();
+    let address =
+        |url, env: &[(&str, &str)]| s3::Store::open(url, &settings(env)).unwrap().0.bucket().base_url().to_string();
     assert_eq!(address("s3://b/k", &[]), "https://b.s3.us-east-1.amazonaws.com/");
     assert_eq!(address("s3://a.b/k", &[("AWS_REGION", "cn-north-1")]), "https://s3.cn-north-1.amazonaws.com.cn/a.b/");
     let endpoint = ("AWS_ENDPOINT_URL", "store.test:9000");
