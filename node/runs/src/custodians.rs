@@ -1,0 +1,163 @@
+//! What a run gets from its task's custodians once it is bound, and what it sends them: secrets and checkpoints.
+//!
+//! `node-tasks`, which depends on this crate, implements the two protocols.
+
+use crate::channel::RunLease;
+use adapter_contract::contract::{Adapter, RunInput, RunRequest};
+use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
+use async_trait::async_trait;
+use consensus_core::time::Timestamp;
+use cpi::ids::{ContentDigest, Fence, MemberId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::TaskDocument;
+use node_artifacts::ArtifactStore;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Where the backend places a restored checkpoint before it unpacks it.
+const ARCHIVE_PATH: &str = ".causeway/restored-checkpoint.tar";
+
+/// A checkpoint in the artifact store. Checkpoints are ordered by fence, then by sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The run that saved it.
+    pub fence: Fence,
+    /// Counts that run's checkpoints from 1.
+    pub sequence: u64,
+    /// The region of that run.
+    pub provider: MemberId,
+    /// The tar archive.
+    pub digest: ContentDigest,
+    /// Size of the archive, in bytes.
+    pub size_bytes: u64,
+    /// When the provider stored it; for display only.
+    pub at: Timestamp,
+}
+
+/// Fetches secrets from a task's origin.
+#[async_trait]
+pub trait SecretSource: Send + Sync {
+    /// Returns the secrets of a bound run. Waits a bounded time for the origin.
+    async fn fetch(&self, lease: &RunLease) -> Result<RunSecrets, Reason>;
+}
+
+/// Moves checkpoints between a run and its task's custodians.
+#[async_trait]
+pub trait CheckpointTransfer: Send + Sync {
+    /// Fetches the task's latest checkpoint, if it has one, and pins it for the run.
+    async fn restore(&self, lease: &RunLease) -> Result<Option<Checkpoint>, Reason>;
+
+    /// Copies each checkpoint of a run to the custodians. Returns after the run has ended and its last one is copied.
+    async fn save(&self, run: SavingRun);
+}
+
+/// A run whose checkpoints are copied.
+pub struct SavingRun {
+    /// Its lease.
+    pub lease: RunLease,
+    /// Its backend.
+    pub adapter: Arc<dyn Adapter>,
+    /// The interval at which the backend saves.
+    pub every: Duration,
+    /// The checkpoint that it started from.
+    pub restored: Option<Checkpoint>,
+    /// Cancelled when it has ended.
+    pub ended: CancellationToken,
+}
+
+/// The executor's connection to the custodians of its runs' tasks.
+#[derive(Clone)]
+pub struct Custodians {
+    /// Provides secrets.
+    pub secrets: Arc<dyn SecretSource>,
+    /// Restores and saves checkpoints.
+    pub checkpoints: Arc<dyn CheckpointTransfer>,
+}
+
+/// What only the bound run of a task may have.
+#[derive(Debug, Default)]
+pub(super) struct BoundInputs {
+    secrets: RunSecrets,
+    pub restored: Option<Checkpoint>,
+}
+
+fn needs_secrets(spec: &TaskDocument) -> bool {
+    let job = &spec.job;
+    let mut urls = job.downloads.iter().map(|input| &input.from).chain(job.uploads.iter().map(|output| &output.to));
+    !job.secrets.is_empty() || job.image_pull_secret.is_some() || urls.any(|url| url.starts_with("s3://"))
+}
+
+impl BoundInputs {
+    /// Whether a task has any.
+    pub fn are_needed(spec: &TaskDocument) -> bool {
+        needs_secrets(spec) || spec.job.checkpoint.is_some()
+    }
+
+    /// Fetches them, and writes the checkpoint as a plain file for the backend.
+    pub async fn fetch(
+        custodians: Option<Custodians>,
+        lease: &RunLease,
+        spec: &TaskDocument,
+        store: ArtifactStore,
+    ) -> Result<Self, Reason> {
+        let unsupported = || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
+        let (custodians, mut inputs) = (custodians.ok_or_else(unsupported)?, Self::default());
+        if needs_secrets(spec) {
+            inputs.secrets = custodians.secrets.fetch(lease).await?;
+        }
+        if spec.job.checkpoint.is_some() {
+            inputs.restored = custodians.checkpoints.restore(lease).await?;
+        }
+        if let Some(Checkpoint { digest, .. }) = inputs.restored {
+            let key = lease.key;
+            tokio::task::spawn_blocking(move || store.lay_out(key, &[digest]))
+                .await
+                .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+                .map_err(|error| Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}")))?;
+        }
+        Ok(inputs)
+    }
+
+    /// Adds them to a submission. The secrets are moved, so that the executor keeps no copy.
+    pub fn add_to(&mut self, request: &mut RunRequest, options: &mut RunOptions, store: &ArtifactStore) {
+        options.secrets = std::mem::take(&mut self.secrets);
+        let (Some(Checkpoint { digest, .. }), Some(folder)) = (self.restored, &options.checkpoint) else { return };
+        let source = store.input_path(request.key, &digest);
+        request.inputs.push(RunInput { path: ARCHIVE_PATH.to_owned(), source, digest, executable: false });
+        request.env.insert("CAUSEWAY_CHECKPOINT_RESTORED".to_owned(), "1".to_owned());
+        options.archives.push(RunArchive { input: ARCHIVE_PATH.to_owned(), into: folder.path.clone() });
+    }
+}
+
+/// The background task that copies a run's checkpoints. Dropping it stops the task.
+pub(super) struct Saver {
+    ended: CancellationToken,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Saver {
+    /// Starts copying, if the job has checkpoints.
+    pub fn start(custodians: Option<&Custodians>, job: &crate::job::Job) -> Option<Self> {
+        let every = Duration::from_millis(job.spec.job.checkpoint.as_ref()?.every.ms);
+        let (checkpoints, ended) = (Arc::clone(&custodians?.checkpoints), CancellationToken::new());
+        let run = SavingRun {
+            lease: job.lease.clone(),
+            adapter: Arc::clone(&job.adapter),
+            every,
+            restored: job.bound.as_ref().and_then(|inputs| inputs.restored),
+            ended: ended.clone(),
+        };
+        Some(Self { ended, task: AbortOnDropHandle::new(tokio::spawn(async move { checkpoints.save(run).await })) })
+    }
+
+    /// Waits until the last checkpoint of an ended run is copied, or cannot be.
+    pub async fn finish(self) {
+        self.ended.cancel();
+        if let Err(error) = self.task.await {
+            tracing::error!(%error, "the task that copies checkpoints failed");
+        }
+    }
+}

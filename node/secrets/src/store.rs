@@ -1,0 +1,174 @@
+//! The stored secrets. Each value is encrypted with the vault's key and bound to its project and name.
+
+use adapter_contract::job::RunSecrets;
+use adapter_contract::vault::{Secret, Vault};
+use consensus_core::codec;
+use consensus_store::{RecordBatch, Records, StoreError};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::TaskDocument;
+use node_api::access::{DEFAULT_PROJECT, Owner};
+use node_api::problem::{ApiError, Code};
+use node_api::secrets::SecretView;
+use node_storage::tables::{PROJECT_SECRETS, secrets_of};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+const VERSION: u8 = 1;
+const ROW_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of secrets in a project.
+const SECRETS_MAX: usize = 256;
+/// Maximum total size of the secrets that a task names. With the storage secrets, they fit in one peer message.
+const TASK_BYTES_MAX: usize = 512 << 10;
+/// The secrets that a task with an `s3://` URL gets for its transfers, if they exist.
+const STORAGE: [&str; 5] =
+    ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL"];
+
+#[derive(Serialize, Deserialize)]
+struct Row {
+    updated_at: String,
+    updated_by: String,
+    size_bytes: usize,
+    encrypted: Vec<u8>,
+}
+
+impl Row {
+    fn decode(bytes: &[u8]) -> Result<Self, Reason> {
+        codec::decode(VERSION, bytes, ROW_BYTES_MAX).map_err(failed)
+    }
+
+    fn read(records: &Records, project: &str, name: &str) -> Result<Option<Self>, Reason> {
+        records.get(PROJECT_SECRETS, &key(project, name)).map_err(failed)?.as_deref().map(Self::decode).transpose()
+    }
+
+    fn view(self, project: &str, name: &str) -> SecretView {
+        let Self { updated_at, updated_by, .. } = self;
+        SecretView { name: name.to_owned(), project: project.to_owned(), updated_at, updated_by }
+    }
+}
+
+fn key(project: &str, name: &str) -> Vec<u8> {
+    [&secrets_of(project).start[..], name.as_bytes()].concat()
+}
+
+fn failed(error: impl std::fmt::Display) -> Reason {
+    Reason::new(ReasonCode::Internal, format!("failed to access the stored secrets: {error}"))
+}
+
+fn set_command(project: &str, name: &str) -> String {
+    let flag = if project == DEFAULT_PROJECT { String::new() } else { format!(" --project {project}") };
+    format!("`causeway secret set {name}{flag}`")
+}
+
+/// Checks that `project` has every secret that a task names, and that together they are within the limit.
+pub fn check_available(records: &Records, project: &str, task: &TaskDocument) -> Result<(), Reason> {
+    let (mut missing, mut bytes) = (Vec::new(), 0);
+    for name in task.job.secrets.iter().chain(&task.job.image_pull_secret) {
+        match Row::read(records, project, name)? {
+            Some(row) => bytes += row.size_bytes,
+            None => missing.push(name.as_str()),
+        }
+    }
+    if let Some((first, others)) = missing.split_first() {
+        let others = if others.is_empty() { String::new() } else { format!(", and likewise {}", others.join(", ")) };
+        let detail = format!("project {project} has no secret {first}: run {}{others}", set_command(project, first));
+        return Err(Reason::new(ReasonCode::SecretMissing, detail));
+    }
+    if bytes > TASK_BYTES_MAX {
+        let detail = format!("the task's secrets have {bytes} bytes in total; at most 512 KiB are allowed");
+        return Err(Reason::new(ReasonCode::InvalidTask, detail));
+    }
+    Ok(())
+}
+
+/// The secrets of this region's projects. Clones share them.
+#[derive(Clone)]
+pub struct Secrets {
+    records: Records,
+    vault: Arc<Vault>,
+    /// Serialises writes, so that the limit per project holds.
+    writing: Arc<Mutex<()>>,
+}
+
+impl Secrets {
+    /// Uses the key of `vault` for the secrets in `records`.
+    pub fn new(records: Records, vault: Arc<Vault>) -> Self {
+        Self { records, vault, writing: Arc::default() }
+    }
+
+    /// A project's secrets, by name.
+    pub(crate) fn list(&self, project: &str) -> Result<Vec<SecretView>, Reason> {
+        let range = secrets_of(project);
+        let rows = self.records.scan(PROJECT_SECRETS, &range.start, Some(&range.end), SECRETS_MAX).map_err(failed)?;
+        let view = |(key, row): &(Vec<u8>, Vec<u8>)| {
+            Ok(Row::decode(row)?.view(project, &String::from_utf8_lossy(&key[range.start.len()..])))
+        };
+        rows.iter().map(view).collect()
+    }
+
+    /// Stores or replaces a secret. Durable on return.
+    pub(crate) async fn set(&self, owner: &Owner<'_>, name: &str, value: Secret) -> Result<SecretView, ApiError> {
+        let (project, _writing) = (owner.project, self.writing.lock().await);
+        if Row::read(&self.records, project, name)?.is_none() && self.list(project)?.len() >= SECRETS_MAX {
+            let detail = format!("project {project} already has {SECRETS_MAX} secrets, which is the limit");
+            return Err(ApiError::new(Code::Conflict, detail).hint("Remove one with `causeway secret delete NAME`."));
+        }
+        let key = key(project, name);
+        let row = Row {
+            updated_at: format!("{:.3}", jiff::Timestamp::now()),
+            updated_by: owner.user.to_owned(),
+            size_bytes: value.expose().len(),
+            encrypted: self.vault.encrypt(&key, value.expose()),
+        };
+        let mut batch = RecordBatch::default();
+        batch.put(PROJECT_SECRETS, &key, &codec::encode(VERSION, &row).expect("plain fields"));
+        self.write(batch).await?;
+        Ok(row.view(project, name))
+    }
+
+    /// Deletes a secret. Durable on return.
+    pub(crate) async fn delete(&self, project: &str, name: &str) -> Result<(), ApiError> {
+        let _writing = self.writing.lock().await;
+        if Row::read(&self.records, project, name)?.is_none() {
+            let error = ApiError::not_found(format!("secret {name} in project {project}"));
+            return Err(error.hint("`causeway secret list` shows the names."));
+        }
+        let mut batch = RecordBatch::default();
+        batch.delete(PROJECT_SECRETS, &key(project, name));
+        Ok(self.write(batch).await?)
+    }
+
+    async fn write(&self, batch: RecordBatch) -> Result<(), Reason> {
+        self.records.write(batch).await.unwrap_or(Err(StoreError::Stopped)).map_err(failed)
+    }
+
+    fn value(&self, project: &str, name: &str) -> Result<Option<Secret>, Reason> {
+        let Some(row) = Row::read(&self.records, project, name)? else { return Ok(None) };
+        let unreadable = || {
+            let detail = format!("secret {name} was stored under another vault key: run {}", set_command(project, name));
+            Reason::new(ReasonCode::SecretMissing, detail)
+        };
+        self.vault.decrypt(&key(project, name), &row.encrypted).ok_or_else(unreadable).map(Some)
+    }
+
+    /// The current values of the secrets that a task of `project` uses, and no others.
+    pub fn of_task(&self, project: &str, task: &TaskDocument) -> Result<RunSecrets, Reason> {
+        check_available(&self.records, project, task)?;
+        let required = |name: &str| {
+            let deleted = || Reason::new(ReasonCode::SecretMissing, format!("secret {name} was deleted"));
+            self.value(project, name)?.ok_or_else(deleted)
+        };
+        let (job, mut secrets) = (&task.job, RunSecrets::default());
+        for name in &job.secrets {
+            secrets.env.insert(name.clone(), required(name)?);
+        }
+        secrets.registry = job.image_pull_secret.as_deref().map(required).transpose()?;
+        let mut urls = job.downloads.iter().map(|input| &input.from).chain(job.uploads.iter().map(|output| &output.to));
+        if urls.any(|url| url.starts_with("s3://")) {
+            for name in STORAGE {
+                secrets.storage.extend(self.value(project, name)?.map(|value| (name.to_owned(), value)));
+            }
+        }
+        Ok(secrets)
+    }
+}

@@ -1,0 +1,43 @@
+//! Starts the services that carry secrets and checkpoints between runs and their tasks' custodians.
+
+use super::placement::PlacementParts;
+use crate::http::Extensions;
+use node_artifacts::ArtifactFetcher;
+use node_registry::transport::RegistryFrames;
+use node_runs::custodians::Custodians;
+use node_secrets::Secrets;
+use node_supply::plugins::Plugins;
+use node_tasks::checkpoints::TaskCheckpoints;
+use node_tasks::run_peers::RunPeers;
+use node_tasks::secrets::SecretDelivery;
+use std::sync::Arc;
+
+/// The two services.
+pub(super) struct RunServices {
+    secrets: Arc<SecretDelivery>,
+    checkpoints: TaskCheckpoints,
+}
+
+impl RunServices {
+    pub fn new(parts: &PlacementParts, peers: RunPeers, plugins: &Plugins, fetcher: ArtifactFetcher) -> Self {
+        let stored = Secrets::new(parts.records.clone(), Arc::clone(plugins.vault()));
+        let secrets = Arc::new(SecretDelivery::new(peers.clone(), stored, Arc::clone(&parts.signing_key)));
+        Self { secrets, checkpoints: TaskCheckpoints::new(peers, fetcher) }
+    }
+
+    /// The executor's side of them.
+    pub fn custodians(&self) -> Custodians {
+        Custodians { secrets: self.secrets.clone(), checkpoints: Arc::new(self.checkpoints.clone()) }
+    }
+
+    /// Serves them to peers.
+    pub fn serve(&self, frames: &RegistryFrames) {
+        frames.serve_runs(self.secrets.clone(), Arc::new(self.checkpoints.clone()));
+    }
+
+    /// Makes them available to the routes.
+    pub fn install(&self, extensions: &mut Extensions) {
+        extensions.insert(self.secrets.secrets().clone());
+        extensions.insert(self.checkpoints.clone());
+    }
+}

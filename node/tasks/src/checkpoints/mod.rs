@@ -1,0 +1,136 @@
+//! Copies a run's checkpoints to its task's custodians, and restores the latest one for the next attempt.
+//!
+//! The decisions are in `protocol`. `save` and `restore` drive the provider's side and `custodian` the other. Archives
+//! move as ordinary artifacts. At a custodian they are part of the task's pin, so they count towards its project's quota
+//! and expire with its results.
+//!
+//! ```text
+//! backend -> provider's store -- Offer --> custodians fetch it -> saved: an event; the previous archive is deleted
+//! next run -- Latest --> a majority of the custodians -> fetch from one that stores it -> RunOptions.archives
+//! ```
+
+mod custodian;
+mod protocol;
+mod restore;
+mod save;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use protocol::CheckpointRecord;
+
+use crate::run_peers::{RunPeers, encode};
+use async_trait::async_trait;
+use consensus_core::negotiation::{Attempt, RunNote};
+use cpi::ids::{Fence, MemberId, TaskId};
+use cpi::reason::Reason;
+use cpi::units::ByteSize;
+use node_api::tasks::checkpoint::TaskCheckpointView;
+use node_api::time::rfc3339;
+use node_artifacts::ArtifactFetcher;
+use node_membership::known::KnownMembers;
+use node_registry::transport::RegistryTopic;
+use node_runs::channel::RunLease;
+use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
+use protocol::{CustodianSet, Stage};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The encoding is positional, so add variants only at the end.
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// From the bound run: store this checkpoint. The response is a `(CopyStatus, CustodianSet)`.
+    Offer { run: Attempt, checkpoint: Checkpoint, stage: Stage },
+    /// From the run bound under `fence`, or without one from a custodian. The response is a
+    /// `(CheckpointRecord, CustodianSet)`.
+    Latest { task: TaskId, fence: Option<Fence> },
+    /// From the bound run: add this to the task's history. The response is a `bool`: whether the recipient did.
+    Note { run: Attempt, note: RunNote },
+}
+
+/// Both sides of the protocol. Clones share the state.
+#[derive(Clone)]
+pub struct TaskCheckpoints {
+    peers: RunPeers,
+    fetcher: ArtifactFetcher,
+    transfers: Arc<custodian::Transfers>,
+    /// Held from the check of a binding until the dependent read or write of a record is complete.
+    records_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl TaskCheckpoints {
+    /// Creates the service, which moves archives with `fetcher`.
+    pub fn new(peers: RunPeers, fetcher: ArtifactFetcher) -> Self {
+        Self { peers, fetcher, transfers: Arc::default(), records_lock: Arc::default() }
+    }
+
+    async fn call<T: DeserializeOwned>(&self, to: MemberId, request: Request) -> Option<T> {
+        self.peers.call(to, RegistryTopic::Checkpoints, encode(&request)).await
+    }
+
+    /// Reads the records of the custodians that respond, and updates `custodians` from the responses.
+    async fn read_records(
+        &self,
+        task: TaskId,
+        fence: Option<Fence>,
+        custodians: &mut CustodianSet,
+    ) -> BTreeMap<MemberId, CheckpointRecord> {
+        let ask = |member| async move {
+            Some((member, self.call::<(CheckpointRecord, CustodianSet)>(member, Request::Latest { task, fence }).await?))
+        };
+        let responses = futures::future::join_all(custodians.members().into_iter().map(ask)).await;
+        let mut records = BTreeMap::new();
+        for (member, (record, theirs)) in responses.into_iter().flatten() {
+            records.insert(member, record);
+            custodians.update(theirs);
+        }
+        records
+    }
+
+    /// Logs a note, and sends it to each of `members` until the task's holder has it.
+    async fn note(&self, run: Attempt, members: impl IntoIterator<Item = MemberId>, note: RunNote) {
+        tracing::info!(task_id = %run.task, fence = %run.fence, ?note, "checkpoint event");
+        for member in members {
+            if self.call::<bool>(member, Request::Note { run, note: note.clone() }).await == Some(true) {
+                return;
+            }
+        }
+    }
+
+    /// Names a checkpoint in an event: `checkpoint 3 from dalian (2 GiB)`.
+    fn describe(&self, checkpoint: &Checkpoint) -> String {
+        let region = self.peers.members.region(checkpoint.provider);
+        format!("checkpoint {} from {region} ({})", checkpoint.sequence, ByteSize(checkpoint.size_bytes))
+    }
+}
+
+#[async_trait]
+impl CheckpointTransfer for TaskCheckpoints {
+    async fn restore(&self, lease: &RunLease) -> Result<Option<Checkpoint>, Reason> {
+        restore::restore(self, lease).await
+    }
+
+    async fn save(&self, run: SavingRun) {
+        save::save(self, run).await;
+    }
+}
+
+/// Renders a checkpoint for the API.
+pub(crate) fn view(checkpoint: &Checkpoint, members: &KnownMembers) -> TaskCheckpointView {
+    TaskCheckpointView {
+        fence: checkpoint.fence.to_string(),
+        sequence: checkpoint.sequence,
+        region: members.region(checkpoint.provider),
+        saved_at: rfc3339(checkpoint.at),
+        digest: checkpoint.digest.to_string(),
+        size_bytes: checkpoint.size_bytes,
+    }
+}
+
+/// Runs a blocking operation of the artifact store.
+async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
+    operation: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(operation).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}

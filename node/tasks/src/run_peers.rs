@@ -1,0 +1,87 @@
+//! Requests between a run and its task's custodians, shared by the protocols for secrets and checkpoints.
+
+use crate::negotiation::{NegotiationHandle, TaskEntry};
+use bytes::Bytes;
+use consensus_core::codec;
+use consensus_core::custody::CustodyRecord;
+use consensus_core::negotiation::{Attempt, Input, RunNote};
+use cpi::ids::{Fence, MemberId, TaskId};
+use node_membership::known::KnownMembers;
+use node_mesh::{MeshHandle, StreamClass};
+use node_registry::transport::RegistryTopic;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+const VERSION: u8 = 1;
+const MESSAGE_BYTES_MAX: usize = 2 << 20;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for a member that is not connected. Every caller retries, and should not wait long for a lost member.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A run's status according to one custodian's record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RunStatus {
+    /// The task is bound to this run.
+    Bound,
+    /// The record does not show the binding. It may be behind.
+    Unknown,
+    /// The task has ended, or has a later attempt.
+    Superseded,
+}
+
+impl RunStatus {
+    /// The status of the run that `provider` has under `fence`.
+    pub fn of(custody: &CustodyRecord, provider: MemberId, fence: Fence) -> Self {
+        if custody.end.is_some() || custody.fence > fence {
+            Self::Superseded
+        } else if custody.binding.as_ref().is_some_and(|bound| (bound.provider, bound.fence) == (provider, fence)) {
+            Self::Bound
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+/// The parts of the node that both protocols use.
+#[derive(Clone)]
+pub struct RunPeers {
+    /// The mesh. Requests to this node itself are served locally.
+    pub mesh: MeshHandle,
+    /// The current members.
+    pub members: KnownMembers,
+    /// Has the tasks' records, and writes their histories.
+    pub negotiation: NegotiationHandle,
+}
+
+pub(crate) fn encode(message: &impl Serialize) -> Bytes {
+    codec::encode(VERSION, message).expect("messages have only plain fields").into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, String> {
+    codec::decode(VERSION, frame, MESSAGE_BYTES_MAX).map_err(|error| error.to_string())
+}
+
+impl RunPeers {
+    /// Sends a request. `None` if there is no valid response, which includes a member of an older release.
+    pub(crate) async fn call<T: DeserializeOwned>(&self, to: MemberId, topic: RegistryTopic, request: Bytes) -> Option<T> {
+        let timeout = if to == self.mesh.me() || self.mesh.is_connected(to) { TIMEOUT } else { DIAL_TIMEOUT };
+        let response = self.mesh.request(to, StreamClass::Registry, topic.frame(&request), timeout).await;
+        let response = response.map_err(|error| error.to_string()).and_then(|frame| decode(&frame));
+        response.inspect_err(|error| tracing::debug!(member = %to, ?topic, error, "request to a custodian failed")).ok()
+    }
+
+    /// The stored task. The error is for the peer, and is the same for a task that it may not know of.
+    pub(crate) fn task(&self, id: TaskId) -> Result<TaskEntry, String> {
+        self.negotiation.board().task(id).map_err(|error| error.to_string())?.ok_or_else(not_bound)
+    }
+
+    /// Adds a run's note to its task's history. Returns false if this node does not hold the task.
+    pub(crate) async fn record(&self, task: &TaskEntry, from: MemberId, run: Attempt, note: RunNote) -> bool {
+        task.custody.holder() == self.mesh.me() && self.negotiation.feed(Input::RunNote(from, run, note)).await.is_ok()
+    }
+}
+
+pub(crate) fn not_bound() -> String {
+    "this region does not know the run as bound".to_owned()
+}

@@ -1,0 +1,164 @@
+//! Delivers a task's secrets from its origin to the region that runs it.
+//!
+//! The provider asks once it is bound. The origin responds only to the provider and fence in its own custody record, and
+//! only with what its own copy of the document names. Other custodians have no secrets, and refer to the origin.
+
+use crate::run_peers::{RunPeers, RunStatus, decode, encode, not_bound};
+use adapter_contract::job::RunSecrets;
+use async_trait::async_trait;
+use bytes::Bytes;
+use consensus_core::negotiation::{Attempt, RunNote, read_document};
+use cpi::ids::{ContentDigest, MemberId};
+use cpi::reason::{Reason, ReasonCode};
+use ed25519_dalek::SigningKey;
+use node_api::access::Owner;
+use node_mesh::{FrameHandler, StreamClass};
+use node_registry::transport::RegistryTopic;
+use node_runs::channel::RunLease;
+use node_runs::custodians::SecretSource;
+use node_secrets::{Envelope, Secrets};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an attempt waits for the origin.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// A longer wait is shown as the task's reason.
+const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(2);
+/// First and longest pause between requests.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+
+/// The encoding is positional, so add variants only at the end.
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// Asks for the secrets, encrypted to the sender's signing key. `document` is the digest of what it will run.
+    Secrets { run: Attempt, document: ContentDigest, key: [u8; 32] },
+    /// Reports that the run waits for the origin. The response is a `bool`: whether the history has it.
+    Waiting(Attempt),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Response {
+    Secrets(Envelope),
+    /// The run fails with this reason.
+    Refused(Reason),
+    /// Ask this member, which is the origin.
+    Origin(MemberId),
+}
+
+/// Both sides of the protocol. Share it in an `Arc`.
+pub struct SecretDelivery {
+    peers: RunPeers,
+    secrets: Secrets,
+    key: Arc<SigningKey>,
+}
+
+impl SecretDelivery {
+    /// Serves `secrets` to providers, and receives other regions' with this member's signing key.
+    pub fn new(peers: RunPeers, secrets: Secrets, key: Arc<SigningKey>) -> Self {
+        Self { peers, secrets, key }
+    }
+
+    /// The secrets of this region's projects.
+    pub fn secrets(&self) -> &Secrets {
+        &self.secrets
+    }
+
+    fn respond(&self, from: MemberId, run: Attempt, document: ContentDigest, key: [u8; 32]) -> Result<Response, String> {
+        let task = self.peers.task(run.task)?;
+        if RunStatus::of(&task.custody, from, run.fence) != RunStatus::Bound {
+            return Err(not_bound());
+        }
+        if task.custody.origin != self.peers.mesh.me() {
+            return Ok(Response::Origin(task.custody.origin));
+        }
+        if self.peers.negotiation.board().is_kept(run.task) {
+            // The record came from a peer, which could have written any project into it.
+            let detail = "the origin has lost its own record of the submission, so the task gets no secrets";
+            return Ok(Response::Refused(Reason::new(ReasonCode::SecretMissing, detail)));
+        }
+        if !self.peers.members.may_sign(from, &key) {
+            return Err("the key is not a current signing key of the sender".to_owned());
+        }
+        if ContentDigest::of(&task.record.document) != document {
+            let detail = "the provider's copy of the task document differs from the origin's, so it gets no secrets";
+            return Ok(Response::Refused(Reason::new(ReasonCode::SecretMissing, detail)));
+        }
+        let spec = read_document(&task.record.document).map_err(|error| error.to_string())?;
+        match self.secrets.of_task(Owner::parse(&task.record.principal).project, &spec) {
+            Ok(secrets) => {
+                let count = secrets.values().count();
+                tracing::info!(task_id = %run.task, fence = %run.fence, member = %from, count, "sending secrets to a run");
+                let envelope = Envelope::encrypt(&secrets, run, &key).ok_or("the key is invalid")?;
+                Ok(Response::Secrets(envelope))
+            }
+            Err(reason) => Ok(Response::Refused(reason)),
+        }
+    }
+
+    async fn record_wait(&self, from: MemberId, run: Attempt) -> Result<bool, String> {
+        let task = self.peers.task(run.task)?;
+        let (origin, minutes) = (self.peers.members.region(task.custody.origin), WAIT_MAX.as_secs() / 60);
+        let detail = format!("only {origin} has the task's secrets; this attempt waits up to {minutes} minutes for it");
+        let note = RunNote::Waiting(Reason::new(ReasonCode::OriginUnreachable, detail));
+        Ok(RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound && self.peers.record(&task, from, run, note).await)
+    }
+
+    /// Reports the wait to each custodian until one has recorded it.
+    async fn report_wait(&self, lease: &RunLease) -> bool {
+        for member in lease.readers() {
+            let request = encode(&Request::Waiting(lease.key));
+            if self.peers.call::<bool>(member, RegistryTopic::Secrets, request).await == Some(true) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+#[async_trait]
+impl SecretSource for SecretDelivery {
+    async fn fetch(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
+        let (document, key) = (ContentDigest::of(&lease.document), self.key.verifying_key().to_bytes());
+        let request = encode(&Request::Secrets { run: lease.key, document, key });
+        // The lease's origin is the custodian that placed the task, which need not be the one with the secrets.
+        let (begun, mut pause, mut origin, mut is_shown) = (Instant::now(), PAUSE.0, None, false);
+        while begun.elapsed() < WAIT_MAX {
+            for member in origin.map_or_else(|| lease.readers(), |origin| vec![origin]) {
+                match self.peers.call(member, RegistryTopic::Secrets, request.clone()).await {
+                    Some(Response::Secrets(envelope)) => {
+                        let unreadable = || Reason::new(ReasonCode::Internal, "failed to decrypt the task's secrets");
+                        return envelope.decrypt(lease.key, &self.key).ok_or_else(unreadable);
+                    }
+                    Some(Response::Refused(reason)) => return Err(Reason::new(reason.code, reason.detail)),
+                    Some(Response::Origin(member)) => {
+                        origin = Some(member);
+                        break;
+                    }
+                    None => {}
+                }
+            }
+            if !is_shown && begun.elapsed() >= WAIT_SHOWN_AFTER {
+                is_shown = self.report_wait(lease).await;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE.1);
+        }
+        let (origin, minutes) = (self.peers.members.region(origin.unwrap_or(lease.origin)), WAIT_MAX.as_secs() / 60);
+        let detail = format!("only {origin} has the task's secrets, and it did not send them within {minutes} minutes");
+        Err(Reason::new(ReasonCode::OriginUnreachable, detail))
+    }
+}
+
+#[async_trait]
+impl FrameHandler for SecretDelivery {
+    async fn on_request(&self, from: MemberId, _: StreamClass, frame: Bytes) -> Result<Bytes, String> {
+        match decode(&frame)? {
+            Request::Secrets { run, document, key } => Ok(encode(&self.respond(from, run, document, key)?)),
+            Request::Waiting(run) => Ok(encode(&self.record_wait(from, run).await?)),
+        }
+    }
+
+    fn on_frame(&self, _: MemberId, _: StreamClass, _: Bytes) {}
+}
