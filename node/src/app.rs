@@ -16,6 +16,7 @@ mod machine_metrics;
 mod orders;
 mod parts;
 pub mod placement;
+mod run_peers;
 mod tickets;
 
 pub use epochs::Ended;
@@ -265,6 +266,7 @@ impl Node {
         metrics::watch(&metrics, &placement.negotiation, &tasks, stop.clone());
         node_artifacts::metrics::watch(&metrics, &placement.artifacts);
         late.negotiation.set(placement.frames.clone());
+        placement.run_services.serve(&late.registry);
         late.logs.set(placement.logs.clone());
         late.digests.set(placement.digests.clone());
         late.bulk.set(placement.bulk.clone());
@@ -317,6 +319,7 @@ impl Node {
         orders::start(&config, &placement.orders, (&intake, &mailer, &alerts), &metrics, (&stop, &tasks));
         let mut extensions = Extensions::new();
         extensions.insert(placement.orders.clone());
+        placement.run_services.install(&mut extensions);
         extensions.insert(mailer);
         let dependencies = billing::Dependencies {
             placement: &placement,

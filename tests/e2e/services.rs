@@ -270,6 +270,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("partner", "acme".to_owned()),
         ("order", "0123456789abcdef".to_owned()),
         ("kind", "task".to_owned()),
+        ("secret", "HF_TOKEN".to_owned()),
         ("tariff", "standard".to_owned()),
         ("currency", "CNY".to_owned()),
         ("span", "month".to_owned()),

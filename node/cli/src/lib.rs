@@ -31,6 +31,7 @@ pub mod pool;
 pub mod pool_collection;
 pub mod pool_definition;
 pub mod portal;
+pub mod project_secret;
 pub mod quota;
 mod rate_limit;
 pub mod region;

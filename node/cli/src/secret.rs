@@ -34,6 +34,16 @@ pub(crate) fn read(label: &str) -> Result<String, CliError> {
     parse(&line).map_err(|problem| CliError::usage(format!("{}: {problem}", label.to_lowercase())))
 }
 
+/// Discards the lines that were pasted after the one read, which the shell would run. Returns whether there were any.
+pub(crate) fn discard_typed_lines() -> bool {
+    use nix::poll::{PollFd, PollFlags, poll};
+    use std::os::fd::AsFd as _;
+    let stdin = std::io::stdin();
+    let is_waiting = poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], 50_u8).is_ok_and(|ready| ready > 0);
+    let _ = nix::sys::termios::tcflush(&stdin, nix::sys::termios::FlushArg::TCIFLUSH);
+    is_waiting
+}
+
 /// Removes the line ending, and the byte order mark that Windows tools write. Spaces are part of a password.
 fn parse(line: &[u8]) -> Result<String, &'static str> {
     if line.len() as u64 >= BYTES_MAX {

@@ -4,6 +4,7 @@
 use crate::activity::{ACTIVITY_POLL_INTERVAL, Activity};
 use crate::backends::Backends;
 use crate::channel::{RunCommand, RunLease, RunReport, RunReportState};
+use crate::custodians::{BoundInputs, Custodians, Saver};
 use crate::events::{BackendEvent, listen_to_all};
 use crate::job::{Done, Job, Phase, keep_named, never_ran, outcome_of};
 use crate::table::{RunSnapshot, RunTable};
@@ -59,6 +60,7 @@ pub struct RunExecutor {
     pub(super) backends: Backends,
     pub(super) fetcher: ArtifactFetcher,
     pub(super) table: RunTable,
+    custodians: Option<Custodians>,
     pub(super) jobs: BTreeMap<RunKey, Job>,
     pub(super) done: mpsc::UnboundedSender<Done>,
     /// Reports waiting for space in the driver's queue, in order.
@@ -73,16 +75,17 @@ pub struct RunExecutor {
 impl RunExecutor {
     /// Starts the executor as a task.
     pub fn spawn(parts: ExecutorParts) -> tokio::task::JoinHandle<()> {
-        Self::spawn_adjustable(parts).0
+        Self::spawn_adjustable(parts, None).0
     }
 
     /// Like [`Self::spawn`], and returns the value of `input_bytes_max`, which applies to each run as it is staged.
-    pub fn spawn_adjustable(parts: ExecutorParts) -> (tokio::task::JoinHandle<()>, Arc<AtomicU64>) {
+    /// Without `custodians`, tasks with secrets or checkpoints fail.
+    pub fn spawn_adjustable(parts: ExecutorParts, custodians: Option<Custodians>) -> (tokio::task::JoinHandle<()>, Arc<AtomicU64>) {
         let input_bytes_max = Arc::new(AtomicU64::new(parts.input_bytes_max));
-        (tokio::spawn(Self::run(parts, Arc::clone(&input_bytes_max))), input_bytes_max)
+        (tokio::spawn(Self::run(parts, custodians, Arc::clone(&input_bytes_max))), input_bytes_max)
     }
 
-    async fn run(parts: ExecutorParts, input_bytes_max: Arc<AtomicU64>) {
+    async fn run(parts: ExecutorParts, custodians: Option<Custodians>, input_bytes_max: Arc<AtomicU64>) {
         let ExecutorParts { backends, fetcher, table, mut commands, reports, stop, .. } = parts;
         let (done, mut done_in) = mpsc::unbounded_channel();
         let (event_tx, mut event_rx) = mpsc::channel(1024);
@@ -91,6 +94,7 @@ impl RunExecutor {
             backends,
             fetcher,
             table,
+            custodians,
             jobs: BTreeMap::new(),
             done,
             waiting: std::collections::VecDeque::new(),
@@ -166,6 +170,8 @@ impl RunExecutor {
                     cancel: false,
                     release: false,
                     stop: CancellationToken::new(),
+                    bound: None,
+                    saver: None,
                     activity: Activity::default(),
                 };
                 self.jobs.insert(key, job);
@@ -229,8 +235,25 @@ impl RunExecutor {
         }
     }
 
+    /// Stages what the custodians give only to a bound run.
+    fn stage_bound(&mut self, key: RunKey) {
+        let Some(job) = self.jobs.get_mut(&key) else { return };
+        job.phase = Phase::Staging;
+        let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
+        let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
+        tokio::spawn(async move {
+            let fetching = lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, store));
+            if let Some(inputs) = stop.run_until_cancelled(fetching).await {
+                let _ = done.send(Done::StagedBound(key, inputs.map(Box::new)));
+            }
+        });
+    }
+
     fn submit(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
+        if job.bound.is_none() && BoundInputs::are_needed(&job.spec) {
+            return self.stage_bound(key);
+        }
         // Staging may have been slow. The run gets the rest of its lease, and freezes immediately if none is left.
         job.lease.lease_ttl_ms = millis_left(job.lease_until);
         let mut request = match stage::request(&job.lease, &job.spec, self.fetcher.store()) {
@@ -242,6 +265,9 @@ impl RunExecutor {
             crate::folders::add(&job.spec.job.folders, self.fetcher.store(), &mut request, &mut options)
         {
             return self.fail(key, reason);
+        }
+        if let Some(inputs) = &mut job.bound {
+            inputs.add_to(&mut request, &mut options, self.fetcher.store());
         }
         job.phase = Phase::Starting;
         let trace = job.lease.trace;
@@ -380,6 +406,16 @@ impl RunExecutor {
                     Err(reason) => self.fail(key, reason),
                 }
             }
+            Done::StagedBound(key, inputs) => {
+                let Some(job) = self.jobs.get_mut(&key).filter(|job| job.phase == Phase::Staging) else { return };
+                match inputs {
+                    Ok(inputs) => {
+                        job.bound = Some(inputs);
+                        self.submit(key);
+                    }
+                    Err(reason) => self.fail(key, reason),
+                }
+            }
             Done::Submitted(key, submitted) => match submitted {
                 Ok(status) => {
                     let cancel = self.jobs.get(&key).is_some_and(|job| job.cancel);
@@ -408,6 +444,9 @@ impl RunExecutor {
         if !matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen) {
             return;
         }
+        if job.saver.is_none() && !matches!(state, RunState::Starting) {
+            job.saver = Saver::start(self.custodians.as_ref(), job);
+        }
         match state {
             RunState::Starting => {}
             RunState::Running if job.phase != Phase::Running => {
@@ -434,6 +473,7 @@ impl RunExecutor {
         keep_named(&mut end, &job.spec);
         let started = job.phase == Phase::Starting && end.exit_code.is_some();
         job.phase = Phase::Ending;
+        let saver = job.saver.take();
         if job.cancel {
             // The results of a cancelled run are not worth waiting for space.
             job.stop.cancel();
@@ -445,6 +485,10 @@ impl RunExecutor {
             self.report(key, RunReportState::Started);
         }
         tokio::spawn(async move {
+            // The task stays bound to this run until its end is reported, so its last checkpoint still counts.
+            if let Some(saver) = saver {
+                saver.finish().await;
+            }
             let outcome = finish::finish(key, readers, end, adapter.as_ref(), &store, log_bytes_max, &stop).await;
             let _ = done.send(Done::Finished(key, Box::new(outcome)));
         });
@@ -477,6 +521,7 @@ impl RunExecutor {
         self.clear_inputs(key);
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Over(state.clone());
+        job.saver = None;
         if job.release {
             let adapter = Arc::clone(&job.adapter);
             self.jobs.remove(&key);

@@ -1,6 +1,7 @@
 //! The executor's state for one run.
 
 use crate::channel::{RunLease, RunReportState};
+use crate::custodians::{BoundInputs, Saver};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
 use adapter_files::outputs::is_result_of;
 use consensus_core::negotiation::RunOutcome;
@@ -47,6 +48,10 @@ pub(super) struct Job {
     pub release: bool,
     /// Cancels this job's background work.
     pub stop: CancellationToken,
+    /// Set once the secrets and the checkpoint are staged, if the task has any.
+    pub bound: Option<Box<BoundInputs>>,
+    /// Copies its checkpoints while it runs.
+    pub saver: Option<Saver>,
     pub activity: crate::activity::Activity,
 }
 
@@ -54,6 +59,8 @@ pub(super) struct Job {
 pub(super) enum Done {
     /// Input staging finished.
     Staged(RunKey, Result<(), Reason>),
+    /// The secrets and the checkpoint were staged.
+    StagedBound(RunKey, Result<Box<BoundInputs>, Reason>),
     /// `Adapter::submit`.
     Submitted(RunKey, Result<RunStatus, AdapterError>),
     /// `Adapter::status`, for a reattached or polled run.

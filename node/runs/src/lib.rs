@@ -17,6 +17,7 @@
 mod activity;
 pub mod backends;
 pub mod channel;
+pub mod custodians;
 mod events;
 mod executor;
 mod finish;

@@ -4,6 +4,7 @@
 //! services and the mesh handlers: `frames` for the `Negotiation`, `Custody` and `RunEvents` classes, `logs` for
 //! `Logs`, `bulk` for bulk streams, and `digests` for `Digests` and gossip.
 
+use super::run_peers::RunServices;
 use adapter_builtin::local::OpenLocalError;
 use consensus_core::custody::CustodyConfig;
 use consensus_core::envelope::Federation;
@@ -40,6 +41,7 @@ use node_tasks::negotiation::{Inbox, NegotiationHandle, NegotiationParts, Scorer
 use node_tasks::observer::RunObserver;
 use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
+use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
 use node_tasks::service::{TaskParts, TaskService};
@@ -145,6 +147,8 @@ pub struct Placement {
     pub evidence: Arc<EvidenceQueue>,
     /// The current members.
     pub members: KnownMembers,
+    /// Secrets and checkpoints.
+    pub(super) run_services: RunServices,
     /// The executor's limit on a run's inputs.
     input_bytes_max: Arc<std::sync::atomic::AtomicU64>,
 }
@@ -237,7 +241,9 @@ impl Placement {
             config: OperationConfig::default(),
             stop: stop.clone(),
         })?;
-        let (executor, input_bytes_max) = RunExecutor::spawn_adjustable(ExecutorParts {
+        let peers = RunPeers { mesh: mesh.clone(), members: members.clone(), negotiation: negotiation.clone() };
+        let run_services = RunServices::new(&parts, peers, &plugins, fetcher.clone());
+        let executor = ExecutorParts {
             backends,
             fetcher: fetcher.clone(),
             table,
@@ -247,7 +253,8 @@ impl Placement {
             input_bytes_max: negotiation_config(section).provider.input_bytes_max,
             log_bytes_max: config.adapters.local.log_bytes_max,
             stop: stop.clone(),
-        });
+        };
+        let (executor, input_bytes_max) = RunExecutor::spawn_adjustable(executor, Some(run_services.custodians()));
         let (gate, received) = digests::gate(parts.federation, members.clone());
         let digests_driver = digests::start(DigestParts {
             me: *me,
@@ -336,6 +343,7 @@ impl Placement {
             negotiation,
             evidence,
             members,
+            run_services,
             input_bytes_max,
         })
     }

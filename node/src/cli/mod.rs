@@ -93,6 +93,9 @@ enum Command {
     /// Credit scores of regions and partners: list, show, history, formula, appeal, probe, probes.
     #[command(subcommand)]
     Credit(node_cli::credit::CreditCommand),
+    /// A project's secrets, which its tasks get as environment variables: set, list, delete.
+    #[command(subcommand)]
+    Secret(node_cli::project_secret::SecretCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
@@ -258,6 +261,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
+        Command::Secret(command) => block_on(node_cli::project_secret::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
         Command::Region(command) => block_on(region::run(command, context)),

@@ -20,6 +20,7 @@ fn api() -> OpenApiRouter<AppState> {
         .merge(node_orders::routes::router())
         .merge(node_mail::routes::router())
         .merge(node_tasks::routes::router())
+        .merge(node_secrets::routes::router())
         .merge(node_scheduling::routes::router())
         .merge(node_artifacts::routes::router())
         .merge(node_alerts::routes::router())

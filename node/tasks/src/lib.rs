@@ -3,6 +3,7 @@
 //! `routes` calls `service`, which sends inputs to the `negotiation` driver and reads its read model. The driver runs the sans-IO
 //! negotiator, persists its `records`, and passes run orders to `node-runs`.
 
+pub mod checkpoints;
 pub mod metrics;
 pub mod negotiation;
 pub mod observer;
@@ -11,5 +12,7 @@ pub mod quotas;
 pub mod readiness;
 pub mod records;
 pub mod routes;
+pub mod run_peers;
+pub mod secrets;
 pub mod service;
 pub mod tickets;

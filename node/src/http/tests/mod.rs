@@ -302,6 +302,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/mail:test",
     "/v1/guests/{id}/evict",
     "/v1/alerts/{id}/acknowledge",
+    "/v1/secrets/{secret}",
     "/v1/quotas/projects/{project}",
     "/v1/quotas/partners/{member}",
     "/v1/tariffs/{tariff}",

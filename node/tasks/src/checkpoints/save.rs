@@ -98,6 +98,7 @@ impl Driver<'_> {
     fn begin(&mut self, checkpoint: Checkpoint) {
         self.current = Some(Replication::new(self.service.peers.mesh.me(), checkpoint, self.custodians()));
         self.offered_at = Instant::now();
+        self.readers.clear();
         self.offers.clear();
         self.in_flight.clear();
     }

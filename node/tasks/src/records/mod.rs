@@ -4,6 +4,7 @@
 //! dependent messages only afterwards. Every unclosed task has a row in `OPEN_TASKS`, whether this node decides for it
 //! or only replicates it.
 
+mod checkpoints;
 pub(crate) mod quotas;
 mod removal;
 mod rows;

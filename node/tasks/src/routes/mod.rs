@@ -1,5 +1,6 @@
 //! HTTP routes of tasks and plans, with their events and logs, and of quotas.
 
+mod checkpoint;
 mod documents;
 mod events;
 mod list;
@@ -27,6 +28,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::cancel))
         .routes(routes!(tasks::ticket))
         .routes(routes!(tasks::artifacts))
+        .routes(routes!(checkpoint::checkpoint))
         .routes(routes!(events::events))
         .routes(routes!(logs::logs))
         .routes(routes!(logs::log_sizes))

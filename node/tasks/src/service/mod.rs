@@ -245,6 +245,7 @@ impl TaskService {
         let project = Owner::parse(principal).project;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let (document, need, wishes) = self.read(&spec, true, &[])?;
+        self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.
         if plan.is_some_and(|plan| !self.plan_owners.belongs_to(plan, project)) {
             let why = "the plan is unknown in this project at this node, already used, or older than ten minutes";
@@ -347,6 +348,11 @@ impl TaskService {
         Ok((document_of(spec)?, need, wishes))
     }
 
+    /// Checks that `project` has the secrets that a task names.
+    pub(crate) fn check_secrets(&self, project: &str, spec: &TaskDocument) -> Result<(), Reason> {
+        node_secrets::check_available(self.board().records().records(), project, spec)
+    }
+
     /// Makes the checks of a submission that depend neither on the project nor on the stored inputs.
     pub(crate) fn check(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
@@ -371,6 +377,7 @@ impl TaskService {
         let (name, needed) = (project.to_owned(), need.clone());
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &needed)).await?;
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
+        let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
         let (max_runtime_ms, filter) = (need.max_runtime_ms, wishes.filter.clone());
         let request = PlanRequest {
             plan: PlanId(new_id(self.parts.mesh.me())),
@@ -409,7 +416,10 @@ impl TaskService {
     }
 
     pub(crate) fn view(&self, task: &TaskEntry) -> TaskView {
-        TaskView { carbon: self.carbon(task), ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
+        let stored = (task.custody.runs > 0).then(|| self.board().records().checkpoints(task.record.task));
+        let latest = stored.and_then(|stored| stored.ok()?.latest);
+        let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
+        TaskView { carbon: self.carbon(task), checkpoint, ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
     }
 
     /// Whether a caller with `rights` may view `task`.
