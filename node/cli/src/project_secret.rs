@@ -81,7 +81,9 @@ pub async fn run(command: SecretCommand, context: &Context) -> Result<Exit, CliE
             let value = match (from_file, from_env) {
                 (Some(file), _) if file.as_os_str() != "-" => {
                     let opened = std::fs::File::open(&file).map_err(|error| error.to_string());
-                    opened.and_then(read).map_err(|problem| CliError::usage(format!("{}: {problem}", file.display())))?
+                    opened
+                        .and_then(read)
+                        .map_err(|problem| CliError::usage(format!("{}: {problem}", file.display())))?
                 }
                 (_, Some(variable)) => from_variable(variable.as_deref().unwrap_or(&name))?,
                 _ if std::io::stdin().is_terminal() => prompt(&name)?,

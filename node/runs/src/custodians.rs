@@ -103,7 +103,8 @@ impl BoundInputs {
         spec: &TaskDocument,
         store: ArtifactStore,
     ) -> Result<Self, Reason> {
-        let unsupported = || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
+        let unsupported =
+            || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
         let (custodians, mut inputs) = (custodians.ok_or_else(unsupported)?, Self::default());
         if needs_secrets(spec) {
             inputs.secrets = custodians.secrets.fetch(lease).await?;
@@ -116,7 +117,9 @@ impl BoundInputs {
             tokio::task::spawn_blocking(move || store.lay_out(key, &[digest]))
                 .await
                 .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-                .map_err(|error| Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}")))?;
+                .map_err(|error| {
+                    Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}"))
+                })?;
         }
         Ok(inputs)
     }

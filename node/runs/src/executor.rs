@@ -80,7 +80,10 @@ impl RunExecutor {
 
     /// Like [`Self::spawn`], and returns the value of `input_bytes_max`, which applies to each run as it is staged.
     /// Without `custodians`, tasks with secrets or checkpoints fail.
-    pub fn spawn_adjustable(parts: ExecutorParts, custodians: Option<Custodians>) -> (tokio::task::JoinHandle<()>, Arc<AtomicU64>) {
+    pub fn spawn_adjustable(
+        parts: ExecutorParts,
+        custodians: Option<Custodians>,
+    ) -> (tokio::task::JoinHandle<()>, Arc<AtomicU64>) {
         let input_bytes_max = Arc::new(AtomicU64::new(parts.input_bytes_max));
         (tokio::spawn(Self::run(parts, custodians, Arc::clone(&input_bytes_max))), input_bytes_max)
     }

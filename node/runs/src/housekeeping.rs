@@ -53,7 +53,9 @@ impl RunExecutor {
 
     /// Removes the decrypted inputs of a run that has consumed them or will never start.
     pub(super) fn clear_inputs(&self, key: RunKey) {
-        if self.jobs.get(&key).is_none_or(|job| job.spec.inputs.is_empty() && job.spec.job.checkpoint.is_none() && job.spec.job.folders.is_empty()) {
+        if self.jobs.get(&key).is_none_or(|job| {
+            job.spec.inputs.is_empty() && job.spec.job.checkpoint.is_none() && job.spec.job.folders.is_empty()
+        }) {
             return;
         }
         let store = self.fetcher.store().clone();

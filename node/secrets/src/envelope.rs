@@ -40,7 +40,8 @@ struct Contents {
 fn cipher(own: &SigningKey, other: &[u8; 32], ephemeral: &[u8; 32], recipient: &[u8; 32]) -> Option<ChaCha20Poly1305> {
     let other = VerifyingKey::from_bytes(other).ok().filter(|key| !key.is_weak())?;
     let shared = Zeroizing::new(other.to_montgomery().mul_clamped(own.to_scalar_bytes()).to_bytes());
-    let hash = Sha256::new().chain_update(DOMAIN).chain_update(&shared[..]).chain_update(ephemeral).chain_update(recipient);
+    let hash =
+        Sha256::new().chain_update(DOMAIN).chain_update(&shared[..]).chain_update(ephemeral).chain_update(recipient);
     let key = Zeroizing::new(<[u8; 32]>::from(hash.finalize()));
     Some(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
 }

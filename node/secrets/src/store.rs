@@ -145,7 +145,8 @@ impl Secrets {
     fn value(&self, project: &str, name: &str) -> Result<Option<Secret>, Reason> {
         let Some(row) = Row::read(&self.records, project, name)? else { return Ok(None) };
         let unreadable = || {
-            let detail = format!("secret {name} was stored under another vault key: run {}", set_command(project, name));
+            let detail =
+                format!("secret {name} was stored under another vault key: run {}", set_command(project, name));
             Reason::new(ReasonCode::SecretMissing, detail)
         };
         self.vault.decrypt(&key(project, name), &row.encrypted).ok_or_else(unreadable).map(Some)

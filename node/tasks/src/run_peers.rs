@@ -64,7 +64,12 @@ pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, String> {
 
 impl RunPeers {
     /// Sends a request. `None` if there is no valid response, which includes a member of an older release.
-    pub(crate) async fn call<T: DeserializeOwned>(&self, to: MemberId, topic: RegistryTopic, request: Bytes) -> Option<T> {
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        to: MemberId,
+        topic: RegistryTopic,
+        request: Bytes,
+    ) -> Option<T> {
         let timeout = if to == self.mesh.me() || self.mesh.is_connected(to) { TIMEOUT } else { DIAL_TIMEOUT };
         let response = self.mesh.request(to, StreamClass::Registry, topic.frame(&request), timeout).await;
         let response = response.map_err(|error| error.to_string()).and_then(|frame| decode(&frame));

@@ -65,7 +65,13 @@ impl SecretDelivery {
         &self.secrets
     }
 
-    fn respond(&self, from: MemberId, run: Attempt, document: ContentDigest, key: [u8; 32]) -> Result<Response, String> {
+    fn respond(
+        &self,
+        from: MemberId,
+        run: Attempt,
+        document: ContentDigest,
+        key: [u8; 32],
+    ) -> Result<Response, String> {
         let task = self.peers.task(run.task)?;
         if RunStatus::of(&task.custody, from, run.fence) != RunStatus::Bound {
             return Err(not_bound());
@@ -102,7 +108,8 @@ impl SecretDelivery {
         let (origin, minutes) = (self.peers.members.region(task.custody.origin), WAIT_MAX.as_secs() / 60);
         let detail = format!("only {origin} has the task's secrets; this attempt waits up to {minutes} minutes for it");
         let note = RunNote::Waiting(Reason::new(ReasonCode::OriginUnreachable, detail));
-        Ok(RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound && self.peers.record(&task, from, run, note).await)
+        Ok(RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound
+            && self.peers.record(&task, from, run, note).await)
     }
 
     /// Reports the wait to each custodian until one has recorded it.

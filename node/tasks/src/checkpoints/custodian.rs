@@ -40,7 +40,8 @@ impl Transfers {
 impl TaskCheckpoints {
     /// Reads a task's record. An archive that has expired or was deleted does not count as stored.
     fn record(&self, task: TaskId) -> Result<CheckpointRecord, String> {
-        let mut record = self.peers.negotiation.board().records().checkpoints(task).map_err(|error| error.to_string())?;
+        let mut record =
+            self.peers.negotiation.board().records().checkpoints(task).map_err(|error| error.to_string())?;
         let store = self.fetcher.store();
         record.stored = record.stored.filter(|stored| store.has(&stored.digest));
         Ok(record)
@@ -118,7 +119,10 @@ impl TaskCheckpoints {
     ) -> Result<CopyStatus, String> {
         let (store, digest) = (self.fetcher.store().clone(), checkpoint.digest);
         if checkpoint.size_bytes > store.object_bytes_max() {
-            return Err(format!("it is larger than `artifacts.object_bytes_max`, {}", ByteSize(store.object_bytes_max())));
+            return Err(format!(
+                "it is larger than `artifacts.object_bytes_max`, {}",
+                ByteSize(store.object_bytes_max())
+            ));
         }
         match self.fetcher.fetch(from, id, digest, checkpoint.size_bytes).await {
             Ok(_) => {}
@@ -197,7 +201,9 @@ impl TaskCheckpoints {
         records.insert(me, own()?);
         let (Some(found), sources) = best_stored(&records) else {
             return Err(match records.values().any(|record| record.latest.is_some()) {
-                true => ApiError::new(Code::Gone, "the task's checkpoint has expired, or no reachable custodian stores it"),
+                true => {
+                    ApiError::new(Code::Gone, "the task's checkpoint has expired, or no reachable custodian stores it")
+                }
                 false => ApiError::not_found(format!("checkpoint of task {id}")),
             });
         };

@@ -77,7 +77,10 @@ impl TaskCheckpoints {
         custodians: &mut CustodianSet,
     ) -> BTreeMap<MemberId, CheckpointRecord> {
         let ask = |member| async move {
-            Some((member, self.call::<(CheckpointRecord, CustodianSet)>(member, Request::Latest { task, fence }).await?))
+            Some((
+                member,
+                self.call::<(CheckpointRecord, CustodianSet)>(member, Request::Latest { task, fence }).await?,
+            ))
         };
         let responses = futures::future::join_all(custodians.members().into_iter().map(ask)).await;
         let mut records = BTreeMap::new();

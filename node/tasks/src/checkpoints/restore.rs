@@ -49,11 +49,14 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             Restore::Start { found: Some(found), mut sources, lost } => {
                 sources.sort_by_key(|member| *member != me);
                 for source in sources {
-                    let fetch = service.fetcher.fetch_for(lease.origin, source, run.task, found.digest, found.size_bytes);
+                    let fetch =
+                        service.fetcher.fetch_for(lease.origin, source, run.task, found.digest, found.size_bytes);
                     match fetch.await {
                         Ok(_) => {
                             let store = service.fetcher.store().clone();
-                            blocking(move || store.pin(PinOwner::Run(run), [found.digest], [])).await.map_err(no_space)?;
+                            blocking(move || store.pin(PinOwner::Run(run), [found.digest], []))
+                                .await
+                                .map_err(no_space)?;
                             let lost = lost.map(|lost| format!(", because {} is lost", service.describe(&lost)));
                             let text = format!("restored {}{}", service.describe(&found), lost.unwrap_or_default());
                             service.note(run, responders, RunNote::Checkpoint(text)).await;

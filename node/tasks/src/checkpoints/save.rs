@@ -207,7 +207,8 @@ impl Driver<'_> {
         let refusals: Vec<String> =
             current.refusals().map(|(member, why)| format!("{}: {why}", members.region(member))).collect();
         if !refusals.is_empty() && !std::mem::replace(&mut self.is_failure_shown, true) {
-            let text = format!("failed to copy {}: {}", self.service.describe(&current.checkpoint), refusals.join("; "));
+            let text =
+                format!("failed to copy {}: {}", self.service.describe(&current.checkpoint), refusals.join("; "));
             self.note(text).await;
         }
     }

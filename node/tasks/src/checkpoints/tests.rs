@@ -21,7 +21,12 @@ struct Custodian {
 
 impl Custodian {
     /// Responds as the driver does. `transfer` is what becomes of a fetch.
-    fn offer(&mut self, checkpoint: Checkpoint, stage: Stage, transfer: CopyStatus) -> Option<(CopyStatus, CustodianSet)> {
+    fn offer(
+        &mut self,
+        checkpoint: Checkpoint,
+        stage: Stage,
+        transfer: CopyStatus,
+    ) -> Option<(CopyStatus, CustodianSet)> {
         let status = match RunStatus::of(&self.custody, checkpoint.provider, checkpoint.fence) {
             RunStatus::Unknown => return None,
             RunStatus::Superseded => CopyStatus::Superseded,

@@ -38,9 +38,14 @@ impl TaskRecords {
     }
 
     pub(super) fn delete_rows(batch: &mut RecordBatch, id: [u8; 16]) {
-        for table in
-            [tables::TASKS, tables::TASK_CUSTODY, tables::TASK_SUMMARIES, tables::OPEN_TASKS, tables::CUSTODIAN_TASKS, tables::TASK_CHECKPOINTS]
-        {
+        for table in [
+            tables::TASKS,
+            tables::TASK_CUSTODY,
+            tables::TASK_SUMMARIES,
+            tables::OPEN_TASKS,
+            tables::CUSTODIAN_TASKS,
+            tables::TASK_CHECKPOINTS,
+        ] {
             batch.delete(table, &id);
         }
         for table in [tables::TASK_EVENTS, tables::TASK_DECISIONS, tables::TASK_STAYS, tables::ENDED_RUNS] {
