@@ -2,7 +2,10 @@
 //! and logs.
 
 pub mod archive;
+#[cfg(target_os = "linux")]
+pub mod checkpoint;
 pub mod folder;
 pub mod log;
 pub mod outputs;
 pub mod remote;
+pub mod start;

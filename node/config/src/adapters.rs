@@ -58,7 +58,8 @@ section! {
         /// Parent cgroup of the runs' cgroups. It is outside the node's cgroup, so runs survive when a service manager
         /// clears that one. If no cgroup is writable, limits are enforced with rlimits only.
         pub cgroup: String = "causeway".to_owned(),
-        /// Milliseconds between the termination signal and the kill of a cancelled run, 0 to 600000.
+        /// Milliseconds between the termination signal and the kill of a run that is cancelled or at its time limit, 0 to
+        /// 600000. A task's `grace_period` replaces it.
         pub cancel_grace_ms: u64 = 5_000,
         /// Bytes kept of each log stream of a run, 65536 to 1099511627776. The rest is dropped, with a notice.
         pub log_bytes_max: u64 = 64 << 20,
@@ -258,6 +259,7 @@ impl LocalConfig {
         backend.isolation_required = self.isolation == Isolation::Required;
         backend.log_bytes_max = self.log_bytes_max;
         backend.processes_max = self.processes_max;
+        backend.time_limit_grace_ms = self.cancel_grace_ms;
         backend
     }
 }

@@ -5,18 +5,20 @@ use super::folder::Control;
 use super::group::Controllers;
 use super::known::{Known, Runs, listen, lock, watch};
 use super::launcher::Launcher;
-use super::prepare::{check, disk_error, remove_tree};
+use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, uids};
+use super::{Network, Warning, folder, secrets, uids};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::resources::Capabilities;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
+use cpi::task::job::JobFeatures;
 use futures::future::BoxFuture;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -99,6 +101,7 @@ impl LocalAdapter {
             };
             let runs_dir = File::open(&config.runs_dir).map_err(folder_error(&given))?;
             let socket = listen(&runs_dir).map_err(folder_error(&given))?;
+            let secrets = secrets::listen(&runs_dir).map_err(folder_error(&given))?;
             let (notices, notice_rx) = mpsc::unbounded_channel();
             let (events, _) = broadcast::channel(EVENTS_KEPT);
             let inner = Arc::new(Runs {
@@ -118,6 +121,7 @@ impl LocalAdapter {
             *lock(&inner.hello) = hello;
             let cancelled = tokio_util::sync::CancellationToken::new();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(secrets::serve(Arc::clone(&inner), secrets)));
             for name in unstarted {
                 if let Err(error) = inner.launcher.launch(&name).await {
                     tracing::warn!(run = name, %error, "failed to launch a submitted run; will retry");
@@ -218,7 +222,27 @@ impl Adapter for LocalAdapter {
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+        self.submit_job(request, RunOptions::default()).await
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        let files = JobFeatures::FOLDERS.with(JobFeatures::URLS).with(JobFeatures::CHECKPOINTS);
+        files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD)
+    }
+
+    async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        let latest = adapter_files::checkpoint::latest(&self.folder(key))
+            .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the checkpoint: {error}")))?;
+        Ok(latest.filter(|found| found.sequence > after))
+    }
+
+    async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        Ok(folder::read_json(&self.folder(key).join(folder::PROGRESS)).ok())
+    }
+
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
         check(&request)?;
+        check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         adapter_contract::contract::fits_class(&lock(&self.inner.pools), &request)?;
         let key = request.key;
@@ -234,7 +258,8 @@ impl Adapter for LocalAdapter {
                 })?),
                 None => None,
             };
-            runs.insert(name.clone(), Known { key, state: RunState::Starting, uid });
+            let secrets = Some(options.secrets.clone());
+            runs.insert(name.clone(), Known { key, state: RunState::Starting, uid, secrets });
             uid
         };
         let (inner, name_there) = (Arc::clone(&self.inner), name.clone());
@@ -242,7 +267,7 @@ impl Adapter for LocalAdapter {
         // could not be cancelled.
         let starting = tokio::spawn(async move {
             let (filling, name) = (Arc::clone(&inner), name_there.clone());
-            let prepared = tokio::task::spawn_blocking(move || filling.prepare(&name, request, uid)).await;
+            let prepared = tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid)).await;
             let prepared = prepared.unwrap_or_else(|error| {
                 Err(AdapterError::fatal(ReasonCode::Internal, format!("preparing the run's folder: {error}")))
             });

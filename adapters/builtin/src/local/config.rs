@@ -43,7 +43,7 @@ pub struct LocalConfig {
     pub log_bytes_max: u64,
     /// Maximum processes and threads per run. Default 4,096.
     pub processes_max: u32,
-    /// How long a run over its time limit may take to end by itself before it is killed, in ms. Default 2,000.
+    /// How long a run over its time limit may take to end by itself before it is killed, in ms. Default 5,000.
     pub time_limit_grace_ms: u64,
 }
 
@@ -61,7 +61,7 @@ impl LocalConfig {
             isolation_required: false,
             log_bytes_max: 64 << 20,
             processes_max: 4096,
-            time_limit_grace_ms: 2000,
+            time_limit_grace_ms: 5000,
         }
     }
 }

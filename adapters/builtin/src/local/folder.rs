@@ -7,12 +7,17 @@
 //!   control.sock       renewals and cancellations
 //!   cancel             a cancellation that arrived before the supervisor was listening
 //!   stdout stderr      size-limited logs
+//!   preparing          exists until the command starts, if slow steps come before it
+//!   progress           what such a step is doing
+//!   checkpoint*        saved checkpoints
+//!   outputs/           archives of folders and patterns
 //!   exit.json          the result; written once, by rename
-//!   work/ tmp/         owned by the run
+//!   work/ tmp/ var-tmp/  owned by the run
 //! ```
 
 use super::clock;
-use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
+use adapter_contract::contract::{RunEnd, RunKey, RunRequest, RunState};
+use adapter_contract::job::RunOptions;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -27,10 +32,17 @@ pub(crate) const STDERR: &str = "stderr";
 pub(crate) const EXIT: &str = "exit.json";
 pub(crate) const WORK: &str = "work";
 pub(crate) const TMP: &str = "tmp";
+pub(crate) const VAR_TMP: &str = "var-tmp";
+pub(crate) const OUTPUTS: &str = "outputs";
+pub(crate) const PREPARING: &str = "preparing";
+pub(crate) const PROGRESS: &str = "progress";
 /// Attempts, 1 ms apart, to take a lock that another process may be probing briefly.
 const CLAIM_TRIES: u32 = 100;
 /// The node's socket for notices, next to the run folders.
 pub(crate) const EVENTS: &str = "events.sock";
+/// The node's socket for secrets, and the `/etc` of all runs, in the same place.
+pub(crate) const SECRETS: &str = "secrets.sock";
+pub(crate) const ETC: &str = "etc";
 
 /// The content of `request.json`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -43,6 +55,21 @@ pub(crate) struct RunRecord {
     /// The boot ID at submission; `submitted_ms` is on that boot's clock.
     pub boot_id: String,
     pub submitted_ms: u64,
+    #[serde(default)]
+    pub options: RunOptions,
+    /// Whether the supervisor must fetch secrets from the node.
+    #[serde(default)]
+    pub has_secrets: bool,
+    /// The disk space that the unpacked archives take.
+    #[serde(default)]
+    pub unpacked_bytes: u64,
+}
+
+impl RunRecord {
+    /// Whether steps that report progress come before the command.
+    pub fn is_slow_to_start(&self) -> bool {
+        !self.options.downloads.is_empty()
+    }
 }
 
 /// Identifies the process that holds the lock.
@@ -118,6 +145,11 @@ impl RunFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// The state of a run whose supervisor is alive, unless it is frozen.
+    pub fn supervised_state(&self) -> RunState {
+        if self.path(PREPARING).exists() { RunState::Starting } else { RunState::Running }
     }
 
     pub fn write_end(&self, end: &RunEnd) -> io::Result<()> {

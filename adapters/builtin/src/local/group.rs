@@ -68,6 +68,11 @@ impl Controllers {
         self.names.iter().any(|name| name == "cpu")
     }
 
+    /// Whether the number of processes is limited by the cgroup.
+    pub fn limits_processes(&self) -> bool {
+        self.names.iter().any(|name| name == "pids")
+    }
+
     /// A one-line summary for health notes.
     pub fn describe(&self) -> String {
         if self.is_usable() {
@@ -179,6 +184,29 @@ impl RunGroup {
         if let Some(pids) = self.group.controller_of::<PidController>() {
             let _ = pids.set_pid_max(MaxValue::Value(0));
         }
+    }
+
+    /// Undoes [`Self::close`].
+    pub fn reopen(&self, processes_max: u32) {
+        if let Some(pids) = self.group.controller_of::<PidController>() {
+            let _ = pids.set_pid_max(MaxValue::Value(i64::from(processes_max)));
+        }
+    }
+
+    /// The number of processes and threads that the group's limit has refused.
+    pub fn refused_forks(&self) -> u64 {
+        self.group.controller_of::<PidController>().and_then(|pids| pids.get_pid_events().ok()).unwrap_or(0)
+    }
+
+    /// The group's folder in each hierarchy, with that hierarchy's mount point.
+    pub(crate) fn folders(&self) -> Vec<(PathBuf, PathBuf)> {
+        let depth = std::path::Path::new(self.path.trim_start_matches('/')).components().count();
+        let folders = self.group.subsystems().iter().map(|sub| sub.to_controller().path());
+        let mut folders: Vec<_> =
+            folders.filter_map(|folder| Some((folder.to_owned(), folder.ancestors().nth(depth)?.to_owned()))).collect();
+        folders.sort();
+        folders.dedup();
+        folders
     }
 
     /// Atomically kills all processes in the group. Does nothing on v1.

@@ -10,6 +10,7 @@ use super::supervisor::LaunchHello;
 use super::uids::UidPool;
 use super::{clock, folder};
 use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, Usage};
+use adapter_contract::job::{RunOptions, RunSecrets};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -33,6 +34,8 @@ pub(super) struct Known {
     pub(super) key: RunKey,
     pub(super) state: RunState,
     pub(super) uid: Option<u32>,
+    /// Held until the supervisor fetches them.
+    pub(super) secrets: Option<RunSecrets>,
 }
 
 pub(super) struct Runs {
@@ -61,7 +64,7 @@ impl Runs {
         for entry in std::fs::read_dir(&self.config.runs_dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            if !entry.file_type()?.is_dir() {
+            if !entry.file_type()?.is_dir() || name == folder::ETC {
                 continue;
             }
             if name.starts_with('.') {
@@ -84,7 +87,7 @@ impl Runs {
             }
             let state = match folder.read_end() {
                 Ok(Some(end)) => RunState::Ended(end),
-                Ok(None) if folder.is_supervised() => RunState::Running,
+                Ok(None) if folder.is_supervised() => folder.supervised_state(),
                 Ok(None) if folder.supervisor().is_none() && is_fresh(&record) => {
                     unstarted.push(name.clone());
                     RunState::Starting
@@ -98,7 +101,7 @@ impl Runs {
                         .map_or(RunState::Running, RunState::Ended)
                 }
             };
-            lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid });
+            lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid, secrets: None });
         }
         Ok(unstarted)
     }
@@ -168,6 +171,7 @@ impl Runs {
             return;
         }
         known.state = state.clone();
+        known.secrets.take_if(|_| matches!(state, RunState::Ended(_)));
         let key = known.key;
         drop(runs);
         // Having no subscribers is not an error.
@@ -186,7 +190,7 @@ impl Runs {
         for (name, starting) in living {
             let folder = self.folder(&name);
             if folder.is_supervised() {
-                if starting {
+                if starting && folder.supervised_state() == RunState::Running {
                     self.change(&name, RunState::Running);
                 }
             } else if !starting || folder.supervisor().is_some() {
@@ -247,9 +251,9 @@ impl Runs {
     }
 
     /// Creates the run's folder atomically.
-    pub(super) fn prepare(&self, name: &str, request: RunRequest, uid: Option<u32>) -> Result<(), AdapterError> {
+    pub(super) fn prepare(&self, name: &str, request: RunRequest, options: RunOptions, uid: Option<u32>) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
-        let made = fill(&draft, request, uid).and_then(|()| {
+        let made = fill(&draft, request, options, uid).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });
         if made.is_err() {

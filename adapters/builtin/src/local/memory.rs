@@ -5,28 +5,34 @@
 pub(crate) struct Resident {
     /// Anonymous memory.
     pub private: u64,
-    /// Mapped shared memory. A page that several processes map counts once.
+    /// Mapped shared memory.
     pub shared: u64,
 }
 
 impl Resident {
+    /// A cheap upper bound: a page counts for each process that maps it.
+    pub fn at_most(pids: &[i32]) -> Self {
+        Self::sum(pids, |pid| {
+            let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+            Some((bytes_of(&status, "RssAnon:")?, bytes_of(&status, "RssShmem:").unwrap_or(0)))
+        })
+    }
+
+    /// A page that several processes map, as forked workers do, counts once. This walks their page tables.
     pub fn of(pids: &[i32]) -> Self {
-        let mut sum = Self::default();
-        for pid in pids {
-            let read = |file: &str| std::fs::read(format!("/proc/{pid}/{file}"));
-            let status = read("status").unwrap_or_default();
-            sum.private += bytes_of(&status, "RssAnon:").unwrap_or(0);
-            // The proportional size takes a walk of the page tables, so read it only if there is shared memory.
-            if let Some(mapped @ 1..) = bytes_of(&status, "RssShmem:") {
-                sum.shared += match read("smaps_rollup") {
-                    Ok(rollup) => bytes_of(&rollup, "Pss_Shmem:").unwrap_or(mapped),
-                    Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => mapped,
-                    // It has exited, and its share has passed to the others.
-                    Err(_) => 0,
-                };
-            }
-        }
-        sum
+        Self::sum(pids, |pid| {
+            let proportional = match std::fs::read(format!("/proc/{pid}/smaps_rollup")) {
+                Ok(rollup) => bytes_of(&rollup, "Pss_Anon:").zip(bytes_of(&rollup, "Pss_Shmem:")),
+                Err(_) => None,
+            };
+            // The process cannot be examined, or the kernel is older than 5.3. One that has exited has no size here.
+            proportional.or_else(|| Some(Self::at_most(&[pid])).map(|bound| (bound.private, bound.shared)))
+        })
+    }
+
+    fn sum(pids: &[i32], measure: impl Fn(i32) -> Option<(u64, u64)>) -> Self {
+        let add = |sum: Self, (private, shared)| Self { private: sum.private + private, shared: sum.shared + shared };
+        pids.iter().copied().filter_map(measure).fold(Self::default(), add)
     }
 }
 

@@ -29,6 +29,7 @@ mod network;
 pub mod outputs;
 pub mod pids;
 mod prepare;
+mod secrets;
 pub mod supervisor;
 mod uids;
 mod warning;

@@ -30,8 +30,8 @@ pub enum Descent<'a> {
         supervisor: i32,
         /// Process 1 of the run's PID namespace. Its descendants belong to the run.
         init: Option<i32>,
-        /// A process whose descendants do not belong to the run either.
-        helper: Option<i32>,
+        /// Processes whose descendants do not belong to the run either.
+        helpers: [Option<i32>; 2],
     },
     /// The supervisor is dead: match the run's task and fence in each process's initial environment. Misses processes
     /// that were started without them.
@@ -49,7 +49,7 @@ impl RunPids<'_> {
         }
         match self.descent {
             Descent::Of(supervisor) => descendants(supervisor),
-            Descent::Except { supervisor, init, helper } => except(descendants, supervisor, init, helper),
+            Descent::Except { supervisor, init, helpers } => except(descendants, supervisor, init, helpers),
             Descent::Marked(key) => marked(key),
         }
     }
@@ -60,7 +60,7 @@ impl RunPids<'_> {
         let followed = |of| listed_descendants(of).unwrap_or_else(|| descendants(of));
         match (self.group, &self.descent) {
             (None, Descent::Of(supervisor)) if self.uid.is_none() => followed(*supervisor),
-            (None, Descent::Except { supervisor, init, helper }) => except(followed, *supervisor, *init, *helper),
+            (None, Descent::Except { supervisor, init, helpers }) => except(followed, *supervisor, *init, *helpers),
             _ => self.list(),
         }
     }
@@ -128,10 +128,11 @@ pub fn resident_bytes(pids: &[i32]) -> u64 {
     resident.private + resident.shared
 }
 
-fn except(below: impl Fn(i32) -> Vec<i32>, supervisor: i32, init: Option<i32>, helper: Option<i32>) -> Vec<i32> {
+fn except(below: impl Fn(i32) -> Vec<i32>, supervisor: i32, init: Option<i32>, helpers: [Option<i32>; 2]) -> Vec<i32> {
     let mut pids = below(supervisor);
-    let helpers = helper.map(below).unwrap_or_default();
-    pids.retain(|pid| Some(*pid) != init && Some(*pid) != helper && !helpers.contains(pid));
+    let helpers = helpers.into_iter().flatten().flat_map(|helper| below(helper).into_iter().chain([helper]));
+    let helpers: Vec<i32> = helpers.collect();
+    pids.retain(|pid| Some(*pid) != init && !helpers.contains(pid));
     pids
 }
 

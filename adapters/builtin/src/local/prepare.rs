@@ -3,6 +3,8 @@
 use super::folder::RunRecord;
 use super::{clock, folder, inputs};
 use adapter_contract::contract::{AdapterError, RunRequest};
+use adapter_contract::job::RunOptions;
+use adapter_files::folder::is_pattern;
 use cpi::reason::ReasonCode;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,27 +14,47 @@ pub(super) fn disk_error(what: &str, error: &io::Error) -> AdapterError {
     AdapterError::passing(ReasonCode::DiskFull, format!("{what}: {error}"))
 }
 
-pub(super) fn fill(draft: &Path, request: RunRequest, uid: Option<u32>) -> Result<(), AdapterError> {
+pub(super) fn fill(draft: &Path, request: RunRequest, options: RunOptions, uid: Option<u32>) -> Result<(), AdapterError> {
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
     make_dir(draft, None).map_err(disk("the run's folder"))?;
-    for own in [folder::WORK, folder::TMP] {
-        make_dir(&draft.join(own), uid).map_err(disk("the run's folder"))?;
-    }
     let work = draft.join(folder::WORK);
-    for input in &request.inputs {
+    make_dir(&work, uid).map_err(disk("the run's folder"))?;
+    for tmp in [folder::TMP, folder::VAR_TMP].map(|name| draft.join(name)) {
+        let made = std::fs::create_dir(&tmp);
+        made.and_then(|()| std::fs::set_permissions(&tmp, std::fs::Permissions::from_mode(0o1777)))
+            .map_err(disk("the run's folder"))?;
+    }
+    for input in request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path)) {
         inputs::place(&work, input, uid)?;
     }
-    for output in &request.outputs {
-        if let Some(parent) = Path::new(&output.path).parent() {
-            inputs::make_parents(&work, parent, uid).map_err(disk("the run's folder"))?;
+    let mut unpacked_bytes = 0;
+    for archive in &options.archives {
+        if let Some(input) = request.inputs.iter().find(|input| input.path == archive.input) {
+            unpacked_bytes += inputs::unpack(&work, input, &archive.into, uid)?;
         }
     }
-    for volume in &request.volumes {
-        inputs::make_parents(&work, Path::new(&volume.path), uid).map_err(disk("the run's volumes"))?;
+    let outputs = request.outputs.iter().map(|output| &output.path).chain(options.uploads.iter().map(|upload| &upload.path));
+    let parents = outputs.filter_map(|path| Path::new(path).parent()?.to_str());
+    for path in parents.filter(|parent| !parent.is_empty() && !is_pattern(parent)) {
+        inputs::make_folder(&work, path, uid)?;
     }
-    let record =
-        RunRecord { version: 1, request, uid, boot_id: clock::boot_id().to_owned(), submitted_ms: clock::boot_ms() };
+    for volume in &request.volumes {
+        inputs::make_folder(&work, &volume.path, uid)?;
+    }
+    let record = RunRecord {
+        version: 1,
+        request,
+        uid,
+        boot_id: clock::boot_id().to_owned(),
+        submitted_ms: clock::boot_ms(),
+        has_secrets: options.secrets.values().next().is_some(),
+        options,
+        unpacked_bytes,
+    };
+    if record.is_slow_to_start() {
+        std::fs::write(draft.join(folder::PREPARING), "").map_err(disk("the run's folder"))?;
+    }
     folder::write_json(draft, folder::REQUEST, &record).map_err(disk("the run's request"))
 }
 
@@ -64,6 +86,24 @@ fn open_up(path: &Path) {
             open_up(&entry.path());
         }
     }
+}
+
+pub(super) fn check_options(request: &RunRequest, options: &RunOptions) -> Result<(), AdapterError> {
+    let invalid = |detail: String| Err(AdapterError::fatal(ReasonCode::InvalidTask, detail));
+    for archive in &options.archives {
+        if request.inputs.iter().all(|input| input.path != archive.input) {
+            return invalid(format!("the archive {:?} is not among the inputs", archive.input));
+        }
+    }
+    if let Some(checkpoint) = options.checkpoint.as_ref().filter(|saved| saved.path != "." && !folder::is_inside(&saved.path)) {
+        return invalid(format!("checkpoint: {:?} leaves the run's folder", checkpoint.path));
+    }
+    for (name, value) in &options.secrets.env {
+        if name.is_empty() || name.contains(['=', '\0']) || value.expose().contains(&0) {
+            return invalid(format!("secret {name:?}: an environment variable cannot hold NUL, or `=` in its name"));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn check(request: &RunRequest) -> Result<(), AdapterError> {

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 const CLAIMS_DIR: &str = "/run/causeway/uids";
 const FIRST: u32 = 2_000_000_000;
 const RANGE: u32 = 65_536;
-const RANGES: u32 = 30_000;
+/// This many ranges end below 2^31. Some programs keep user ids in signed integers.
+const RANGES: u32 = 2_250;
 /// The id of the `nobody` user and group.
 const NOBODY: u32 = 65_534;
 

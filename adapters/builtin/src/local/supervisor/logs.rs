@@ -1,79 +1,89 @@
-//! Copies one output stream of a run from its pipe to a size-limited file.
+//! Copies a run's output from its two pipes to its logs.
 
+use adapter_contract::contract::LogStream;
+use adapter_contract::job::RunSecrets;
+use adapter_files::log::{LogWriter, STREAMS};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-/// How much is read before the other sources get their turn.
+/// How much is read from one pipe before the other sources get their turn. No pipe holds more by default.
 const TURN_BYTES: usize = 1 << 20;
+/// How much of each stream's end is kept in memory.
+const TAIL_BYTES: usize = 4 << 10;
 
-/// A log as it grows.
-pub(super) struct LogPump {
-    pipe: Option<File>,
-    file: File,
-    written: u64,
-    bytes_max: u64,
-    cut: bool,
+/// The logs of a run. The arrays have stdout first.
+pub(super) struct Logs {
+    writer: LogWriter,
+    pipes: [Option<File>; 2],
+    tails: [Vec<u8>; 2],
 }
 
-impl LogPump {
-    /// Creates a pipe that is copied to `path`, and returns the write end for the run.
-    pub fn open(path: &Path, bytes_max: u64) -> io::Result<(Self, OwnedFd)> {
-        use nix::fcntl::{FcntlArg, OFlag, fcntl};
-        let file = File::options().create(true).append(true).open(path)?;
-        let written = file.metadata()?.len();
-        let (ours, theirs) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
-        fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        Ok((Self { pipe: Some(ours.into()), file, written, bytes_max, cut: false }, theirs))
+impl Logs {
+    pub fn open(folder: &Path, bytes_max: u64, secrets: &RunSecrets) -> io::Result<Self> {
+        let writer = LogWriter::open(folder, bytes_max, secrets.values().map(|secret| secret.expose()))?;
+        Ok(Self { writer, pipes: [None, None], tails: Default::default() })
     }
 
-    /// The descriptor to poll; `None` after end of file.
-    pub fn source(&self) -> Option<BorrowedFd<'_>> {
-        self.pipe.as_ref().map(|pipe| pipe.as_fd())
+    /// Creates the pipes and returns their write ends. They belong to `uid`, so that the run may open `/dev/stdout`.
+    pub fn connect(&mut self, uid: Option<u32>) -> io::Result<[OwnedFd; 2]> {
+        let [stdout, stderr] = self.pipes.each_mut().map(|pipe| -> io::Result<OwnedFd> {
+            let (ours, theirs) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
+            fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+            if uid.is_some() {
+                std::os::unix::fs::fchown(&theirs, uid, uid)?;
+            }
+            *pipe = Some(ours.into());
+            Ok(theirs)
+        });
+        Ok([stdout?, stderr?])
     }
 
-    /// Copies the available data. Never fails: after a write error the log is truncated and the run continues.
-    pub fn pump(&mut self) {
-        let mut chunk = [0; 64 << 10];
-        for _ in 0..TURN_BYTES / chunk.len() {
-            let Some(pipe) = self.pipe.as_mut() else { return };
-            match pipe.read(&mut chunk) {
-                Ok(0) => self.pipe = None,
-                Ok(count) => self.keep(&chunk[..count]),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => self.pipe = None,
+    /// The pipes that some process can still write to.
+    pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.pipes.iter().flatten().map(AsFd::as_fd)
+    }
+
+    /// Copies the available data. Returns whether there was any.
+    pub fn pump(&mut self) -> bool {
+        let (mut chunk, mut copied) = ([0; 64 << 10], false);
+        for ((pipe, tail), stream) in self.pipes.iter_mut().zip(&mut self.tails).zip(STREAMS) {
+            for _ in 0..TURN_BYTES / chunk.len() {
+                match pipe.as_mut().map(|pipe| pipe.read(&mut chunk)) {
+                    Some(Ok(count @ 1..)) => {
+                        self.writer.write(stream, &chunk[..count]);
+                        tail.extend_from_slice(&chunk[count.saturating_sub(TAIL_BYTES)..count]);
+                        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+                        copied = true;
+                    }
+                    Some(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Some(_) => *pipe = None,
+                    None => break,
+                }
             }
         }
+        copied
     }
 
     /// Copies the remaining data after all writers have exited.
     pub fn drain(&mut self) {
-        let before = |pump: &Self| (pump.pipe.is_some(), pump.written, pump.cut);
-        loop {
-            let state = before(self);
-            self.pump();
-            if self.pipe.is_none() || before(self) == state {
-                return;
-            }
-        }
+        while self.pump() {}
+        self.writer.finish();
     }
 
-    fn keep(&mut self, bytes: &[u8]) {
-        if self.cut {
-            return;
-        }
-        let remaining = usize::try_from(self.bytes_max.saturating_sub(self.written)).unwrap_or(usize::MAX);
-        let kept = &bytes[..bytes.len().min(remaining)];
-        if self.file.write_all(kept).is_err() {
-            self.cut = true;
-            return;
-        }
-        self.written += kept.len() as u64;
-        if kept.len() < bytes.len() {
-            self.cut = true;
-            let _ = writeln!(self.file, "\n[causeway: the log is cut here, after {} bytes]", self.written);
-        }
+    /// The end of both streams. Secrets are not masked in it, so search it but never quote it.
+    pub fn tails(&self) -> String {
+        String::from_utf8_lossy(&self.tails.join(&b'\n')).into_owned()
+    }
+
+    /// Adds a line of the supervisor's own to stderr.
+    pub fn note(&mut self, text: &str) {
+        let tail = &mut self.tails[1];
+        let start = if tail.last().is_some_and(|byte| *byte != b'\n') { "\n" } else { "" };
+        tail.push(b'\n');
+        self.writer.write(LogStream::Stderr, format!("{start}[causeway: {text}]\n").as_bytes());
     }
 }

@@ -5,6 +5,8 @@
 //! input, a socket to the node, and exits when the node does. Supervisors keep running: see `run`.
 
 mod child;
+mod environment;
+mod etc;
 mod logs;
 mod namespaces;
 mod run;
@@ -109,7 +111,9 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     loop {
         let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN), PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut fds, PollTimeout::NONE) {
+        let idle = launch.sandbox.etc.refresh_at.saturating_duration_since(std::time::Instant::now());
+        match poll(&mut fds, PollTimeout::try_from(idle.as_millis() + 1).unwrap_or(PollTimeout::MAX)) {
+            Ok(0) => launch.sandbox.etc.refresh(),
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -120,6 +124,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         }
         let open = lines.fill(&mut socket)?;
         while let Some(name) = lines.next() {
+            launch.sandbox.etc.refresh();
             match sys::fork() {
                 Ok(Some(pid)) => {
                     living.insert(pid, name);

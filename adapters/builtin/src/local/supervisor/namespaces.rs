@@ -63,12 +63,12 @@ impl Namespaces {
         if self.init.is_some() { Pid::from_raw(0) } else { getpid() }
     }
 
-    /// Which descendants of the supervisor belong to the run.
-    pub fn descent(&self) -> Descent<'static> {
+    /// Which descendants of the supervisor belong to the run. `packer` is the process that saves a checkpoint.
+    pub fn descent(&self, packer: Option<Pid>) -> Descent<'static> {
         Descent::Except {
             supervisor: getpid().as_raw(),
             init: self.init.as_ref().map(|(pid, _)| pid.as_raw()),
-            helper: self.uplink.as_ref().map(|uplink| uplink.pid().as_raw()),
+            helpers: [self.uplink.as_ref().map(Uplink::pid), packer].map(|helper| helper.map(Pid::as_raw)),
         }
     }
 

@@ -3,10 +3,12 @@
 //! There are three layers: namespaces with a root that contains nothing else (see `namespaces` and `view`); a separate
 //! user id (needs root); and Landlock. Each keeps a run from reading the node's secrets, and at least one is required.
 
+use super::child::Child;
+use super::etc::{ETC, Etc};
 use super::namespaces::{Namespaces, enter_user_namespace};
-use super::view::{self, View};
-use super::{LaunchSettings, sys, uplink};
-use crate::local::{Network, Warning};
+use super::view::{self, Own, View};
+use super::{LaunchSettings, environment, sys};
+use crate::local::{Network, Warning, folder};
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
     RulesetCreatedAttr as _, RulesetStatus, Scope,
@@ -29,27 +31,15 @@ const SYSTEM: &[&str] = &[
     "/lib32",
     "/lib64",
     "/libx32",
-    "/etc/alternatives",
-    "/etc/ca-certificates",
-    "/etc/group",
-    "/etc/host.conf",
-    "/etc/hosts",
-    "/etc/ld.so.cache",
-    "/etc/ld.so.conf",
-    "/etc/ld.so.conf.d",
-    "/etc/locale.alias",
-    "/etc/localtime",
-    "/etc/mime.types",
-    "/etc/nsswitch.conf",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/etc/terminfo",
-    "/etc/timezone",
     "/sys/devices/system/cpu",
     "/sys/devices/system/node",
     "/sys/kernel/mm/transparent_hugepage",
+    "/var/lib/ca-certificates",
 ];
+
+const CGROUPS: &str = "/sys/fs/cgroup";
+/// The least size of `/dev/shm`, as in Docker. The memory limit still applies.
+const SHM_BYTES_MIN: u64 = 64 << 20;
 
 /// Entries that a run may read if it has no private `/proc`.
 const PROC: &[&str] = &[
@@ -72,6 +62,7 @@ const FILE_RIGHTS: BitFlags<AccessFs> = landlock::make_bitflags!(AccessFs::{
 pub(super) struct Sandbox {
     read_paths: Vec<PathBuf>,
     hidden_paths: Vec<PathBuf>,
+    pub etc: Etc,
     /// The node's ids, which a run keeps if the node is not root.
     ids: (Uid, Gid),
     landlock: bool,
@@ -98,8 +89,9 @@ impl Sandbox {
         } else {
             root || landlock || namespaces == Ok(true)
         };
-        let hidden_paths = hidden.chain([runs_dir.to_owned()]).collect();
-        Self { read_paths: settings.read_paths.clone(), hidden_paths, ids, landlock, namespaces, isolates }
+        let hidden_paths: Vec<_> = hidden.chain([runs_dir.to_owned()]).collect();
+        let etc = Etc::new(Path::new(ETC), runs_dir.join(folder::ETC), &hidden_paths, &settings.read_paths);
+        Self { read_paths: settings.read_paths.clone(), hidden_paths, etc, ids, landlock, namespaces, isolates }
     }
 
     /// Whether the node's secrets are safe from runs.
@@ -189,13 +181,27 @@ impl Sandbox {
     }
 
     /// Replaces the root of this process. Call this before dropping privileges.
-    pub fn enter_view(&self, work: &Path, tmp: &Path, network: Network) -> io::Result<Inside> {
+    pub fn enter_view(&self, child: &Child<'_>) -> io::Result<Inside> {
+        let [work, tmp, var_tmp] = [folder::WORK, folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
         if !self.has_namespaces() {
-            return Ok(Inside { work: work.to_owned(), tmp: tmp.to_owned(), own_proc: false });
+            return Ok(Inside { work, tmp, own_proc: false });
         }
-        let resolv_conf = (network == Network::Outbound).then(uplink::resolv_conf);
-        let own_proc = View::plan(work, tmp, self.readable(), &self.hidden_paths, resolv_conf).enter()?;
-        Ok(Inside { work: view::WORK.into(), tmp: view::TMP[0].into(), own_proc })
+        let ids = child.record.uid.map_or(self.ids, |id| (Uid::from_raw(id), Gid::from_raw(id)));
+        let mut own = Own {
+            work,
+            // Release 0.1.0 made no such folder.
+            var_tmp: if var_tmp.exists() { var_tmp } else { tmp.clone() },
+            tmp,
+            shm_bytes: child.record.request.need.memory_bytes.max(SHM_BYTES_MIN),
+            files: environment::own_files(ids, child.network),
+            renamed: vec![(self.etc.copy.clone(), ETC.into())],
+            links: Vec::new(),
+        };
+        if let Some(group) = child.group {
+            show_cgroup(&mut own, group.folders());
+        }
+        let own_proc = View::plan(own, self.readable(), &self.hidden_paths).enter()?;
+        Ok(Inside { work: view::WORK.into(), tmp: view::TMP.into(), own_proc })
     }
 
     /// For a node that is not root: enters a user namespace that has no rights over the run's other namespaces or the
@@ -219,9 +225,15 @@ impl Sandbox {
         paths.extend([(inside.work.as_path(), all), (inside.tmp.as_path(), all)]);
         if self.has_namespaces() {
             paths.push((Path::new(view::PTS), device | AccessFs::ReadDir));
+            paths.extend([view::VAR_TMP, view::SHM].map(|path| (Path::new(path), all)));
+            paths.extend([ETC, view::OWN_ETC, CGROUPS].map(|path| (Path::new(path), read)));
+        } else {
+            paths.extend(self.etc.public.iter().map(|path| (path.as_path(), read)));
         }
         if inside.own_proc {
-            paths.push((Path::new("/proc"), read));
+            paths.push((Path::new("/"), AccessFs::ReadDir.into()));
+            // Programs write there to name their threads, for example.
+            paths.push((Path::new("/proc"), read | AccessFs::WriteFile | AccessFs::Truncate));
         } else {
             // This covers only the main process's entry; its children cannot read their own.
             paths.extend(PROC.iter().chain(&["/proc/self"]).map(|path| (Path::new(path), read)));
@@ -241,6 +253,26 @@ impl Sandbox {
         }
         Ok(())
     }
+}
+
+/// Shows a run its own cgroup as the root of each hierarchy, as in a container, so that runtimes find its limits.
+fn show_cgroup(own: &mut Own, folders: Vec<(PathBuf, PathBuf)>) {
+    let v1 = folders.iter().all(|(_, mount)| mount != Path::new(CGROUPS));
+    own.renamed.extend(folders);
+    let groups = if v1 { std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default() } else { String::new() };
+    // Java ignores all limits unless these hierarchies are mounted as well.
+    for name in ["cpu", "cpuacct", "cpuset"].into_iter().filter(|_| v1) {
+        let mount = Path::new(CGROUPS).join(name);
+        if let Ok(content) = mount.read_link() {
+            own.links.push((mount, content));
+        } else if name != "cpu" {
+            let group = groups.lines().find_map(|line| line.split_once(&format!(":{name}:/")));
+            let folder = group.map(|(_, path)| mount.join(path)).filter(|folder| folder.is_dir());
+            own.renamed.extend(folder.map(|folder| (folder, mount)));
+        }
+    }
+    // Without this namespace, /proc/self/cgroup still names the right folders by their longer paths.
+    let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWCGROUP);
 }
 
 fn rule(path: &Path, rights: BitFlags<AccessFs>) -> Option<(PathFd, BitFlags<AccessFs>)> {
@@ -272,7 +304,8 @@ fn probe(folder: &Path, (uid, gid): (Uid, Gid)) -> Result<bool, String> {
     in_child(|| {
         let mut namespaces = Namespaces::enter(Network::Host)?;
         let entered = in_child(|| {
-            let own_proc = View::plan(folder, folder, SYSTEM.iter().map(Path::new), &[], None).enter()?;
+            let own = Own { work: folder.into(), tmp: folder.into(), var_tmp: folder.into(), ..Own::default() };
+            let own_proc = View::plan(own, SYSTEM.iter().map(Path::new), &[]).enter()?;
             if !uid.is_root() {
                 enter_user_namespace(uid, gid)?;
             }

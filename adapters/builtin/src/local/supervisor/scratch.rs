@@ -3,14 +3,14 @@
 use super::unlinked::{self, Unlinked};
 use super::view;
 use crate::local::folder;
-use crate::local::folder::RunFolder;
+use crate::local::folder::{RunFolder, RunRecord};
 use adapter_contract::contract::RunRequest;
 use std::collections::BTreeSet;
 use std::fs::{Metadata, ReadDir};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Interval between counting steps.
 pub(super) const SCAN_INTERVAL_MS: u64 = 1000;
@@ -32,8 +32,9 @@ pub(super) fn allowance(request: &RunRequest) -> u64 {
 /// A resumable walk over a run's folders and then its unlinked files, with their size limit.
 pub(super) struct Scratch {
     /// `work` comes first, so a file moved into it from `tmp` during a walk is missed rather than counted twice.
-    folders: [PathBuf; 2],
+    folders: Vec<PathBuf>,
     bytes_max: u64,
+    created: SystemTime,
     /// Which of `folders` comes next.
     next: usize,
     /// The stack of folders being read.
@@ -64,21 +65,23 @@ pub(super) fn on_disk(meta: &Metadata) -> u64 {
 
 impl Scratch {
     /// Call this after the inputs are in place and before the program starts.
-    pub fn of(run: &RunFolder, request: &RunRequest) -> Self {
+    pub fn of(run: &RunFolder, record: &RunRecord) -> Self {
+        let request = &record.request;
         let work = run.path(folder::WORK);
         let inputs = request.inputs.iter().filter_map(|input| std::fs::symlink_metadata(work.join(&input.path)).ok());
-        let inputs = inputs.fold(0_u64, |sum, meta| sum.saturating_add(on_disk(&meta).max(meta.len())));
+        let inputs = inputs.fold(record.unpacked_bytes, |sum, meta| sum.saturating_add(on_disk(&meta).max(meta.len())));
         let asked = allowance(request).saturating_add(inputs);
         // Allow for file system overhead.
         let bytes_max = asked.saturating_add(asked / 16);
-        let folders = [work, run.path(folder::TMP)];
+        let folders = vec![work, run.path(folder::TMP), run.path(folder::VAR_TMP)];
         Self::new(folders, bytes_max)
     }
 
-    fn new(folders: [PathBuf; 2], bytes_max: u64) -> Self {
+    fn new(folders: Vec<PathBuf>, bytes_max: u64) -> Self {
         Self {
             folders,
             bytes_max,
+            created: SystemTime::now(),
             next: 0,
             open: Vec::new(),
             deep: Vec::new(),
@@ -101,7 +104,7 @@ impl Scratch {
     /// Examines the next descriptor or mapping. Returns `false` after the last.
     fn count_unlinked(&mut self, pids: &impl Fn() -> Vec<i32>) -> bool {
         let search = self.unlinked.get_or_insert_with(|| {
-            let inside = view::TMP.into_iter().chain([view::WORK]).map(PathBuf::from);
+            let inside = [view::WORK, view::TMP, view::VAR_TMP].into_iter().map(PathBuf::from);
             Box::new(unlinked::find(pids(), inside.chain(self.folders.clone()).collect()))
         });
         let Some(found) = search.next() else { return false };
@@ -123,6 +126,24 @@ impl Scratch {
     /// The size limit for all folders together.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+
+    /// Searches, for at most `budget`, for a file that the run wrote up to the limit of file sizes.
+    pub fn has_full_file(&self, request: &RunRequest, budget: Duration) -> bool {
+        let (until, mut folders) = (Instant::now() + budget, self.folders.clone());
+        while let Some(folder) = folders.pop() {
+            for entry in folder.read_dir().into_iter().flatten().flatten() {
+                match entry.metadata() {
+                    _ if Instant::now() >= until => return false,
+                    Ok(meta) if meta.is_dir() => folders.push(entry.path()),
+                    Ok(meta) if meta.len() == allowance(request) && meta.modified().is_ok_and(|at| at > self.created) => {
+                        return true;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        false
     }
 
     fn enter(&mut self, folder: PathBuf) {
@@ -198,7 +219,7 @@ mod tests {
         let folders = ["work", "tmp"].map(|name| dir.join(name));
         folders.iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
         let work = folders[0].clone();
-        (Scratch::new(folders, bytes_max), work)
+        (Scratch::new(folders.to_vec(), bytes_max), work)
     }
 
     /// Performs enough steps for complete walks, even on a slow machine.

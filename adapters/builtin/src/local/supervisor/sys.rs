@@ -35,6 +35,11 @@ pub(super) fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
+/// Runs the body of a forked child and exits with its code. A panic must not unwind into the parent's frames.
+pub(super) fn exit_after(body: impl FnOnce() -> i32) -> ! {
+    exit_now(std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).unwrap_or(101))
+}
+
 /// Closes all descriptors except `kept` and the standard streams. Only for a forked child that ends with [`exit_now`].
 pub(super) fn close_all_but(kept: RawFd) -> io::Result<()> {
     let names = std::fs::read_dir("/proc/self/fd")?.flatten();

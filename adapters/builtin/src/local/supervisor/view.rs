@@ -2,6 +2,8 @@
 //!
 //! [`View`] lists what is mounted. To give runs another device or folder, add a [`Bind`].
 
+use super::environment::OWN_FILES;
+use super::etc::ETC;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
@@ -14,8 +16,13 @@ use std::path::{Path, PathBuf};
 
 /// The run's folder, as the run sees it.
 pub(super) const WORK: &str = "/run/causeway/run";
-/// Where the run sees its temporary folder. It is on disk, and counts towards the run's storage.
-pub(super) const TMP: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
+/// Temporary folders on disk, which count towards the run's storage.
+pub(super) const TMP: &str = "/tmp";
+pub(super) const VAR_TMP: &str = "/var/tmp";
+/// A tmpfs, which counts towards the run's memory.
+pub(super) const SHM: &str = "/dev/shm";
+/// The run's own files of `/etc`, to which links in the shared copy lead.
+pub(super) const OWN_ETC: &str = "/run/causeway/etc";
 /// Devices that runs may read and write.
 pub(super) const DEVICES: [&str; 6] =
     ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
@@ -43,6 +50,21 @@ struct Bind {
     writable: bool,
 }
 
+/// The parts of a view that differ between runs.
+#[derive(Default)]
+pub(super) struct Own {
+    pub work: PathBuf,
+    pub tmp: PathBuf,
+    pub var_tmp: PathBuf,
+    pub shm_bytes: u64,
+    /// The contents of [`OWN_FILES`].
+    pub files: [String; 5],
+    /// Folders that are mounted read-only under other names, as source and target.
+    pub renamed: Vec<(PathBuf, PathBuf)>,
+    /// Symbolic links, as path and content.
+    pub links: Vec<(PathBuf, PathBuf)>,
+}
+
 /// What a run's root contains.
 pub(super) struct View {
     /// An existing folder on which the new root is mounted first.
@@ -50,34 +72,27 @@ pub(super) struct View {
     binds: Vec<Bind>,
     /// Symbolic links, as path and content.
     links: Vec<(PathBuf, PathBuf)>,
-    /// Replaces the machine's resolver configuration.
-    resolv_conf: Option<String>,
+    shm_bytes: u64,
+    files: [String; 5],
 }
 
 impl View {
     /// Plans the view of a run. `readable` paths keep their names; those that do not exist are left out. `hidden`
     /// folders are left out of any readable folder that contains them.
-    pub fn plan<'a>(
-        work: &Path,
-        tmp: &Path,
-        readable: impl Iterator<Item = &'a Path>,
-        hidden: &[PathBuf],
-        resolv_conf: Option<String>,
-    ) -> Self {
+    pub fn plan<'a>(own: Own, readable: impl Iterator<Item = &'a Path>, hidden: &[PathBuf]) -> Self {
         let bind =
             |source: &Path, target: &str, writable| Bind { source: source.into(), target: target.into(), writable };
-        let mut binds = vec![bind(work, WORK, true)];
-        binds.extend(TMP.map(|target| bind(tmp, target, true)));
+        let mut binds = vec![bind(&own.work, WORK, true), bind(&own.tmp, TMP, true), bind(&own.var_tmp, VAR_TMP, true)];
         let devices = DEVICES.into_iter().filter(|device| Path::new(device).exists());
         binds.extend(devices.map(|device| bind(Path::new(device), device, false)));
-        let links = DEVICE_LINKS.map(|(path, content)| (path.into(), content.into())).to_vec();
-        let mut view = Self { stage: tmp.to_owned(), binds, links, resolv_conf };
+        binds.extend(own.renamed.into_iter().map(|(source, target)| Bind { source, target, writable: false }));
+        let links = DEVICE_LINKS.map(|(path, content)| (path.into(), content.into())).into_iter().chain(own.links);
+        let mut view = Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
 
         let mut reserved = hidden.to_vec();
         reserved.extend(view.binds.iter().map(|bind| bind.target.clone()));
         reserved.extend(view.links.iter().map(|(path, _)| path.clone()));
-        reserved.extend([PROC, PTS].map(PathBuf::from));
-        reserved.extend(view.resolv_conf.as_ref().map(|_| PathBuf::from(RESOLV_CONF)));
+        reserved.extend([PROC, PTS, SHM, OWN_ETC].map(PathBuf::from));
         let mut sources = BTreeSet::new();
         for path in readable.filter(|path| !reserved.iter().any(|other| other == path)) {
             let Ok(source) = path.canonicalize() else { continue };
@@ -94,7 +109,8 @@ impl View {
 
     /// Adds `path` to `sources`. If it contains a reserved path, adds its other entries one by one instead.
     fn select(&mut self, path: PathBuf, reserved: &[PathBuf], sources: &mut BTreeSet<PathBuf>) {
-        if reserved.contains(&path) || path.starts_with(PROC) {
+        // The copy of /etc already has what is readable in it.
+        if reserved.contains(&path) || path.starts_with(PROC) || path.starts_with(ETC) {
             return;
         }
         if let Ok(content) = path.read_link() {
@@ -128,6 +144,9 @@ impl View {
         let options = Some("newinstance,ptmxmode=0666,mode=0620,max=128");
         mount(Some("devpts"), PTS, Some("devpts"), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, options)
             .map_err(at("mount", PTS))?;
+        std::fs::create_dir(SHM)?;
+        let options = format!("mode=1777,size={}", self.shm_bytes);
+        mount(Some("tmpfs"), SHM, Some("tmpfs"), plain, Some(&*options)).map_err(at("mount", SHM))?;
         std::fs::create_dir(PROC)?;
         let own_proc = mount(Some("proc"), PROC, Some("proc"), plain | MsFlags::MS_NOEXEC, Some("hidepid=2")).is_ok();
         if !own_proc {
@@ -136,9 +155,9 @@ impl View {
         umount2(HOST, MntFlags::MNT_DETACH).map_err(at("unmount", HOST))?;
         std::fs::remove_dir(HOST)?;
         self.protect()?;
-        if let Some(text) = &self.resolv_conf {
-            std::fs::create_dir_all("/etc")?;
-            std::fs::write(RESOLV_CONF, text)?;
+        std::fs::create_dir(OWN_ETC)?;
+        for (name, text) in OWN_FILES.iter().zip(&self.files) {
+            std::fs::write(Path::new(OWN_ETC).join(name), text)?;
         }
         for (path, content) in &self.links {
             // This fails if the link is in a mounted folder, which then has it already.
@@ -154,7 +173,7 @@ impl View {
     fn protect(&self) -> io::Result<()> {
         for (point, flags) in mounts(&std::fs::read("/proc/self/mountinfo")?) {
             let own = self.binds.iter().any(|bind| bind.writable && bind.target == point);
-            if own || point == Path::new("/") || point == Path::new(PTS) || point.starts_with(PROC) {
+            if own || ["/", PTS, SHM].map(Path::new).contains(&point.as_path()) || point.starts_with(PROC) {
                 continue;
             }
             match remount_read_only(&point, flags) {

@@ -1,36 +1,35 @@
-//! Finishes a run: kills leftover processes, collects outputs and writes the result.
+//! Finishes a run: collects outputs, saves the last checkpoint and writes the result.
 
 use super::{Supervision, notify_node};
 use crate::local::folder::NoticeState;
 use crate::local::group::RunGroup;
 use crate::local::supervisor::sys;
-use crate::local::{clock, folder, outputs};
+use crate::local::{clock, folder};
 use adapter_contract::contract::{RunEnd, Usage};
+use adapter_files::outputs::{self, Collected};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::signal::{Signal, kill};
 use nix::sys::time::TimeValLike as _;
 use nix::sys::wait::{WaitStatus, waitpid};
 use std::io;
 
 impl Supervision<'_> {
-    /// Call this after the main process has exited.
-    pub(super) fn finish(&mut self) -> io::Result<()> {
+    /// Call this after the last step.
+    pub(super) fn finish(&mut self, upload_failure: Option<Reason>) -> io::Result<()> {
         self.reap();
-        let all_dead = self.pids().kill_all();
         if let Some(init) = self.namespaces.close() {
             // Do not wait for a process that is stuck in the kernel.
-            if all_dead {
+            if !self.stuck {
                 let _ = waitpid(init, None);
             }
             // As root of its user namespace, this process could collect outputs that the node cannot read.
             sys::drop_capabilities()?;
         }
-        self.reap();
-        for log in &mut self.logs {
-            log.drain();
+        let end = self.end(upload_failure);
+        if end.reason.is_some() {
+            self.save_final_checkpoint();
         }
-        let end = self.end();
+        self.logs.drain();
         let written = self.folder.write_end(&end);
         // Delete the cgroup before notifying the node, since a new run may then reuse the name.
         if let Some(group) = &self.group {
@@ -40,44 +39,52 @@ impl Supervision<'_> {
         written
     }
 
-    fn end(&self) -> RunEnd {
+    fn end(&mut self, upload_failure: Option<Reason>) -> RunEnd {
         let (exit_code, signal) = match self.status {
             Some(WaitStatus::Exited(_, code)) => (Some(code), None),
-            Some(WaitStatus::Signaled(_, signal, _)) => (None, Some(signal)),
+            Some(WaitStatus::Signaled(_, signal, _)) => (None, Some(signal as i32)),
             _ => (None, None),
         };
-        let request = &self.record.request;
-        let (outputs, missing) =
-            outputs::collect(&self.folder.path(folder::WORK), &request.outputs, self.scratch.bytes_max());
-        let failed = exit_code != Some(0);
-        let oom_kills = if failed { self.group.as_ref().map_or(0, RunGroup::oom_kills) } else { 0 };
-        let reason = self.cause.clone().or_else(|| {
-            if failed && oom_kills > 0 {
-                Some(Reason::new(ReasonCode::Oom, format!("limit {} bytes", request.need.memory_bytes)))
-            } else if let Some(signal) = signal {
-                Some(Reason::new(ReasonCode::KilledBySignal, signal.as_str()))
-            } else if failed {
-                Some(Reason::new(ReasonCode::ExitNonzero, format!("exit code {}", exit_code.unwrap_or(-1))))
-            } else if missing.is_empty() {
-                None
-            } else {
-                Some(Reason::new(ReasonCode::OutputMissing, missing.join("; ")))
-            }
-        });
+        let collected = if self.status.is_some() {
+            let (work, archives) = (self.folder.path(folder::WORK), self.folder.path(folder::OUTPUTS));
+            outputs::collect(&work, &self.record.request.outputs, &archives, self.scratch.bytes_max())
+        } else {
+            Collected::default()
+        };
+        collected.warnings.iter().for_each(|warning| self.logs.note(warning));
+        let failure = self.cause.clone().or_else(|| self.command_failure());
+        if let (Some(_), Some(upload)) = (&failure, &upload_failure) {
+            self.logs.note(&upload.to_string());
+        }
+        let reason = failure.or(upload_failure).or(collected.failure).map(|reason| self.limits.explain(reason));
         let (cpu_ms, resident_peak) = children_usage();
         let memory_peak_bytes = self.group.as_ref().and_then(RunGroup::memory_peak).unwrap_or(resident_peak);
         let wall_ms = clock::boot_ms().saturating_sub(self.started_ms);
         let usage = Usage { wall_ms, cpu_ms, memory_peak_bytes };
-        RunEnd { exit_code, signal: signal.map(|signal| signal as i32), reason, usage, outputs }
+        RunEnd { exit_code, signal, reason, usage, outputs: collected.found }
+    }
+
+    fn command_failure(&self) -> Option<Reason> {
+        Some(match self.status? {
+            WaitStatus::Exited(_, 0) => return None,
+            _ if self.limits.killed_for_memory() => {
+                Reason::new(ReasonCode::Oom, format!("limit {} bytes", self.record.request.need.memory_bytes))
+            }
+            WaitStatus::Signaled(_, signal, _) => Reason::new(ReasonCode::KilledBySignal, signal.as_str()),
+            WaitStatus::Exited(_, code) => {
+                let hint = adapter_files::start::hint(code, &self.logs.tails()).map(|hint| format!("; {hint}"));
+                Reason::new(ReasonCode::ExitNonzero, format!("exit code {code}{}", hint.unwrap_or_default()))
+            }
+            _ => return None,
+        })
     }
 }
 
 impl Drop for Supervision<'_> {
     fn drop(&mut self) {
-        if self.status.is_none() {
+        if self.child.is_some() || (self.status.is_some() && !self.killed && self.step == super::Step::Command) {
             // The supervisor itself failed; do not leave the run's processes unsupervised.
-            let _ = kill(self.main, Signal::SIGKILL);
-            self.pids().kill_all();
+            self.kill_all();
         }
     }
 }

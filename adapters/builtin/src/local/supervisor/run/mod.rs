@@ -1,27 +1,33 @@
 //! The supervisor of one run: starts it, stores its logs, enforces its limits and lease, and writes the result.
+//!
+//! A run is a sequence of steps. Each is one child process, for which the event loop in `watch` waits.
 
+mod checkpoint;
+mod command;
 mod end;
+mod limits;
+mod transfer;
 mod watch;
 
 use super::child::Child;
-use super::logs::LogPump;
+use super::logs::Logs;
 use super::namespaces::Namespaces;
-use super::scratch::{SCAN_INTERVAL_MS, Scratch};
-use super::{Launch, block, child, sys};
+use super::scratch::Scratch;
+use super::{Launch, block, sys};
 use crate::local::folder::{Control, Notice, NoticeState, RunFolder, RunRecord, SupervisorId};
 use crate::local::group::RunGroup;
-use crate::local::{clock, folder};
+use crate::local::{clock, folder, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
+use adapter_contract::job::RunSecrets;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
-use nix::sys::wait::{WaitStatus, waitpid};
+use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
-use std::os::fd::OwnedFd;
+use std::io::{self, Write as _};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
@@ -52,11 +58,20 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
     let Some(_lock) = take_lock(&folder)? else { return Ok(()) };
     let record = folder.read_record()?;
     let mut supervision = match Supervision::begin(launch, name, folder.clone(), record)? {
-        Begun::Running(supervision) => supervision,
-        Begun::Over => return Ok(()),
+        Ok(supervision) => supervision,
+        Err(reason) => {
+            let (reason, usage) = (Some(reason), Usage::default());
+            folder.write_end(&RunEnd { exit_code: None, signal: None, reason, usage, outputs: Vec::new() })?;
+            notify_node(name, NoticeState::Ended);
+            return Ok(());
+        }
     };
-    supervision.watch()?;
-    supervision.finish()
+    supervision.download()?;
+    if supervision.cause.is_none() {
+        supervision.run_command()?;
+    }
+    let upload_failure = supervision.upload()?;
+    supervision.finish(upload_failure)
 }
 
 /// Takes the run's lock. Returns `None` if the run has or had a supervisor: a run is never started twice.
@@ -80,41 +95,63 @@ fn take_lock(folder: &RunFolder) -> io::Result<Option<File>> {
     Ok(None)
 }
 
-enum Begun<'a> {
-    Running(Box<Supervision<'a>>),
-    Over,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Download,
+    Command,
+    Upload,
 }
 
+/// The state of a run. All times are on the boot clock.
 struct Supervision<'a> {
     launch: &'a Launch,
     name: &'a str,
     folder: RunFolder,
     record: RunRecord,
+    secrets: RunSecrets,
     group: Option<RunGroup>,
     namespaces: Namespaces,
     control: UnixDatagram,
     signals: SignalFd,
     timer: TimerFd,
-    logs: [LogPump; 2],
-    main: Pid,
+    logs: Logs,
+    /// When the command last wrote to a log.
+    output_ms: u64,
+    scratch: Scratch,
+    limits: limits::Limits,
+    saver: Option<checkpoint::Saver>,
+    step: Step,
+    /// The process of the current step until it is reaped, and then its status until the step takes it.
+    child: Option<Pid>,
+    exited: Option<WaitStatus>,
+    /// Messages from a transfer process.
+    reports: Option<UnixDatagram>,
+    /// How the command ended, if it ran.
     status: Option<WaitStatus>,
-    /// Why the supervisor itself ended the run.
+    /// Why the supervisor itself ended the run, or why a step before the command failed.
     cause: Option<Reason>,
+    /// A cancellation has arrived, perhaps after another cause.
+    cancelled: bool,
     started_ms: u64,
     time_limit_ms: u64,
     lease_until_ms: u64,
     /// When to send SIGKILL, once termination has begun.
     kill_at_ms: Option<u64>,
-    /// Disk usage accounting; `scratch_look_ms` is the time of the next step.
-    scratch: Scratch,
-    scratch_check_ms: u64,
-    frozen: bool,
+    /// The processes that were sent SIGTERM and may still be alive.
+    terminated: Vec<i32>,
+    /// The step's processes were sent SIGKILL; `stuck` if some survived it.
+    killed: bool,
+    stuck: bool,
+    /// The processes are frozen because the lease has lapsed, or for a checkpoint.
+    lapsed: bool,
+    paused: bool,
     /// Frozen with SIGSTOP, because no cgroup freezer was available.
     stopped: bool,
 }
 
 impl<'a> Supervision<'a> {
-    fn begin(launch: &'a Launch, name: &'a str, folder: RunFolder, record: RunRecord) -> io::Result<Begun<'a>> {
+    /// Sets up what all steps share. The inner error is why the run cannot start.
+    fn begin(launch: &'a Launch, name: &'a str, folder: RunFolder, record: RunRecord) -> io::Result<Result<Self, Reason>> {
         let started_ms = clock::boot_ms();
         let request = &record.request;
         // Use a path relative to the working directory (the runs folder), because socket paths are limited to 107
@@ -123,32 +160,27 @@ impl<'a> Supervision<'a> {
         control.set_nonblocking(true)?;
         let signals = block(Signal::SIGCHLD)?;
         let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC)?;
-        let failed = |code: ReasonCode, detail: String| -> io::Result<Begun<'a>> {
-            let end = RunEnd {
-                exit_code: None,
-                signal: None,
-                reason: Some(Reason::new(code, detail)),
-                usage: Usage::default(),
-                outputs: Vec::new(),
-            };
-            folder.write_end(&end)?;
-            notify_node(name, NoticeState::Ended);
-            Ok(Begun::Over)
-        };
+        let failed = |code: ReasonCode, detail: String| Ok(Err(Reason::new(code, detail)));
         if !launch.sandbox.isolates() {
             return failed(
                 ReasonCode::StartFailed,
                 "this machine cannot provide the required isolation; see the adapter's notes".to_owned(),
             );
         }
+        // The node writes this file before it sends to the socket, so no cancellation is missed.
         if let Ok(Control::Cancel { .. }) = folder::read_json(&folder.path(folder::CANCEL)) {
             return failed(ReasonCode::Cancelled, "before it began".to_owned());
         }
-        let network = launch.settings.options.network_of(&request.pool);
-        let mut namespaces = match launch.sandbox.enter_namespaces(network) {
+        let namespaces = match launch.sandbox.enter_namespaces(launch.settings.options.network_of(&request.pool)) {
             Ok(namespaces) => namespaces,
             Err(error) => return failed(ReasonCode::StartFailed, error.to_string()),
         };
+        // Only now, so that the namespaces' helper processes have no copy.
+        let secrets = match record.has_secrets.then(|| secrets::fetch(name)).transpose() {
+            Ok(secrets) => secrets.unwrap_or_default(),
+            Err(error) => return failed(ReasonCode::RunLost, format!("the run did not receive its secrets: {error}")),
+        };
+        let logs = Logs::open(&folder.0, launch.settings.log_bytes_max, &secrets)?;
         let group = launch.controllers.group_of(name);
         if let Some(group) = &group
             && let Err(error) = group.create(&launch.controllers, &request.need, launch.settings.processes_max)
@@ -156,84 +188,65 @@ impl<'a> Supervision<'a> {
             group.delete();
             return failed(ReasonCode::StartFailed, format!("failed to create a cgroup: {error}"));
         }
-        let (out, out_end) = LogPump::open(&folder.path(folder::STDOUT), launch.settings.log_bytes_max)?;
-        let (err, err_end) = LogPump::open(&folder.path(folder::STDERR), launch.settings.log_bytes_max)?;
-        if let Some(uid) = record.uid {
-            // so that the run may open /dev/stdout
-            for end in [&out_end, &err_end] {
-                nix::unistd::fchown(end, Some(uid.into()), Some(uid.into()))?;
-            }
-        }
-        let scratch = Scratch::of(&folder, request);
-        let (work, tmp) = (folder.path(folder::WORK), folder.path(folder::TMP));
-        let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
-        let supervisor = namespaces.parent_of_run();
-        let main = match sys::fork()? {
-            Some(pid) => pid,
-            None => {
-                drop((failure, control, timer, out, err));
-                let error = child::exec(Child {
-                    request,
-                    uid: record.uid,
-                    work: &work,
-                    tmp: &tmp,
-                    group: group.as_ref(),
-                    sandbox: &launch.sandbox,
-                    processes_max: launch.settings.processes_max,
-                    network,
-                    supervisor,
-                    stdout: out_end,
-                    stderr: err_end,
-                });
-                let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
-                sys::exit_now(127)
-            }
-        };
-        drop((out_end, err_end));
-        if let Some(why) = failure_of(failure, failure_end) {
-            for pid in [main].into_iter().chain(namespaces.close()) {
-                let _ = waitpid(pid, None);
-            }
-            if let Some(group) = &group {
-                group.delete();
-            }
-            return failed(ReasonCode::StartFailed, why);
-        }
-        let time_limit_ms = started_ms.saturating_add(request.max_runtime_ms);
-        let lease_until_ms = started_ms.saturating_add(request.lease_ttl_ms);
-        notify_node(name, NoticeState::Running);
-        Ok(Begun::Running(Box::new(Self {
+        Ok(Ok(Self {
             launch,
             name,
-            folder,
-            record,
+            secrets,
             group,
             namespaces,
             control,
             signals,
             timer,
-            logs: [out, err],
-            main,
+            logs,
+            output_ms: started_ms,
+            scratch: Scratch::of(&folder, &record),
+            limits: limits::Limits::new(started_ms),
+            saver: None,
+            step: Step::Download,
+            child: None,
+            exited: None,
+            reports: None,
             status: None,
             cause: None,
+            cancelled: false,
             started_ms,
-            time_limit_ms,
-            lease_until_ms,
+            time_limit_ms: started_ms.saturating_add(request.max_runtime_ms),
+            lease_until_ms: started_ms.saturating_add(request.lease_ttl_ms),
             kill_at_ms: None,
-            scratch,
-            scratch_check_ms: started_ms + SCAN_INTERVAL_MS,
-            frozen: false,
+            terminated: Vec::new(),
+            killed: false,
+            stuck: false,
+            lapsed: false,
+            paused: false,
             stopped: false,
-        })))
+            folder,
+            record,
+        }))
     }
-}
 
-/// Reads the child's error from the close-on-exec pipe; `None` if the exec succeeded.
-fn failure_of(failure: OwnedFd, theirs: OwnedFd) -> Option<String> {
-    drop(theirs);
-    let mut text = String::new();
-    let _ = File::from(failure).take(4096).read_to_string(&mut text);
-    (!text.is_empty()).then_some(text)
+    /// The sandbox for the process of a step. Call this before the fork.
+    fn sandbox(&self) -> Child<'_> {
+        let settings = &self.launch.settings;
+        // The cgroup counts the forks that it refuses and the rlimit does not, so the cgroup must be reached first.
+        let counted = self.group.is_some() && self.launch.controllers.limits_processes();
+        Child {
+            record: &self.record,
+            folder: &self.folder,
+            group: self.group.as_ref(),
+            sandbox: &self.launch.sandbox,
+            processes_max: settings.processes_max.saturating_mul(if counted { 2 } else { 1 }),
+            network: settings.options.network_of(&self.record.request.pool),
+            supervisor: self.namespaces.parent_of_run(),
+        }
+    }
+
+    /// Sets the text that `Adapter::progress` returns.
+    fn set_progress(&self, text: Option<&str>) {
+        let _ = match text {
+            Some(text) => folder::write_json(&self.folder.0, folder::PROGRESS, &text),
+            None => std::fs::remove_file(self.folder.path(folder::PROGRESS)),
+        };
+    }
 }
 
 /// Sends a best-effort notice to the node. The folder is authoritative.

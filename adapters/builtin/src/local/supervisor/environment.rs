@@ -1,0 +1,100 @@
+//! The environment variables of a run, and the files in its `/etc` that are its own.
+
+use super::sandbox::Inside;
+use super::{uplink, view};
+use crate::local::Network;
+use adapter_contract::contract::{RunRequest, chips};
+use adapter_contract::job::RunSecrets;
+use nix::unistd::{Gid, Uid};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The name of every run's user and group.
+const USER: &str = "causeway";
+/// `PATH` after `~/.local/bin`, unless the task sets one.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The names of the files that [`own_files`] makes.
+pub(super) const OWN_FILES: [&str; 5] = ["passwd", "group", "hosts", "hostname", "resolv.conf"];
+
+fn shell() -> &'static str {
+    if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
+}
+
+/// The variables of the command. Later ones replace earlier ones: defaults, the task's, its secrets, `CAUSEWAY_*`.
+pub(super) fn variables(request: &RunRequest, secrets: &RunSecrets, inside: &Inside) -> BTreeMap<String, Vec<u8>> {
+    let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
+    let defaults = [
+        ("PATH", &*format!("{home}/.local/bin:{PATH}")),
+        ("HOME", &home),
+        ("PWD", &home),
+        ("TMPDIR", &tmp),
+        ("LANG", "C.UTF-8"),
+        ("USER", USER),
+        ("LOGNAME", USER),
+        ("SHELL", shell()),
+        // The system is read-only, so pip installs in HOME. Distributions forbid even that (PEP 668).
+        ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let texts = defaults.into_iter().chain(request.env.clone());
+    let mut variables: BTreeMap<_, _> = texts.map(|(name, value)| (name, value.into_bytes())).collect();
+    variables.extend(secrets.env.iter().map(|(name, value)| (name.clone(), value.expose().to_vec())));
+    let reserved = [
+        ("CAUSEWAY_TASK", request.key.task.to_string()),
+        ("CAUSEWAY_FENCE", request.key.fence.to_string()),
+        ("CAUSEWAY_CHIPS", chips(request.need.chip_milli)),
+    ];
+    variables.extend(reserved.map(|(name, value)| (name.to_owned(), value.into_bytes())));
+    variables
+}
+
+/// The contents of [`OWN_FILES`] for a run with these ids, derived from the machine's files.
+pub(super) fn own_files((uid, gid): (Uid, Gid), network: Network) -> [String; 5] {
+    let read = |path: &str| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    let hostname = read("/proc/sys/kernel/hostname");
+    [
+        with_entry(&read("/etc/passwd"), uid.as_raw(), &format!("{gid}::{}:{}", view::WORK, shell())),
+        with_entry(&read("/etc/group"), gid.as_raw(), ""),
+        hosts(&read("/etc/hosts"), hostname.trim(), network),
+        hostname,
+        if network == Network::Outbound { uplink::resolv_conf() } else { read(view::RESOLV_CONF) },
+    ]
+}
+
+/// Adds the run's entry to a user or group table, in place of any with its name or id.
+fn with_entry(table: &str, id: u32, rest: &str) -> String {
+    let id = id.to_string();
+    let others = table.lines().filter(|line| line.split(':').next() != Some(USER) && line.split(':').nth(2) != Some(&id));
+    others.fold(String::new(), |text, line| text + line + "\n") + &format!("{USER}:x:{id}:{rest}\n")
+}
+
+/// Makes `localhost` and the machine's name resolve to addresses that the run can bind.
+fn hosts(machine: &str, hostname: &str, network: Network) -> String {
+    let names = |line: &str, name: &str| {
+        line.split('#').next().unwrap_or_default().split_whitespace().skip(1).any(|listed| listed == name)
+    };
+    // In a network of its own, the run does not have the machine's addresses.
+    let kept: Vec<_> = machine.lines().filter(|line| network == Network::Host || !names(line, hostname)).collect();
+    let missing = ["localhost", hostname].into_iter().filter(|name| !kept.iter().any(|line| names(line, name)));
+    let added = missing.fold(String::new(), |text, name| text + "127.0.0.1 " + name + "\n");
+    kept.iter().fold(added, |text, line| text + line + "\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_runs_entry_replaces_those_with_its_name_or_id() {
+        let table = "root:x:0:\ncauseway:x:998:\nalice:x:1000:";
+        assert_eq!(with_entry(table, 1000, ""), "root:x:0:\ncauseway:x:1000:\n");
+    }
+
+    #[test]
+    fn the_host_name_resolves_in_every_network() {
+        let machine = "::1 localhost\n192.0.2.7 gpu1.example gpu1 # gpu2\n";
+        assert_eq!(hosts(machine, "gpu1", Network::Host), machine);
+        assert_eq!(hosts(machine, "gpu1", Network::None), "127.0.0.1 gpu1\n::1 localhost\n");
+        assert_eq!(hosts(machine, "gpu2", Network::Host), format!("127.0.0.1 gpu2\n{machine}"));
+    }
+}

@@ -1,0 +1,92 @@
+//! The main step of a run: starts its command, waits for it, and ends the processes that it leaves behind.
+
+use super::{Step, Supervision, notify_node};
+use crate::local::folder::NoticeState;
+use crate::local::supervisor::{child, environment, sys};
+use crate::local::{clock, folder};
+use cpi::reason::{Reason, ReasonCode};
+use nix::sys::wait::waitpid;
+use nix::unistd::Pid;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+
+/// After the main process has exited, others that hold its output open may continue until they are silent this long.
+const LINGER_QUIET_MS: u64 = 1000;
+/// The same for processes that keep writing.
+const LINGER_MS_MAX: u64 = 5000;
+/// Interval for checking whether terminated processes have exited.
+const EXIT_POLL_MS: u64 = 20;
+
+impl Supervision<'_> {
+    /// Runs the command. When this returns, the run has no processes.
+    pub(super) fn run_command(&mut self) -> io::Result<()> {
+        self.step = Step::Command;
+        self.begin_checkpoints();
+        let output = self.logs.connect(self.record.uid)?;
+        match self.start_process(output)? {
+            Ok(main) => self.child = Some(main),
+            Err(reason) => {
+                self.cause = Some(reason);
+                return Ok(());
+            }
+        }
+        if self.record.is_slow_to_start() {
+            self.set_progress(None);
+            let _ = std::fs::remove_file(self.folder.path(folder::PREPARING));
+        }
+        notify_node(self.name, NoticeState::Running);
+        self.status = Some(self.wait_for_child()?);
+        self.linger()?;
+        self.kill_all();
+        self.logs.drain();
+        self.examine_limits();
+        Ok(())
+    }
+
+    /// Starts the command in the sandbox, as a child of this process. `output` is its stdout and stderr.
+    fn start_process(&self, output: [OwnedFd; 2]) -> io::Result<Result<Pid, Reason>> {
+        let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
+        let (sandbox, request) = (self.sandbox(), &self.record.request);
+        let Some(main) = sys::fork()? else {
+            let Err(error) = sandbox
+                .enter(Some(output.each_ref().map(|end| end.as_fd())))
+                .and_then(|inside| child::exec(&request.command, &environment::variables(request, &self.secrets, &inside)));
+            let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
+            sys::exit_now(127)
+        };
+        drop((output, failure_end));
+        // A successful exec closes the pipe.
+        let mut why = Vec::new();
+        let _ = File::from(failure).take(4096).read_to_end(&mut why);
+        if why.is_empty() {
+            return Ok(Ok(main));
+        }
+        let _ = waitpid(main, None);
+        Ok(Err(Reason::new(ReasonCode::StartFailed, String::from_utf8_lossy(&why))))
+    }
+
+    /// Lets other processes finish after the main one has exited. Takes no time if there are none.
+    fn linger(&mut self) -> io::Result<()> {
+        // A shell dies of SIGTERM at once, while the program that it started still needs the grace period.
+        while !self.killed && !self.terminated.is_empty() {
+            let living = self.pids().list();
+            self.terminated.retain(|pid| living.contains(pid));
+            if !self.terminated.is_empty() {
+                self.turn(Some(clock::boot_ms() + EXIT_POLL_MS))?;
+            }
+        }
+        let exited_ms = clock::boot_ms();
+        self.logs.pump();
+        // The command has ended in time, and the wait below is bounded.
+        self.time_limit_ms = self.time_limit_ms.max(exited_ms + 2 * LINGER_MS_MAX);
+        while !self.killed && self.logs.sources().next().is_some() {
+            let until_ms = (self.output_ms.max(exited_ms) + LINGER_QUIET_MS).min(exited_ms + LINGER_MS_MAX);
+            if clock::boot_ms() >= until_ms {
+                break;
+            }
+            self.turn(Some(until_ms))?;
+        }
+        Ok(())
+    }
+}

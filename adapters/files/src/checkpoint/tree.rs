@@ -1,0 +1,213 @@
+//! Lists and packs a folder that an untrusted program may be changing. No symbolic link is followed: each path is
+//! opened one name at a time, relative to its parent's descriptor.
+
+use cpi::ids::ContentDigest;
+use nix::fcntl::{OFlag, openat, readlinkat};
+use nix::sys::stat::Mode;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io::{self, BufWriter, Read as _, Write};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const ENTRIES_MAX: usize = 1_000_000;
+const DEPTH_MAX: usize = 64;
+/// An open file that has not changed for this long is not being written.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// The files that processes have open for writing, by device and inode; true if only for appending.
+pub(super) type Writers = BTreeMap<(u64, u64), bool>;
+
+pub(super) fn writers(pids: &[i32]) -> Writers {
+    let mut found = Writers::new();
+    for pid in pids {
+        for descriptor in std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+            // The link's own mode shows how the file was opened.
+            if !descriptor.metadata().is_ok_and(|link| link.mode() & 0o200 != 0) {
+                continue;
+            }
+            let Some(file) = descriptor.path().metadata().ok().filter(Metadata::is_file) else { continue };
+            let info = format!("/proc/{pid}/fdinfo/{}", descriptor.file_name().display());
+            let info = std::fs::read_to_string(info).unwrap_or_default();
+            let flags = info.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+            *found.entry((file.dev(), file.ino())).or_insert(true) &= flags.unwrap_or(0) & nix::libc::O_APPEND != 0;
+        }
+    }
+    found
+}
+
+/// A file, folder or link.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub path: PathBuf,
+    pub inode: u64,
+    /// The last change of its content or attributes, which a program cannot set.
+    pub changed: SystemTime,
+    meta: Metadata,
+    is_open: bool,
+    /// A file that only grows: it is open for appending, or has a log's name. It is saved up to its listed length.
+    is_log: bool,
+}
+
+impl Entry {
+    fn new(path: PathBuf, meta: Metadata, writers: &Writers) -> Self {
+        let appends = writers.get(&(meta.dev(), meta.ino())).copied();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_log = appends == Some(true) || name.ends_with(".log") || name.starts_with("events.out.tfevents.");
+        let changed = UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32);
+        Self { inode: meta.ino(), changed, is_open: appends.is_some(), is_log, path, meta }
+    }
+
+    fn changed_within(&self, period: Duration) -> bool {
+        self.changed.elapsed().unwrap_or_default() < period
+    }
+}
+
+/// The contents of a folder at one time, sorted by path.
+pub(super) struct Listing {
+    folder: Option<File>,
+    pub entries: Vec<Entry>,
+}
+
+impl Listing {
+    /// Lists `path` in `root`. A missing folder is empty.
+    pub fn of(root: &Path, path: &Path, writers: &Writers) -> io::Result<Self> {
+        let mut entries = Vec::new();
+        let folder = match open(&File::open(root)?, path) {
+            Ok(folder) if folder.metadata()?.is_dir() => folder,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self { folder: None, entries }),
+            Err(error) if error.raw_os_error() != Some(nix::libc::ELOOP) => return Err(error),
+            _ => return Err(io::Error::other("`checkpoint.path` must be a folder, not a file or a link")),
+        };
+        walk(&folder, Path::new(""), writers, &mut entries)?;
+        entries.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(Self { folder: Some(folder), entries })
+    }
+
+    pub fn being_written(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.is_open && !entry.is_log && entry.changed_within(IDLE))
+    }
+
+    /// The entry that changed last, if that was within `period`. Logs do not count.
+    pub fn changed_within(&self, period: Duration) -> Option<&Entry> {
+        let newest = self.entries.iter().filter(|entry| !entry.is_log).max_by_key(|entry| entry.changed);
+        newest.filter(|entry| entry.changed_within(period))
+    }
+
+    pub fn bytes(&self) -> u64 {
+        let files = self.entries.iter().filter(|entry| entry.meta.is_file());
+        files.fold(0, |sum, entry| sum.saturating_add(entry.meta.len()))
+    }
+
+    /// A digest that changes when an entry does.
+    pub fn fingerprint(&self, with_logs: bool) -> ContentDigest {
+        let mut hash = Sha256::new();
+        for entry in self.entries.iter().filter(|entry| with_logs || !entry.is_log) {
+            hash.update(format!("{:?}", (&entry.path, entry.inode, entry.meta.len(), entry.changed)));
+        }
+        ContentDigest(hash.finalize().into())
+    }
+
+    /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
+    /// absolute path for the run is `inside`, are left out: they could not be restored.
+    pub fn pack(&self, archive: &Path, inside: &Path) -> io::Result<(ContentDigest, u64)> {
+        let folder = self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let file = Hashing { file: File::create(archive)?, hash: Sha256::new(), bytes: 0 };
+        let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
+        for Entry { path, meta, .. } in &self.entries {
+            let mut header = tar::Header::new_gnu();
+            header.set_mode(meta.mode() & 0o777);
+            header.set_mtime(meta.mtime().try_into().unwrap_or(0));
+            header.set_size(0);
+            if meta.is_dir() {
+                header.set_entry_type(tar::EntryType::Directory);
+                tar.append_data(&mut header, path, io::empty())?;
+            } else if meta.is_file() {
+                header.set_entry_type(tar::EntryType::Regular);
+                header.set_size(meta.len());
+                let mut content = open(folder, path)?.take(meta.len());
+                tar.append_data(&mut header, path, &mut content)?;
+                if content.limit() > 0 {
+                    return Err(io::Error::other(format!("{} was truncated while it was read", path.display())));
+                }
+            } else {
+                let parent = path.parent().unwrap_or(Path::new(""));
+                let target = readlinkat(open(folder, parent)?, path.file_name().unwrap_or_default())?;
+                if let Some(target) = relative_target(parent, Path::new(&target), inside) {
+                    header.set_entry_type(tar::EntryType::Symlink);
+                    tar.append_link(&mut header, path, target)?;
+                }
+            }
+        }
+        let file = tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?;
+        Ok((ContentDigest(file.hash.finalize().into()), file.bytes))
+    }
+}
+
+fn open(folder: &File, path: &Path) -> io::Result<File> {
+    // Without O_NONBLOCK, opening a FIFO would wait for a writer.
+    let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    path.components().try_fold(folder.try_clone()?, |parent, part| match part {
+        Component::Normal(name) => Ok(openat(&parent, name, flags, Mode::empty())?.into()),
+        Component::CurDir => Ok(parent),
+        _ => Err(io::Error::other("the path leaves the run's folder")),
+    })
+}
+
+fn walk(folder: &File, path: &Path, writers: &Writers, entries: &mut Vec<Entry>) -> io::Result<()> {
+    if path.components().count() > DEPTH_MAX {
+        return Err(io::Error::other(format!("it has more than {DEPTH_MAX} levels of folders")));
+    }
+    for found in std::fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))? {
+        let found = found?;
+        let name = PathBuf::from(found.file_name());
+        let listed = found.metadata().and_then(|meta| {
+            if meta.is_dir() {
+                walk(&open(folder, &name)?, &path.join(&name), writers, entries)?;
+            }
+            if meta.is_dir() || meta.is_file() || meta.is_symlink() {
+                entries.push(Entry::new(path.join(&name), meta, writers));
+            }
+            Ok(())
+        });
+        match listed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ if entries.len() > ENTRIES_MAX => {
+                return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files")));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The target of a link in `parent` as a relative path, if it stays inside the folder.
+fn relative_target(parent: &Path, target: &Path, inside: &Path) -> Option<PathBuf> {
+    let target = match target.strip_prefix(inside) {
+        Ok(below) => parent.components().map(|_| Path::new("..")).chain([below]).collect(),
+        Err(_) => target.to_owned(),
+    };
+    crate::archive::is_safe_link(&target, parent.components().count()).then_some(target)
+}
+
+struct Hashing {
+    file: File,
+    hash: Sha256,
+    bytes: u64,
+}
+
+impl Write for Hashing {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.file.write(bytes)?;
+        self.hash.update(&bytes[..count]);
+        self.bytes += count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
