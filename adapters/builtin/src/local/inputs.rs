@@ -32,7 +32,11 @@ impl<'a> Source<'a> {
         io::copy(&mut self, &mut io::sink()).map_err(|error| failure(ReasonCode::InputLost, input, error))?;
         let found = ContentDigest(self.hash.finalize().into());
         if found != input.digest {
-            return Err(failure(ReasonCode::InputCorrupt, input, format!("{found} where {} was expected", input.digest)));
+            return Err(failure(
+                ReasonCode::InputCorrupt,
+                input,
+                format!("{found} where {} was expected", input.digest),
+            ));
         }
         Ok(())
     }

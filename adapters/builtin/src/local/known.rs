@@ -251,7 +251,13 @@ impl Runs {
     }
 
     /// Creates the run's folder atomically.
-    pub(super) fn prepare(&self, name: &str, request: RunRequest, options: RunOptions, uid: Option<u32>) -> Result<(), AdapterError> {
+    pub(super) fn prepare(
+        &self,
+        name: &str,
+        request: RunRequest,
+        options: RunOptions,
+        uid: Option<u32>,
+    ) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
         let made = fill(&draft, request, options, uid).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))

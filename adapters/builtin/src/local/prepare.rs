@@ -14,7 +14,12 @@ pub(super) fn disk_error(what: &str, error: &io::Error) -> AdapterError {
     AdapterError::passing(ReasonCode::DiskFull, format!("{what}: {error}"))
 }
 
-pub(super) fn fill(draft: &Path, request: RunRequest, options: RunOptions, uid: Option<u32>) -> Result<(), AdapterError> {
+pub(super) fn fill(
+    draft: &Path,
+    request: RunRequest,
+    options: RunOptions,
+    uid: Option<u32>,
+) -> Result<(), AdapterError> {
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
     make_dir(draft, None).map_err(disk("the run's folder"))?;
@@ -25,7 +30,9 @@ pub(super) fn fill(draft: &Path, request: RunRequest, options: RunOptions, uid: 
         made.and_then(|()| std::fs::set_permissions(&tmp, std::fs::Permissions::from_mode(0o1777)))
             .map_err(disk("the run's folder"))?;
     }
-    for input in request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path)) {
+    for input in
+        request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path))
+    {
         inputs::place(&work, input, uid)?;
     }
     let mut unpacked_bytes = 0;
@@ -34,7 +41,8 @@ pub(super) fn fill(draft: &Path, request: RunRequest, options: RunOptions, uid: 
             unpacked_bytes += inputs::unpack(&work, input, &archive.into, uid)?;
         }
     }
-    let outputs = request.outputs.iter().map(|output| &output.path).chain(options.uploads.iter().map(|upload| &upload.path));
+    let outputs =
+        request.outputs.iter().map(|output| &output.path).chain(options.uploads.iter().map(|upload| &upload.path));
     let parents = outputs.filter_map(|path| Path::new(path).parent()?.to_str());
     for path in parents.filter(|parent| !parent.is_empty() && !is_pattern(parent)) {
         inputs::make_folder(&work, path, uid)?;
@@ -95,7 +103,9 @@ pub(super) fn check_options(request: &RunRequest, options: &RunOptions) -> Resul
             return invalid(format!("the archive {:?} is not among the inputs", archive.input));
         }
     }
-    if let Some(checkpoint) = options.checkpoint.as_ref().filter(|saved| saved.path != "." && !folder::is_inside(&saved.path)) {
+    if let Some(checkpoint) =
+        options.checkpoint.as_ref().filter(|saved| saved.path != "." && !folder::is_inside(&saved.path))
+    {
         return invalid(format!("checkpoint: {:?} leaves the run's folder", checkpoint.path));
     }
     for (name, value) in &options.secrets.env {

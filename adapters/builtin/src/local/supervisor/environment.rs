@@ -64,7 +64,8 @@ pub(super) fn own_files((uid, gid): (Uid, Gid), network: Network) -> [String; 5]
 /// Adds the run's entry to a user or group table, in place of any with its name or id.
 fn with_entry(table: &str, id: u32, rest: &str) -> String {
     let id = id.to_string();
-    let others = table.lines().filter(|line| line.split(':').next() != Some(USER) && line.split(':').nth(2) != Some(&id));
+    let others =
+        table.lines().filter(|line| line.split(':').next() != Some(USER) && line.split(':').nth(2) != Some(&id));
     others.fold(String::new(), |text, line| text + line + "\n") + &format!("{USER}:x:{id}:{rest}\n")
 }
 

@@ -96,7 +96,8 @@ impl Etc {
         if meta.is_dir() {
             meta.mode() & 0o005 == 0o005 || named || granted()
         } else {
-            meta.is_symlink() || (meta.is_file() && meta.len() <= FILE_BYTES_MAX && (meta.mode() & 0o004 != 0 || granted()))
+            meta.is_symlink()
+                || (meta.is_file() && meta.len() <= FILE_BYTES_MAX && (meta.mode() & 0o004 != 0 || granted()))
         }
     }
 

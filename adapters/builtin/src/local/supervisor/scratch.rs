@@ -136,7 +136,9 @@ impl Scratch {
                 match entry.metadata() {
                     _ if Instant::now() >= until => return false,
                     Ok(meta) if meta.is_dir() => folders.push(entry.path()),
-                    Ok(meta) if meta.len() == allowance(request) && meta.modified().is_ok_and(|at| at > self.created) => {
+                    Ok(meta)
+                        if meta.len() == allowance(request) && meta.modified().is_ok_and(|at| at > self.created) =>
+                    {
                         return true;
                     }
                     _ => {}

@@ -87,7 +87,8 @@ impl View {
         binds.extend(devices.map(|device| bind(Path::new(device), device, false)));
         binds.extend(own.renamed.into_iter().map(|(source, target)| Bind { source, target, writable: false }));
         let links = DEVICE_LINKS.map(|(path, content)| (path.into(), content.into())).into_iter().chain(own.links);
-        let mut view = Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
+        let mut view =
+            Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
 
         let mut reserved = hidden.to_vec();
         reserved.extend(view.binds.iter().map(|bind| bind.target.clone()));

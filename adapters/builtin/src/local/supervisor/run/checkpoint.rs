@@ -30,7 +30,8 @@ impl Supervision<'_> {
         let Some(checkpoint) = &self.record.options.checkpoint else { return };
         let work = self.folder.path(folder::WORK);
         let inside = if self.launch.sandbox.has_namespaces() { Path::new(view::WORK) } else { &work };
-        let checkpoints = Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max()).mounted_at(inside);
+        let checkpoints =
+            Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max()).mounted_at(inside);
         // The first attempt reports the same error.
         let _ = checkpoints.skip_current();
         let schedule = Schedule::new(checkpoint.every_ms, clock::boot_ms());

@@ -49,9 +49,9 @@ impl Supervision<'_> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let (sandbox, request) = (self.sandbox(), &self.record.request);
         let Some(main) = sys::fork()? else {
-            let Err(error) = sandbox
-                .enter(Some(output.each_ref().map(|end| end.as_fd())))
-                .and_then(|inside| child::exec(&request.command, &environment::variables(request, &self.secrets, &inside)));
+            let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
+                child::exec(&request.command, &environment::variables(request, &self.secrets, &inside))
+            });
             let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
             sys::exit_now(127)
         };

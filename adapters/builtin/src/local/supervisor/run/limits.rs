@@ -55,7 +55,8 @@ impl Limits {
 
     /// Appends the reports to the detail of a failure, unless its code says the same.
     pub fn explain(&self, reason: Reason) -> Reason {
-        let reports = self.reached.iter().filter(|(limit, _)| (**limit, reason.code) != (Limit::Memory, ReasonCode::Oom));
+        let reports =
+            self.reached.iter().filter(|(limit, _)| (**limit, reason.code) != (Limit::Memory, ReasonCode::Oom));
         Reason::new(reason.code, reports.fold(reason.detail.clone(), |detail, (_, report)| detail + "; " + report))
     }
 }
@@ -95,7 +96,8 @@ impl Supervision<'_> {
         }
         if let Some(bytes) = found {
             let asked = self.record.request.need.storage_bytes;
-            let detail = format!("SIGKILL: {bytes} bytes on the disk with its inputs and /tmp, storage is {asked} bytes");
+            let detail =
+                format!("SIGKILL: {bytes} bytes on the disk with its inputs and /tmp, storage is {asked} bytes");
             self.stop(Reason::new(ReasonCode::KilledBySignal, detail), 0);
         }
     }

@@ -151,7 +151,12 @@ struct Supervision<'a> {
 
 impl<'a> Supervision<'a> {
     /// Sets up what all steps share. The inner error is why the run cannot start.
-    fn begin(launch: &'a Launch, name: &'a str, folder: RunFolder, record: RunRecord) -> io::Result<Result<Self, Reason>> {
+    fn begin(
+        launch: &'a Launch,
+        name: &'a str,
+        folder: RunFolder,
+        record: RunRecord,
+    ) -> io::Result<Result<Self, Reason>> {
         let started_ms = clock::boot_ms();
         let request = &record.request;
         // Use a path relative to the working directory (the runs folder), because socket paths are limited to 107

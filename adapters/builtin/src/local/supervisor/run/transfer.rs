@@ -75,7 +75,10 @@ impl Supervision<'_> {
         self.set_progress(None);
         if self.cause.is_none() && !matches!(status, WaitStatus::Exited(_, 0)) {
             self.cause = Some(if self.oom_kills() > oom_kills {
-                Reason::new(ReasonCode::Oom, format!("in a transfer, limit {} bytes", self.record.request.need.memory_bytes))
+                Reason::new(
+                    ReasonCode::Oom,
+                    format!("in a transfer, limit {} bytes", self.record.request.need.memory_bytes),
+                )
             } else {
                 Reason::new(ReasonCode::TransferFailed, format!("the transfer's process failed: {status:?}"))
             });
@@ -105,7 +108,8 @@ impl Supervision<'_> {
             Ok(inside)
         };
         let inside = enter().map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
-        let mut progress = |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
+        let mut progress =
+            |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
         if self.step == Step::Download {
             remote::download(&inside.work, &options.downloads, &settings, &mut progress)
         } else {
