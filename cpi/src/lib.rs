@@ -14,4 +14,5 @@ pub mod resolve;
 pub mod resource;
 pub mod run;
 pub mod task;
+pub mod text;
 pub mod units;

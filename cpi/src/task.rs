@@ -8,11 +8,10 @@ mod document;
 pub mod job;
 mod schema;
 mod validate;
-mod wrong_kind;
 
 pub use array::ARRAY_ELEMENTS_MAX;
 pub use chips::resolve_chips;
-pub use document::{DOCUMENT_BYTES_MAX, Format, TaskDocumentError, parse_document, parse_task};
+pub use document::{DOCUMENT_BYTES_MAX, Format, ParsedTask, Places, TaskDocumentError, parse_document, parse_task, script_command, script_of};
 pub use job::TaskDocument;
 pub use schema::document_schema;
 pub use validate::{

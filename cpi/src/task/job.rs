@@ -6,6 +6,7 @@ mod features;
 mod json;
 
 pub use features::JobFeatures;
+pub(super) use json::InputKind;
 
 use super::TaskSpec;
 use crate::ids::ContentDigest;

@@ -8,22 +8,35 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A size in bytes. Parses a whole number of bytes or a string with a unit, for example `8 GiB` or `1.5 TB`.
+///
+/// Units are case-insensitive. A single letter (`16G`) is binary, as in Slurm and Docker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 
-const BYTES_EXPECTED: &str =
-    "a whole number of bytes, or a number with B, kB, MB, GB, TB, PB, EB, KiB, MiB, GiB, TiB, PiB or EiB";
+const BYTES_EXPECTED: &str = "a whole number of bytes, or a number with a unit, as in 512M, 16G, 16 GB or 1.5 GiB";
 
 impl FromStr for ByteSize {
     type Err = ParseAmountError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (number, unit) = split_unit(text);
-        Decimal::parse(number)
-            .zip(byte_unit(unit))
-            .and_then(|(number, factor)| number.times(factor))
-            .map(Self)
-            .ok_or_else(|| refuse("an amount of bytes", text, BYTES_EXPECTED))
+        let expected = if unit == "m" {
+            "M or MiB, because m means mebibytes to Docker but thousandths of a byte to Kubernetes"
+        } else {
+            BYTES_EXPECTED
+        };
+        let bytes = Decimal::parse(number).zip(typed_unit(unit)).and_then(|(number, factor)| match factor {
+            1 => number.times(1),
+            // `1.2Gi` is not a whole number of bytes. Kubernetes rounds up too.
+            _ => u64::try_from(number.digits.checked_mul(factor)?.div_ceil(10u128.pow(number.decimals))).ok(),
+        });
+        bytes.map(Self).ok_or_else(|| refuse("an amount of bytes", text, expected))
     }
+}
+
+/// Like [`byte_unit`], in either case and also as a single letter.
+fn typed_unit(unit: &str) -> Option<u128> {
+    let upper = unit.to_ascii_uppercase().replace('I', "i");
+    byte_unit(&upper).or_else(|| byte_unit(&format!("{upper}i")).filter(|_| unit != "m"))
 }
 
 impl Amount for ByteSize {
@@ -75,10 +88,10 @@ impl JsonSchema for ByteSize {
     }
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "Bytes: a whole number, or a number with a unit, for example \"8 GiB\" or \"1.5 TB\".",
+            "description": "Bytes: a whole number, or a number with a unit, for example \"8 GiB\" or \"1.5 TB\". \"16G\" is 16 GiB.",
             "anyOf": [
                 { "type": "integer", "minimum": 0 },
-                { "type": "string", "pattern": "^[0-9]+(\\.[0-9]{1,9})? ?([kKMGTPE]?B|[KMGTPE]iB?)?$" },
+                { "type": "string", "pattern": "^[0-9]+(\\.[0-9]{1,9})? ?([kKmMgGtTpPeE]([iI]?[bB]|[iI])|[bBkKMgGtTpPeE])?$" },
             ],
         })
     }

@@ -7,14 +7,16 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-/// A duration of whole milliseconds. Reads seconds, or numbers with units from large to small: `90`, `2h`, `1h30m`, `250ms`.
+/// A duration of whole milliseconds. Reads seconds, or numbers with units from large to small: `90`, `2h`, `1h30m`, `10 min`.
+///
+/// Also reads Slurm's `01:30:00` and `1-00:00:00`. `4:00` is refused, because schedulers disagree about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DurationText {
     /// Milliseconds.
     pub ms: u64,
 }
 
-const DURATION_EXPECTED: &str = "seconds, or numbers with d, h, m, s or ms from large to small, as in 1h30m";
+const DURATION_EXPECTED: &str = "seconds, or numbers with d, h, m, s or ms from large to small, as in 1h30m, or [DAYS-]HH:MM:SS";
 const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl DurationText {
@@ -24,8 +26,33 @@ impl DurationText {
     }
 }
 
+/// The short name of a unit. A capital `M` could be months.
+fn unit_name(word: &str) -> Option<&'static str> {
+    Some(match word.to_ascii_lowercase().as_str() {
+        "d" | "day" | "days" => "d",
+        "h" | "hr" | "hrs" | "hour" | "hours" => "h",
+        "m" | "min" | "mins" | "minute" | "minutes" if word != "M" => "m",
+        "s" | "sec" | "secs" | "second" | "seconds" => "s",
+        "ms" => "ms",
+        _ => return None,
+    })
+}
+
+/// Parses `H:MM:SS`, `D-H`, `D-H:MM` and `D-H:MM:SS`.
+fn clock_ms(text: &str) -> Option<u64> {
+    let (days, time) = text.split_once('-').or((text.matches(':').count() == 2).then_some(("0", text)))?;
+    let mut units = DURATION_UNITS[..4].iter();
+    std::iter::once(days).chain(time.split(':')).try_fold(0u64, |sum, part| {
+        let number = Decimal::parse(part).filter(|number| number.decimals == 0)?;
+        sum.checked_add(number.times(u128::from(units.next()?.1))?)
+    })
+}
+
 fn duration_ms(text: &str) -> Option<u64> {
     let mut rest = text.trim();
+    if rest.contains([':', '-']) {
+        return clock_ms(rest);
+    }
     if let Some(seconds) = Decimal::parse(rest) {
         return seconds.times(1000);
     }
@@ -35,7 +62,8 @@ fn duration_ms(text: &str) -> Option<u64> {
         let number = Decimal::parse(&rest[..digits])?;
         rest = rest[digits..].trim_start();
         let letters = rest.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(rest.len());
-        let at = DURATION_UNITS.iter().position(|(name, _)| *name == &rest[..letters]).filter(|&at| at >= smaller)?;
+        let unit = unit_name(&rest[..letters])?;
+        let at = DURATION_UNITS.iter().position(|(name, _)| *name == unit).filter(|&at| at >= smaller)?;
         smaller = at + 1;
         sum = sum.checked_add(number.times(u128::from(DURATION_UNITS[at].1))?)?;
         rest = rest[letters..].trim_start();
@@ -46,7 +74,12 @@ fn duration_ms(text: &str) -> Option<u64> {
 impl FromStr for DurationText {
     type Err = ParseAmountError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        duration_ms(text).map(|ms| Self { ms }).ok_or_else(|| refuse("a duration", text, DURATION_EXPECTED))
+        let expected = if text.matches(':').count() == 1 && !text.contains('-') {
+            "units, as in 4h or 4m, or HH:MM:SS, because two numbers could be hours and minutes or minutes and seconds"
+        } else {
+            DURATION_EXPECTED
+        };
+        duration_ms(text).map(|ms| Self { ms }).ok_or_else(|| refuse("a duration", text, expected))
     }
 }
 
@@ -100,10 +133,10 @@ impl JsonSchema for DurationText {
     }
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "A duration: seconds, or numbers with d, h, m, s, ms from large to small, for example 90 or \"1h30m\".",
+            "description": "A duration: seconds, or numbers with d, h, m, s, ms from large to small, for example 90 or \"1h30m\"; or [DAYS-]HH:MM:SS.",
             "anyOf": [
                 { "type": "number", "minimum": 0 },
-                { "type": "string", "pattern": "^[0-9]+(\\.[0-9]{1,9})?$|^([0-9.]+ ?(d|h|ms|m|s) ?)+$" },
+                { "type": "string", "pattern": "^[0-9]+(\\.[0-9]{1,9})?$|^([0-9.]+ ?[dDhHmMsS][a-zA-Z]* ?)+$|^[0-9]+(-[0-9]+(:[0-9]+){0,2}|(:[0-9]+){2})$" },
             ],
         })
     }

@@ -10,6 +10,11 @@ fn bytes_are_read_exactly_and_printed_canonically() {
         ("1.5TB", 1_500_000_000_000, "1500 GB"),
         ("1024", 1024, "1 KiB"),
         ("0", 0, "0 B"),
+        ("16G", 16 << 30, "16 GiB"),
+        ("512M", 512 << 20, "512 MiB"),
+        ("16gb", 16_000_000_000, "16 GB"),
+        ("1 gib", 1 << 30, "1 GiB"),
+        ("1.2Gi", 1_288_490_189, "1288490189 B"),
         ("999", 999, "999 B"),
         ("20 PB", 20_000_000_000_000_000, "20 PB"),
     ] {
@@ -18,7 +23,7 @@ fn bytes_are_read_exactly_and_printed_canonically() {
         assert_eq!(size.to_string(), printed);
         assert_eq!(printed.parse::<ByteSize>().unwrap(), size);
     }
-    for text in ["", "GiB", "1.2.3 GB", "-1", "1 gib", "0.5", "99999999999 EB", "1. GB"] {
+    for text in ["", "GiB", "1.2.3 GB", "-1", "512m", "1,5G", "0.5", "99999999999 EB", "1. GB"] {
         assert!(text.parse::<ByteSize>().is_err(), "{text}");
     }
 }
@@ -31,7 +36,18 @@ fn cores_durations_and_compute() {
     assert_eq!("1h30m".parse::<DurationText>().unwrap().ms, 5_400_000);
     assert_eq!("5400".parse::<DurationText>().unwrap().to_string(), "1h30m");
     assert_eq!("250ms".parse::<DurationText>().unwrap().to_string(), "250ms");
-    for text in ["", "h", "1m1h", "2 weeks", "1h2h", "-3"] {
+    for (text, printed) in [
+        ("1-00:00:00", "1d"),
+        ("2-12", "2d12h"),
+        ("0-4:30", "4h30m"),
+        ("01:30:00", "1h30m"),
+        ("72:00:05", "3d5s"),
+        ("10 min", "10m"),
+        ("1 Hour 30 minutes", "1h30m"),
+    ] {
+        assert_eq!(text.parse::<DurationText>().unwrap().to_string(), printed, "{text}");
+    }
+    for text in ["", "h", "1m1h", "2 weeks", "1h2h", "-3", "4:00", "1M", "1:2:3:4", "1-1:2:3:4", "2026-01-01"] {
         assert!(text.parse::<DurationText>().is_err(), "{text}");
     }
     let amount: ComputeAmount = "5 PFLOPS FP16".parse().unwrap();

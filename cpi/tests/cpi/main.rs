@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test reports its line")]
 
+mod chip_names;
 mod common;
+mod forgiving_documents;
 mod golden_identifiers;
 mod identifier_errors;
 mod identifier_properties;

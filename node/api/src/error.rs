@@ -50,19 +50,13 @@ impl From<FilterError> for ApiError {
 impl From<TaskDocumentError> for ApiError {
     fn from(error: TaskDocumentError) -> Self {
         let message = error.to_string();
-        let (code, field) = match &error {
-            TaskDocumentError::TooLarge { .. } => (Code::TooLarge, ""),
-            TaskDocumentError::NotText { .. } => (Code::MalformedBody, ""),
-            TaskDocumentError::UnknownField { field, .. } | TaskDocumentError::WrongKind { field, .. } => {
-                (Code::Invalid, field.as_str())
-            }
-            TaskDocumentError::Malformed { message, .. } => {
-                let field = message.split('`').nth(1).unwrap_or_default();
-                let broken =
-                    message.contains("EOF") || message.contains("expected value") || message.contains("expected `");
-                (if broken { Code::MalformedBody } else { Code::Invalid }, field)
-            }
+        let code = match &error {
+            TaskDocumentError::TooLarge { .. } => Code::TooLarge,
+            TaskDocumentError::NotText { .. } => Code::MalformedBody,
+            TaskDocumentError::Malformed { message, .. } if message.starts_with("invalid JSON") => Code::MalformedBody,
+            _ => Code::Invalid,
         };
+        let field = error.field().unwrap_or_default();
         let mut problem = Self::new(code, message.clone()).reason(ReasonCode::InvalidTask);
         problem.field_errors.push(FieldError::new(field, message));
         problem

@@ -8,7 +8,7 @@ use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, FilterError};
 use cpi::ids::{ContentDigest, RegionName};
 use cpi::resource::{ChipKind, ChipModel, Quantity, VolumePlace};
-use cpi::task::{Budget, Durability, Objective, OnPartition, RANKS_MAX, Resources, TaskSpec, VOLUMES_MAX};
+use cpi::task::{Budget, ChipRequest, Durability, Objective, OnPartition, RANKS_MAX, Resources, TaskSpec, VOLUMES_MAX};
 use cpi::units::ComputeAmount;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -164,7 +164,7 @@ impl Need {
         ContentDigest::of(&crate::codec::encode(1, self).expect("a need has only plain fields"))
     }
 
-    /// Reads the need out of a task document; amounts of compute are resolved with the dictionary.
+    /// Reads the need out of a task document; chip names and amounts of compute are resolved with the dictionary.
     pub fn of(task: &TaskSpec, dictionary: &Dictionary) -> Self {
         let variant = |resources: &Resources, image: bool| VariantNeed {
             base: Quantity {
@@ -174,9 +174,7 @@ impl Need {
                 chip_milli: 0,
             },
             chips: match (&resources.chips, &resources.compute) {
-                (Some(chips), _) => {
-                    ChipNeed::Milli { model: chips.model.clone(), kind: chips.kind, milli: chips.chip_milli() }
-                }
+                (Some(chips), _) => chip_need(chips, dictionary),
                 (None, Some(amount)) => ChipNeed::AnyOf(chips_for(amount, dictionary)),
                 (None, None) => ChipNeed::None,
             },
@@ -221,6 +219,16 @@ fn images(task: &TaskSpec) -> impl Iterator<Item = bool> {
 /// Total size of the inputs that declare one.
 pub(super) fn stated_bytes(task: &TaskSpec) -> u64 {
     task.inputs.iter().filter_map(|input| input.size_bytes).fold(0, u64::saturating_add)
+}
+
+/// Replaces a chip's name with its code, and a family's name with the codes of all its models.
+fn chip_need(chips: &ChipRequest, dictionary: &Dictionary) -> ChipNeed {
+    let (kind, milli) = (chips.kind, chips.chip_milli());
+    match chips.models(dictionary)[..] {
+        [] => ChipNeed::Milli { model: chips.model.clone(), kind, milli },
+        [code] => ChipNeed::Milli { model: Some(code.to_owned()), kind, milli },
+        ref codes => ChipNeed::AnyOf(codes.iter().map(|code| ((*code).to_owned(), milli)).collect()),
+    }
 }
 
 /// For each suitable chip model in the dictionary, the thousandths that provide `amount`.
@@ -327,6 +335,13 @@ mod tests {
             let odd = encode(1, &VariantNeed { ranks, ..way(false, 0) }).unwrap();
             assert_eq!(decode::<VariantNeed>(1, &odd, FRAME_BYTES_MAX).is_ok(), ranks == 1, "{ranks}");
         }
+    }
+
+    #[test]
+    fn a_family_name_is_met_by_each_of_its_models_only() {
+        let need = chip_need(&ChipRequest::parse("a100:2").unwrap(), &Dictionary::first());
+        let on = |model: &str| need.milli_on(Some(&ChipModel { model: model.to_owned(), kind: ChipKind::Gpu }));
+        assert_eq!([on("NVA100P40"), on("NVA100S80"), on("NVA10")], [Some(2000), Some(2000), None]);
     }
 
     #[test]

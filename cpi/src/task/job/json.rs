@@ -7,6 +7,31 @@ use serde_json::{Map, Value, from_value, json, to_value};
 const OPTION_FIELDS: [&str; 7] =
     ["workdir", "grace_period", "secrets", "image_pull_secret", "checkpoint", "array", "after"];
 
+/// The kinds of entries in `inputs`, in their canonical order.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::task) enum InputKind {
+    File,
+    Folder,
+    Download,
+    Task,
+}
+
+impl InputKind {
+    pub(in crate::task) fn of(entry: &Value) -> Self {
+        // For uploaded content, `from` only records where the client read it.
+        let from = entry["from"].as_str().unwrap_or_default();
+        if entry["folder"] == true {
+            Self::Folder
+        } else if is_url(from) && entry["size_bytes"].is_null() {
+            Self::Download
+        } else if from.starts_with("task:") && entry["digest"].is_null() {
+            Self::Task
+        } else {
+            Self::File
+        }
+    }
+}
+
 impl Serialize for TaskDocument {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.job == JobOptions::default() {
@@ -53,19 +78,16 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
     let mut job: JobOptions = from_value(Value::Object(options))?;
     if let Some(Value::Array(inputs)) = fields.get_mut("inputs") {
         for entry in std::mem::take(inputs) {
-            let from = entry["from"].as_str().unwrap_or_default();
-            // With a digest, `from` only records where the client read the file.
-            let task = from.strip_prefix("task:").filter(|_| entry["digest"].is_null());
-            if entry["folder"] == true {
-                job.folders.push(from_value(entry)?);
-            } else if is_url(from) && entry["size_bytes"].is_null() {
-                job.downloads.push(from_value(entry)?);
-            } else if let Some(source) = task {
-                let (task, output) = source.split_once('/').unwrap_or((source, ""));
-                let path = String::deserialize(&entry["path"])?;
-                job.task_inputs.push(TaskInput { path, task: task.to_owned(), output: output.to_owned() });
-            } else {
-                inputs.push(entry);
+            match InputKind::of(&entry) {
+                InputKind::File => inputs.push(entry),
+                InputKind::Folder => job.folders.push(from_value(entry)?),
+                InputKind::Download => job.downloads.push(from_value(entry)?),
+                InputKind::Task => {
+                    let source = entry["from"].as_str().and_then(|from| from.strip_prefix("task:")).unwrap_or_default();
+                    let (task, output) = source.split_once('/').unwrap_or((source, ""));
+                    let path = String::deserialize(&entry["path"])?;
+                    job.task_inputs.push(TaskInput { path, task: task.to_owned(), output: output.to_owned() });
+                }
             }
         }
     }

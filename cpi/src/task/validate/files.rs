@@ -20,7 +20,7 @@ fn overlap(a: &str, b: &str) -> bool {
 
 /// Whether a local input that the client has yet to expand is written as a folder or a pattern.
 fn is_many(input: &InputFile) -> bool {
-    let many = |from: &str| input.path == "." || from.ends_with('/') || from.contains(['*', '?']);
+    let many = |from: &str| input.path == "." || from.ends_with('/') || from.contains(['*', '?', '[']);
     input.digest.is_none() && input.from.as_deref().is_some_and(many)
 }
 

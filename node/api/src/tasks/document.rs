@@ -1,7 +1,7 @@
 //! Request and response types for reading and validating task documents.
 
 use cpi::task::job::TaskDocument;
-use cpi::task::{FieldError, TaskDocumentError};
+use cpi::task::{FieldError, Places, TaskDocumentError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
@@ -55,12 +55,20 @@ pub struct DocumentError {
     pub field: String,
     /// What is wrong and what was expected.
     pub message: String,
-    /// Line, from 1. Only for text that cannot be parsed.
+    /// Line, from 1. Absent if the field is not in the text.
     pub line: Option<u64>,
     /// Column, from 1.
     pub column: Option<u64>,
     /// The most similar valid name or value.
     pub nearest: Option<String>,
+}
+
+impl DocumentError {
+    /// A validation error, with the name and position that its field has in the text.
+    pub fn located(error: FieldError, places: &Places) -> Self {
+        let (field, at) = places.locate(&error.field);
+        Self { field, line: at.map(|at| at.line), column: at.map(|at| at.column), ..error.into() }
+    }
 }
 
 impl From<FieldError> for DocumentError {
@@ -72,11 +80,13 @@ impl From<FieldError> for DocumentError {
 impl From<TaskDocumentError> for DocumentError {
     fn from(error: TaskDocumentError) -> Self {
         let message = error.to_string();
-        let (field, nearest, line, column) = match error {
-            TaskDocumentError::UnknownField { field, nearest, line, column } => (field, nearest, line, column),
-            TaskDocumentError::WrongKind { field, line, column, .. } => (field, None, line, column),
-            TaskDocumentError::Malformed { line, column, .. } => (String::new(), None, line, column),
-            TaskDocumentError::TooLarge { .. } | TaskDocumentError::NotText { .. } => (String::new(), None, 0, 0),
+        let field = error.field().unwrap_or_default().to_owned();
+        let (nearest, line, column) = match error {
+            TaskDocumentError::UnknownField { nearest, line, column, .. } => (nearest, line, column),
+            TaskDocumentError::WrongKind { line, column, .. } | TaskDocumentError::Malformed { line, column, .. } => {
+                (None, line, column)
+            }
+            TaskDocumentError::TooLarge { .. } | TaskDocumentError::NotText { .. } => (None, 0, 0),
         };
         let is_placed = line > 0;
         Self { field, message, line: is_placed.then_some(line), column: is_placed.then_some(column), nearest }

@@ -1,0 +1,96 @@
+//! Tests of recognising chips by the names that people type and tools print.
+
+use cpi::dictionary::Dictionary;
+use cpi::task::{ChipRequest, Format, parse_task, resolve_chips, validate_task};
+
+fn codes(text: &str) -> String {
+    let dictionary = Dictionary::latest();
+    dictionary.recognise_chip(text).iter().map(|chip| chip.code.code.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn names_mean_all_of_their_models_and_no_others() {
+    for (names, expected) in [
+        ("A100|a100|nvidia a100|gpu:a100", "NVA100P40 NVA100S80 NVA100P80"),
+        ("a100-80gb|A100 80G|A100_80GB", "NVA100S80 NVA100P80"),
+        ("NVIDIA A100-SXM4-80GB|A100-80GB-SXM|10de:20b2|0x20B210DE|CUSTOM_PCI_10DE_20B2|nva100s80", "NVA100S80"),
+        ("NVIDIA A100 80GB PCIe|10de:20b5", "NVA100P80"),
+        ("H100", "NVH100P80 NVH100S80"),
+        ("NVIDIA-H100-80GB-HBM3|nvidia_h100_80gb_hbm3|H100-SXM", "NVH100S80"),
+        ("H800|NVIDIA H800", "NVH800S80"),
+        ("H200", "NVH200S141 NVH200N141"),
+        ("H20", "NVH20"),
+        ("V100|Tesla V100-SXM2-32GB", "NVV100S32"),
+        ("BI-V100|Tiangai 100", "IVBIV100"),
+        ("T4|Tesla-T4", "NVT4"),
+        ("L4", "NVL4"),
+        ("L40", "NVL40"),
+        ("A10", "NVA10"),
+        ("RTX4090|4090|NVIDIA GeForce RTX 4090", "NVRTX4090"),
+        ("Ascend910B|910b|昇腾 910B|19e5:d802", "HWA910B1 HWA910B3 HWA910B4"),
+        ("910B3|Ascend910B3", "HWA910B3"),
+        ("910C|Ascend910_9382", "HWA910C"),
+        ("Ascend910", "HWA910A"),
+        ("MI300X|AMD_Instinct_MI300X_OAM", "AMMI300X"),
+        ("MLU370|思元370", "CNMLU370X8"),
+        ("Gaudi2", "ITGAUDI2"),
+        ("tpu-v5e", "GGTPUV5E"),
+        ("A10G|NVIDIA A100-SXM4-40GB|Tesla V100-PCIE-16GB|NVIDIA H100 NVL|RTX6000|910B2|AMD A100|P100", ""),
+        ("|NVIDIA|GPU|80GB|100|SXM4|10de:ffff", ""),
+    ] {
+        for name in names.split('|') {
+            assert_eq!(codes(name), expected, "{name}");
+        }
+    }
+}
+
+#[test]
+fn every_model_is_recognised_by_its_own_name() {
+    let dictionary = Dictionary::latest();
+    for chip in dictionary.chips.iter().filter(|chip| chip.code.name.contains(|c: char| c.is_ascii_digit())) {
+        for name in [chip.code.name.clone(), format!("{} {}", chip.vendor, chip.code.name)] {
+            let found = dictionary.recognise_chip(&name);
+            assert!(found.contains(&chip) && found.iter().all(|other| other.vendor == chip.vendor), "{name}");
+        }
+    }
+}
+
+#[test]
+fn requests_have_a_short_form() {
+    for (text, json) in [
+        ("H800:8", r#"{"model":"H800","count":8}"#),
+        (" A100 ", r#"{"model":"A100","count":1}"#),
+        ("8xA100", r#"{"model":"A100","count":8}"#),
+        ("gpu:a100:2", r#"{"model":"a100","count":2}"#),
+        ("gpu:a100", r#"{"model":"a100","count":1}"#),
+        ("10de:2330", r#"{"model":"10de:2330","count":1}"#),
+        ("L4:0.25", r#"{"model":"L4","milli":250}"#),
+        ("8", r#"{"kind":"GPU","count":8}"#),
+        ("0.5", r#"{"kind":"GPU","milli":500}"#),
+        ("npu:2", r#"{"kind":"NPU","count":2}"#),
+    ] {
+        assert_eq!(serde_json::to_string(&ChipRequest::parse(text).unwrap()).unwrap(), json, "{text}");
+    }
+    for text in ["", ":8", "A100:", "A100:many", "A100:-1", "-1", "0.0001", "4090"] {
+        assert!(ChipRequest::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_name_of_one_model_becomes_its_code_and_a_missing_chip_is_reported_as_such() {
+    let dictionary = Dictionary::first();
+    let check = |gpus: &str| {
+        let text = format!("name: x\nrun: ls\nresources: {{ gpus: '{gpus}' }}");
+        let mut task = parse_task(text.as_bytes(), Format::Yaml).unwrap();
+        resolve_chips(&mut task, &dictionary);
+        match validate_task(&task, &dictionary) {
+            Ok(()) => task.resources.chips.clone().unwrap().model.unwrap(),
+            Err(errors) => errors[0].to_string(),
+        }
+    };
+    assert_eq!([check("h800:8"), check("V100"), check("H100")], ["NVH800S80", "NVV100S32", "H100"]);
+    assert!(check("P100").ends_with("has no chip \"P100\""));
+    assert!(check("V100-16GB").ends_with("did you mean NVV100S32?"));
+    assert!(check("H100-NVL").ends_with("it has NVH100P80 (H100 PCIe 80GB), NVH100S80 (H100 SXM5 80GB)"));
+    assert!(check("A40").ends_with("`causeway dict upgrade`"));
+}
