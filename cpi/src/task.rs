@@ -11,7 +11,10 @@ mod validate;
 
 pub use array::ARRAY_ELEMENTS_MAX;
 pub use chips::resolve_chips;
-pub use document::{DOCUMENT_BYTES_MAX, Format, ParsedTask, Places, TaskDocumentError, parse_document, parse_task, script_command, script_of};
+pub use document::{
+    DOCUMENT_BYTES_MAX, Format, ParsedTask, Places, TaskDocumentError, parse_document, parse_task, script_command,
+    script_of,
+};
 pub use job::TaskDocument;
 pub use schema::document_schema;
 pub use validate::{

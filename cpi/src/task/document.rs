@@ -185,7 +185,8 @@ pub fn parse_task(bytes: &[u8], format: Format) -> Result<TaskDocument, TaskDocu
 pub fn parse_document(bytes: &[u8], format: Format) -> Result<TaskSpec, TaskDocumentError> {
     let TaskDocument { spec, job } = parse_task(bytes, format)?;
     if job != JobOptions::default() {
-        let message = "the task has job options, such as secrets, an array or URLs, which this program does not support";
+        let message =
+            "the task has job options, such as secrets, an array or URLs, which this program does not support";
         return Err(TaskDocumentError::at(START, message));
     }
     Ok(spec)

@@ -27,7 +27,10 @@ fn explain(error: &serde_json::Error) -> &'static str {
         ("number", "a number has a wrong form: put it in double quotes"),
     ];
     let known = causes.iter().find(|(words, _)| message.contains(words));
-    known.map_or("a value must follow here; text needs double quotes, and JSON has no comments and no trailing commas", |(_, cause)| cause)
+    known.map_or(
+        "a value must follow here; text needs double quotes, and JSON has no comments and no trailing commas",
+        |(_, cause)| cause,
+    )
 }
 
 /// A position in a text that is known to be valid JSON.
@@ -41,7 +44,8 @@ impl<'a> Cursor<'a> {
         let (taken, rest) = self.rest.split_at(bytes);
         for c in taken.chars() {
             let Position { line, column } = self.at;
-            self.at = if c == '\n' { Position { line: line + 1, column: 1 } } else { Position { line, column: column + 1 } };
+            self.at =
+                if c == '\n' { Position { line: line + 1, column: 1 } } else { Position { line, column: column + 1 } };
         }
         self.rest = rest;
         taken
@@ -63,7 +67,8 @@ impl<'a> Cursor<'a> {
     fn string(&mut self) -> Result<String, SyntaxError> {
         let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
         let message = || "invalid JSON: a \\u escape names no character".to_owned();
-        let text = strings.next().and_then(Result::ok).ok_or_else(|| SyntaxError { at: self.at, message: message() })?;
+        let text =
+            strings.next().and_then(Result::ok).ok_or_else(|| SyntaxError { at: self.at, message: message() })?;
         self.take(strings.byte_offset());
         Ok(text)
     }
@@ -73,7 +78,10 @@ impl<'a> Cursor<'a> {
         let at = self.at;
         let content = match self.rest.as_bytes().first() {
             _ if depth > DEPTH_MAX => {
-                return Err(SyntaxError { at, message: format!("values are nested more than {DEPTH_MAX} levels deep") });
+                return Err(SyntaxError {
+                    at,
+                    message: format!("values are nested more than {DEPTH_MAX} levels deep"),
+                });
             }
             Some(b'[') => {
                 self.take(1);

@@ -169,13 +169,17 @@ fn explain(scan: &ScanError, text: &str) -> SyntaxError {
         K::UnknownQuotedScalarEscape | K::InvalidQuotedScalarHexEscape | K::InvalidUnicodeEscape => {
             "a backslash between double quotes begins an escape; write \\\\, or use single quotes"
         }
-        K::SimpleKeyExpected | K::InvalidSimpleKey => "a name needs a colon and a space after it; also check the indentation",
+        K::SimpleKeyExpected | K::InvalidSimpleKey => {
+            "a name needs a colon and a space after it; also check the indentation"
+        }
         K::MappingValueNotAllowed | K::InvalidColonPlacement | K::MappingKeyNotAllowed => {
             "unexpected colon: put a value that contains a colon in quotes, and check the indentation and that the \
              line above has a space after its colon"
         }
         K::InvalidBlockScalarHeader => "the text after | or > must begin on the next line, indented",
-        K::UnexpectedCharacter { .. } => "a value begins with a reserved character, or has a control character; use quotes",
+        K::UnexpectedCharacter { .. } => {
+            "a value begins with a reserved character, or has a control character; use quotes"
+        }
         K::CommentNotSeparated => "a comment needs a space before its #",
         K::ExpectedBlockMappingKey
         | K::ExpectedBlockSequenceEntry

@@ -16,7 +16,8 @@ pub struct DurationText {
     pub ms: u64,
 }
 
-const DURATION_EXPECTED: &str = "seconds, or numbers with d, h, m, s or ms from large to small, as in 1h30m, or [DAYS-]HH:MM:SS";
+const DURATION_EXPECTED: &str =
+    "seconds, or numbers with d, h, m, s or ms from large to small, as in 1h30m, or [DAYS-]HH:MM:SS";
 const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl DurationText {

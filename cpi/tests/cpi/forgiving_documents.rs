@@ -224,7 +224,8 @@ fn errors_name_the_line_and_what_to_write() {
     let command = refusal("name: x\ncommand: ls -l", Format::Yaml);
     assert!(command.contains(r#"`command: ["ls", "-l"]`"#) && command.contains("`run`"), "{command}");
     assert!(refusal("apiVersion: batch/v1\nkind: Job", Format::Yaml).contains("task import"));
-    let json = |value: &str| refusal(&format!("{{\"name\": \"x\",\n \"run\": \"ls\",\n \"ranks\": {value}}}"), Format::Json);
+    let json =
+        |value: &str| refusal(&format!("{{\"name\": \"x\",\n \"run\": \"ls\",\n \"ranks\": {value}}}"), Format::Json);
     assert_eq!(json("[1]"), "line 3: `ranks` expects a whole number, as in `ranks: 2`");
     assert_eq!(json("0"), "line 3: ranks: 1 to 256");
     assert!(json("1,").starts_with("line 3: invalid JSON") && json("1,").contains("trailing commas"));
@@ -244,8 +245,8 @@ fn aliases_cannot_multiply_a_document() {
 #[test]
 fn the_canonical_form_is_read_back_unchanged() {
     const TEXTS: &[&str] = &[
-        "a", "./", "/", "..", "*", "b c", "no", "null", "1e3", "\"", "\\", "\n", "\r", "\u{a0}", "：", "𝄞", "#", ": ", "s3://",
-        "https://", "task:", "\u{feff}", "\u{7f}",
+        "a", "./", "/", "..", "*", "b c", "no", "null", "1e3", "\"", "\\", "\n", "\r", "\u{a0}", "：", "𝄞", "#", ": ",
+        "s3://", "https://", "task:", "\u{feff}", "\u{7f}",
     ];
     for seed in 0..500 {
         let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(seed);

@@ -82,7 +82,8 @@ pub(super) fn meant(name: &str, fields: &[Field], path: &str) -> Option<String> 
     }
     // One typing error for every four letters, so that `time` is no misspelt `name`.
     let short: String = simple.chars().take(64).collect();
-    let distances = fields.iter().map(|field| (strsim::damerau_levenshtein(&short, &simplified(field.name)), field.name));
+    let distances =
+        fields.iter().map(|field| (strsim::damerau_levenshtein(&short, &simplified(field.name)), field.name));
     distances.min().filter(|(distance, known)| distance * 4 <= known.len()).map(|(_, known)| known.to_owned())
 }
 

@@ -204,7 +204,8 @@ mod tests {
         let schema = crate::task::document_schema();
         for (name, fields) in TABLES {
             let object = if *name == "TaskSpec" { &schema } else { &schema["$defs"][name] };
-            let published: BTreeSet<&str> = object["properties"].as_object().unwrap().keys().map(String::as_str).collect();
+            let published: BTreeSet<&str> =
+                object["properties"].as_object().unwrap().keys().map(String::as_str).collect();
             assert_eq!(fields.iter().map(|field| field.name).collect::<BTreeSet<_>>(), published, "{name}");
         }
     }
@@ -214,7 +215,9 @@ mod tests {
         for field in TABLES.iter().flat_map(|(_, fields)| fields.iter()).filter(|field| field.name != "digest") {
             let node = crate::text::parse_yaml(field.example).unwrap().roots.remove(0);
             let mut reader = Reader { places: Places::default(), warnings: Vec::new() };
-            reader.value(&node, field, field.shape, field.name).unwrap_or_else(|error| panic!("{}: {error}", field.name));
+            reader
+                .value(&node, field, field.shape, field.name)
+                .unwrap_or_else(|error| panic!("{}: {error}", field.name));
         }
     }
 }

@@ -75,7 +75,10 @@ impl Reader {
         }
         if let Some(Field { name, example, .. }) = fields.iter().find(|f| f.is_required && !map.contains_key(f.name)) {
             let place = if path.is_empty() { String::new() } else { format!(" in {path}") };
-            return Err(TaskDocumentError::at(node.at, &format!("`{name}` is required{place}, as in `{name}: {example}`")));
+            return Err(TaskDocumentError::at(
+                node.at,
+                &format!("`{name}` is required{place}, as in `{name}: {example}`"),
+            ));
         }
         Ok(map)
     }

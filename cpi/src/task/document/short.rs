@@ -69,7 +69,8 @@ impl Reader {
     pub(super) fn secrets(&mut self, node: &Node, field: &Field, path: &str) -> Read {
         let Content::Map(entries) = &node.content else { return self.list(node, field, Shape::Text, path) };
         if let Some(entry) = entries.iter().find(|entry| !entry.value.is_null()) {
-            let message = "list only names, as in `secrets: [HF_TOKEN]`, and store the values with `causeway secret set`";
+            let message =
+                "list only names, as in `secrets: [HF_TOKEN]`, and store the values with `causeway secret set`";
             return Err(invalid(entry.at, field.name, message));
         }
         Ok(entries.iter().map(|entry| entry.key.as_str()).collect())
@@ -86,7 +87,13 @@ impl Reader {
             Content::Map(entries) if entries.len() == 1 => {
                 format!("{}:{}", entries[0].key, entries[0].value.text().unwrap_or("1"))
             }
-            _ => return Err(invalid(node.at, field.name, "name one model, as in A100:8; alternatives go in `variants`")),
+            _ => {
+                return Err(invalid(
+                    node.at,
+                    field.name,
+                    "name one model, as in A100:8; alternatives go in `variants`",
+                ));
+            }
         };
         let chips = ChipRequest::parse(&text).map_err(|why| invalid(node.at, field.name, &why))?;
         Ok(if chips.count == Some(0) { Value::Null } else { json!(chips) })
@@ -106,9 +113,11 @@ impl Reader {
         if let Content::Map(_) = node.content {
             return self.map(node, ARRAY, path).map(Value::from);
         }
-        if let Some(number) = node.text().and_then(|text| text.trim().parse::<u32>().ok()).filter(|number| *number > 0) {
+        if let Some(number) = node.text().and_then(|text| text.trim().parse::<u32>().ok()).filter(|number| *number > 0)
+        {
             let last = number - 1;
-            let message = format!("write 0-{last} for {number} elements, or [{number}] for the one element of that index");
+            let message =
+                format!("write 0-{last} for {number} elements, or [{number}] for the one element of that index");
             return Err(invalid(node.at, field.name, &message));
         }
         let array = TaskArray::parse(&indices(node, field)?).map_err(|why| invalid(node.at, field.name, &why))?;
