@@ -9,8 +9,8 @@ pub(crate) mod tree;
 mod unpack;
 
 pub use pack::{Packed, Skipped, pack, pack_to_file};
-pub(crate) use pack::{Packer, to_file};
-pub use unpack::{UnpackOptions, Unpacked, is_safe_link, place_file, unpack};
+pub(crate) use pack::{Packer, header, relative_link, to_file};
+pub use unpack::{UnpackOptions, Unpacked, is_safe_link, place_file, unpack, unpack_only};
 
 use cpi::reason::{Reason, ReasonCode};
 use std::io;

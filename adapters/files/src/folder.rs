@@ -3,8 +3,12 @@
 
 mod hashing;
 mod manifest;
+mod parts;
 mod pattern;
+mod scan;
 
 pub use hashing::{Hashing, digest_of};
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
+pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
 pub use pattern::{Pattern, Position, is_pattern, split_pattern};
+pub use scan::{IGNORE_FILE, Scan, Selection, scan};

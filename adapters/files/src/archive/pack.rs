@@ -91,6 +91,12 @@ pub(crate) fn header(kind: EntryType, mode: u32, size: u64, mtime: u64) -> Heade
     header
 }
 
+/// The target of a link that is `depth` folders below the top, to `path` relative to the top.
+pub(crate) fn relative_link(depth: usize, path: &Path) -> PathBuf {
+    let target: PathBuf = std::iter::repeat_n(OsStr::new(".."), depth).chain(path).collect();
+    if target.as_os_str().is_empty() { PathBuf::from(".") } else { target }
+}
+
 fn mtime(meta: &Metadata) -> u64 {
     u64::try_from(meta.mtime()).unwrap_or(0)
 }
@@ -198,8 +204,7 @@ impl<W: Write> Packer<W> {
                 return Err(ArchiveError::io(&folder.path().join(name), why));
             }
             Ok(resolved) => match resolved.path().strip_prefix(scope.path()) {
-                Ok(below) if depth == 0 && below.as_os_str().is_empty() => PathBuf::from("."),
-                Ok(below) => std::iter::repeat_n(OsStr::new(".."), depth).chain(below).collect(),
+                Ok(below) => relative_link(depth, below),
                 Err(_) => return self.copy(resolved, path),
             },
         };

@@ -55,17 +55,34 @@ pub fn is_safe_link(target: &Path, depth: usize) -> bool {
 /// the owner can always read files and enter and write folders. A modification time of 0 stands for now. After an
 /// error, the entries before it remain.
 pub fn unpack(archive: impl Read, root: &Path, into: &str, options: &UnpackOptions) -> Result<Unpacked, ArchiveError> {
+    unpack_only(archive, root, into, Path::new(""), options)
+}
+
+/// Like [`unpack`], for only the entries at or below `only`, a path relative to `root`.
+pub fn unpack_only(
+    archive: impl Read,
+    root: &Path,
+    into: &str,
+    only: &Path,
+    options: &UnpackOptions,
+) -> Result<Unpacked, ArchiveError> {
     let mut writer = Writer::open(root, options)?;
     let into = inside(Path::new(into))?;
-    writer.folder(&into)?;
+    if into.starts_with(only) {
+        writer.folder(&into)?;
+    }
     let allowance = Cell::new(HEADER_BYTES_MAX);
     let mut tar = tar::Archive::new(Metered(BufReader::with_capacity(BUFFER_BYTES, archive), &allowance));
     let mut done = Unpacked::default();
     for entry in tar.entries().map_err(ArchiveError::Malformed)? {
         let mut entry = entry.map_err(ArchiveError::Malformed)?;
         let (size, entry_type) = (entry.size(), entry.header().entry_type());
-        options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
         let path = into.join(inside(&entry.path().map_err(ArchiveError::Malformed)?)?);
+        if !path.starts_with(only) {
+            allowance.set(size.saturating_add(HEADER_BYTES_MAX));
+            continue;
+        }
+        options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
         let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
         let target = entry.link_name().map_err(ArchiveError::Malformed)?.unwrap_or_default().into_owned();
         match entry_type {

@@ -9,7 +9,7 @@ pub const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 /// The most archives and files in one manifest.
 pub const PARTS_MAX: usize = 4000;
 /// The longest path of a file that is a part.
-const PATH_BYTES_MAX: usize = 700;
+pub(super) const PATH_BYTES_MAX: usize = 700;
 const VERSION: u32 = 1;
 /// How every manifest begins, after white space is removed.
 const MAGIC: &[u8] = b"{\"causeway_folder\"";

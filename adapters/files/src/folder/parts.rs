@@ -1,0 +1,229 @@
+//! Splits a folder into parts whose digests stay the same as long as their files do.
+//!
+//! A large file is a part of its own. Everything else goes into tar archives without times or owners. Whether an archive
+//! ends after an entry depends only on that entry's path and size, as in content-defined chunking, so a changed, added
+//! or removed file affects only the archives next to it.
+
+use super::manifest::PATH_BYTES_MAX;
+use super::{ArchivePart, FilePart, Hashing, Manifest};
+use crate::archive::{ArchiveError, header};
+use cpi::ids::ContentDigest;
+use std::fs::{File, Metadata};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+use tar::EntryType;
+
+/// The average length of an archive. Files of a quarter of that are large.
+const ARCHIVE_BYTES: u64 = 1 << 20;
+/// What each entry counts towards an archive's length, so that archives of tiny files have about 250 entries.
+const ENTRY_BYTES: u64 = 4 << 10;
+/// Both lengths are multiplied by four until a folder has no more parts than this.
+const PARTS_WANTED: usize = 500;
+const BUFFER_BYTES: u64 = 256 << 10;
+
+/// A regular file as it was when it was listed.
+#[derive(Debug, Clone)]
+pub struct SourceFile {
+    path: PathBuf,
+    size_bytes: u64,
+    modified: Option<SystemTime>,
+    /// Read instead of `path`.
+    copy: Option<Arc<File>>,
+}
+
+impl SourceFile {
+    /// The file at `path`, which has the metadata `meta`.
+    pub fn new(path: PathBuf, meta: &Metadata) -> Self {
+        Self { path, size_bytes: meta.len(), modified: meta.modified().ok(), copy: None }
+    }
+
+    /// A copy of what was read from the pipe at `path`.
+    pub fn copy_of(path: PathBuf, copy: File, size_bytes: u64) -> Self {
+        Self { path, size_bytes, modified: None, copy: Some(Arc::new(copy)) }
+    }
+
+    fn has_changed(&self) -> bool {
+        let is_same = |now: Metadata| (now.len(), now.modified().ok()) == (self.size_bytes, self.modified);
+        self.copy.is_none() && !std::fs::metadata(&self.path).is_ok_and(is_same)
+    }
+
+    /// Writes as many bytes as the file had when it was listed.
+    fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => ArchiveError::io(&self.path, io::Error::other("changed while it was read")),
+            _ => ArchiveError::io(&self.path, error),
+        };
+        let file = self.copy.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok).map_err(failed)?;
+        let mut buffer = vec![0; self.size_bytes.min(BUFFER_BYTES) as usize];
+        for at in (0..self.size_bytes).step_by(BUFFER_BYTES as usize) {
+            let piece = &mut buffer[..(self.size_bytes - at).min(BUFFER_BYTES) as usize];
+            file.read_exact_at(piece, at).map_err(failed)?;
+            out.write_all(piece).map_err(ArchiveError::Write)?;
+        }
+        Ok(())
+    }
+}
+
+/// A file, folder or link in a folder input.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// Relative to the folder.
+    pub path: PathBuf,
+    /// The permission bits.
+    pub mode: u32,
+    /// What it is.
+    pub kind: EntryKind,
+}
+
+/// The kinds of [`Entry`].
+#[derive(Debug, Clone)]
+pub enum EntryKind {
+    /// A folder.
+    Folder,
+    /// A symbolic link with this target.
+    Link(PathBuf),
+    /// A regular file.
+    File(SourceFile),
+}
+
+impl Entry {
+    fn file(&self) -> Option<&SourceFile> {
+        if let EntryKind::File(file) = &self.kind { Some(file) } else { None }
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.file().map_or(0, |file| file.size_bytes)
+    }
+
+    /// The path for the manifest, if this file is a part of its own.
+    fn own_path(&self, archive_bytes: u64) -> Option<&str> {
+        self.path.to_str().filter(|path| self.size_bytes() >= archive_bytes / 4 && path.len() <= PATH_BYTES_MAX)
+    }
+
+    fn ends_archive(&self, archive_bytes: u64) -> bool {
+        let hash = ContentDigest::of(self.path.as_os_str().as_bytes()).0;
+        let number = u64::from_be_bytes(*hash.first_chunk().expect("a digest has 32 bytes"));
+        number % archive_bytes < self.size_bytes().saturating_add(ENTRY_BYTES)
+    }
+}
+
+/// The content of an artifact, which is read from the disk each time that it is needed.
+#[derive(Debug, Clone)]
+pub enum Content {
+    /// One file.
+    File(SourceFile),
+    /// A tar archive of these entries.
+    Archive(Vec<Entry>),
+    /// A manifest.
+    Bytes(Vec<u8>),
+}
+
+impl Content {
+    /// Writes the content. Blocking.
+    pub fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
+        let entries = match self {
+            Self::File(file) => return file.write_to(out),
+            Self::Bytes(bytes) => return out.write_all(bytes).map_err(ArchiveError::Write),
+            Self::Archive(entries) => entries,
+        };
+        let mut tar = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES as usize, out));
+        for entry in entries {
+            let header = |kind| header(kind, entry.mode, entry.size_bytes(), 0);
+            let appended = match &entry.kind {
+                EntryKind::Folder => tar.append_data(&mut header(EntryType::Directory), &entry.path, io::empty()),
+                EntryKind::Link(target) => tar.append_link(&mut header(EntryType::Symlink), &entry.path, target),
+                EntryKind::File(file) => {
+                    // Only the header; the content follows directly, so that its errors name the file.
+                    let appended = tar.append_data(&mut header(EntryType::Regular), &entry.path, io::empty());
+                    appended.map_err(ArchiveError::Write)?;
+                    file.write_to(tar.get_mut())?;
+                    let padding = file.size_bytes.next_multiple_of(512) - file.size_bytes;
+                    tar.get_mut().write_all(&[0; 512][..padding as usize])
+                }
+            };
+            appended.map_err(ArchiveError::Write)?;
+        }
+        tar.into_inner().and_then(|mut out| out.flush()).map_err(ArchiveError::Write)
+    }
+
+    fn files(&self) -> impl Iterator<Item = &SourceFile> {
+        let (one, many) = match self {
+            Self::File(file) => (Some(file), &[][..]),
+            Self::Archive(entries) => (None, &entries[..]),
+            Self::Bytes(_) => (None, &[][..]),
+        };
+        one.into_iter().chain(many.iter().filter_map(Entry::file))
+    }
+
+    /// The files whose length or modification time has changed since they were listed. Blocking.
+    pub fn changed_files(&self) -> impl Iterator<Item = &Path> {
+        self.files().filter(|file| file.has_changed()).map(|file| file.path.as_path())
+    }
+}
+
+/// An artifact to upload.
+#[derive(Debug, Clone)]
+pub struct Part {
+    /// Its content digest.
+    pub digest: ContentDigest,
+    /// Its length.
+    pub size_bytes: u64,
+    /// Its content.
+    pub content: Content,
+}
+
+impl Part {
+    /// Reads and hashes `content`. `progress` receives the length of each piece. Blocking.
+    pub fn of(content: Content, progress: &(dyn Fn(u64) + Sync)) -> Result<Self, ArchiveError> {
+        let mut hashing = Hashing::new(Reporting(progress));
+        content.write_to(&mut hashing)?;
+        let (digest, size_bytes) = hashing.finish();
+        Ok(Self { digest, size_bytes, content })
+    }
+}
+
+struct Reporting<'a>(&'a (dyn Fn(u64) + Sync));
+
+impl Write for Reporting<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.0)(bytes.len() as u64);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
+pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
+    let count = |bytes| entries.iter().filter(|entry| entry.own_path(bytes).is_some() || entry.ends_archive(bytes)).count();
+    let mut sizes = std::iter::successors(Some(ARCHIVE_BYTES), |bytes| bytes.checked_mul(4));
+    let archive_bytes = sizes.find(|bytes| count(*bytes) <= PARTS_WANTED).unwrap_or(u64::MAX);
+    let (mut archives, mut files, mut parts, mut small) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for entry in entries {
+        if let Some((path, file)) = entry.own_path(archive_bytes).zip(entry.file()) {
+            let part = Part::of(Content::File(file.clone()), progress)?;
+            let (digest, size_bytes, executable) = (part.digest, part.size_bytes, entry.mode & 0o100 != 0);
+            files.push(FilePart { path: path.to_owned(), digest, size_bytes, executable });
+            parts.push(part);
+        } else {
+            small.push(entry.clone());
+        }
+    }
+    let mut groups: Vec<&[Entry]> = small.split_inclusive(|entry| entry.ends_archive(archive_bytes)).collect();
+    if entries.is_empty() {
+        // Unpacking it creates the folder.
+        groups.push(&[]);
+    }
+    for group in groups {
+        let part = Part::of(Content::Archive(group.to_vec()), progress)?;
+        archives.push(ArchivePart { digest: part.digest, size_bytes: part.size_bytes });
+        parts.push(part);
+    }
+    Ok((Part::of(Content::Bytes(Manifest::new(archives, files).to_bytes()), progress)?, parts))
+}

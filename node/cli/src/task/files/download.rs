@@ -1,0 +1,244 @@
+//! Downloads the outputs of a task into a folder, or one of them to standard output.
+
+use super::progress;
+use crate::client::{Client, encode};
+use crate::exit::{CliError, Exit};
+use crate::output::{Output, bytes, ignore_closed_pipe};
+use crate::reply::Reply;
+use adapter_files::archive::{ArchiveError, UnpackOptions, place_file, unpack_only};
+use anyhow::anyhow;
+use bytes::{Buf as _, Bytes};
+use cpi::ids::ContentDigest;
+use cpi::reason::ReasonCode;
+use futures::StreamExt as _;
+use indicatif::ProgressBar;
+use node_api::page::Page;
+use node_api::tasks::{ArtifactView, TaskView};
+use sha2::{Digest as _, Sha256};
+use std::io::{self, Read, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Pieces that are received ahead of the disk.
+const PIECES_AHEAD: usize = 8;
+
+/// Whether `--output` names standard output.
+pub(crate) fn is_stdout(target: &Path) -> bool {
+    target == Path::new("-") || target == Path::new("/dev/stdout")
+}
+
+/// Downloads a task's outputs into the folder `target`, however the task ended. `name` selects one output, or a file or
+/// folder inside one. If `target` is `-`, the selected file or tar archive goes to standard output.
+///
+/// A file replaces an existing one only once it is complete and verified.
+pub(crate) async fn fetch_outputs(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    name: Option<&str>,
+    target: &Path,
+) -> Result<(), CliError> {
+    let task = client.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
+    let page = arrived_outputs(client, output, id).await?;
+    if page.items.is_empty() {
+        if task.state != "succeeded" {
+            let state = &task.state;
+            return Err(anyhow!("the task has no outputs: its state is {state}; see `causeway task explain {id}`").into());
+        }
+        if name.is_none() {
+            output.say("the task left no outputs");
+            return Ok(());
+        }
+    }
+    let (selected, inside) = select(&page.items, name);
+    let names = page.items.iter().map(shown_name).collect::<Vec<_>>().join(", ");
+    let absent = || CliError::NotFound(format!("the task has no output {:?}; it has: {names}", name.unwrap_or_default()));
+    if is_stdout(target) && inside.is_none() {
+        return match selected[..] {
+            [] => Err(absent()),
+            [item] => ignore_closed_pipe(receive(client, item, &ProgressBar::hidden(), print).await),
+            _ => Err(CliError::usage(format!("name the output to print: {names}"))),
+        };
+    }
+    // A file inside an archive is unpacked before it is printed.
+    let scratch = is_stdout(target).then(tempfile::tempdir).transpose()?;
+    let folder = scratch.as_ref().map_or(target, |scratch| scratch.path());
+    let quiet = Output { quiet: true, columns: Vec::new(), ..*output };
+    let saved = save_all(client, if scratch.is_some() { &quiet } else { output }, &selected, inside, folder).await?;
+    if saved == 0 {
+        return Err(absent());
+    }
+    if let Some(inside) = inside.filter(|_| scratch.is_some()) {
+        let path = folder.join(inside);
+        if !path.is_file() {
+            return Err(CliError::usage(format!("{inside:?} is a folder or a link; use `--output DIR`")));
+        }
+        return ignore_closed_pipe(print(&mut std::fs::File::open(path)?));
+    }
+    Ok(())
+}
+
+fn shown_name(item: &ArtifactView) -> &str {
+    item.archive_of.as_deref().unwrap_or(&item.path)
+}
+
+/// The outputs that `name` selects. If it names none, the archives that may contain it, and `name` itself.
+fn select<'a>(items: &'a [ArtifactView], name: Option<&'a str>) -> (Vec<&'a ArtifactView>, Option<&'a str>) {
+    let Some(name) = name.map(|name| name.trim_start_matches("./").trim_end_matches('/')) else {
+        return (items.iter().collect(), None);
+    };
+    if let Some(item) = items.iter().find(|item| item.path == name || shown_name(item).trim_end_matches('/') == name) {
+        return (vec![item], None);
+    }
+    let may_hold = |into: &str| into == "." || Path::new(name).starts_with(into) || Path::new(into).starts_with(name);
+    (items.iter().filter(|item| item.unpack_into.as_deref().is_some_and(may_hold)).collect(), Some(name))
+}
+
+fn print(content: &mut dyn Read) -> Result<(), CliError> {
+    let mut out = io::stdout().lock();
+    io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut out)?;
+    Ok(out.flush()?)
+}
+
+/// Saves outputs, and returns how many had anything to save. One that cannot be written does not keep the others back.
+async fn save_all(
+    client: &Client,
+    output: &Output,
+    items: &[&ArtifactView],
+    only: Option<&str>,
+    folder: &Path,
+) -> Result<usize, CliError> {
+    let bar = progress(output, Some(items.iter().map(|item| item.size_bytes).fold(0, u64::saturating_add)), "downloading");
+    let (mut saved, mut failure) = (0, None);
+    for item in items {
+        let job = Save { item: (*item).clone(), only: only.unwrap_or_default().into(), folder: folder.to_owned() };
+        match receive(client, item, &bar, move |content| job.run(content)).await {
+            Ok(None) => {}
+            Ok(Some(line)) => {
+                saved += 1;
+                bar.suspend(|| output.say(line));
+            }
+            // The caller may try another custodian.
+            Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => return Err(error),
+            Err(error) => {
+                if let Some(earlier) = failure.replace(error) {
+                    bar.suspend(|| output.say(format!("error: {earlier}")));
+                }
+            }
+        }
+    }
+    failure.map_or(Ok(saved), Err)
+}
+
+/// Writes one output.
+struct Save {
+    item: ArtifactView,
+    /// Empty for all of an archive.
+    only: PathBuf,
+    folder: PathBuf,
+}
+
+impl Save {
+    /// Returns a line for the user, or `None` if the archive has no entry at `only`.
+    fn run(self, content: &mut dyn Read) -> Result<Option<String>, CliError> {
+        let Self { item, only, folder } = self;
+        let failed = |why: String| anyhow!("failed to save {:?} in {}: {why}", shown_name(&item), folder.display());
+        let disk = |error: io::Error| failed(error.to_string());
+        let refused = |error: ArchiveError| match error {
+            ArchiveError::Unsafe { .. } => failed(format!("{error} (unsafe_path)")),
+            ArchiveError::Malformed(cause) => failed(cause.to_string()),
+            _ => failed(error.to_string()),
+        };
+        std::fs::create_dir_all(&folder).map_err(disk)?;
+        let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
+        let Some(into) = &item.unpack_into else {
+            let mode = if item.executable { 0o777 } else { 0o666 };
+            let size_bytes = place_file(content, &folder, &item.path, mode, &options).map_err(refused)?;
+            return Ok(Some(format!("{} {}", folder.join(&item.path).display(), bytes(size_bytes))));
+        };
+        // Nothing is unpacked before the whole archive is verified.
+        let mut archive = tempfile::tempfile_in(&folder).map_err(disk)?;
+        let size_bytes = io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive).map_err(disk)?;
+        archive.rewind().map_err(disk)?;
+        let options = UnpackOptions { limits: adapter_files::archive::Limits::bytes(size_bytes), ..options };
+        let done = unpack_only(archive, &folder, into, &only, &options).map_err(refused)?;
+        let is_whole = only.as_os_str().is_empty();
+        let shown = folder.join(if is_whole { Path::new(shown_name(&item)) } else { &only });
+        let entries = if done.entries == 1 { String::new() } else { format!(" in {} entries", done.entries) };
+        Ok((is_whole || done.entries > 0).then(|| format!("{} {}{entries}", shown.display(), bytes(done.bytes))))
+    }
+}
+
+/// Lists a task's outputs once the node has them. While they are in transit, the node delays each response and then
+/// returns `busy`.
+async fn arrived_outputs(client: &Client, output: &Output, id: &str) -> Result<Reply<Page<ArtifactView>>, CliError> {
+    let path = format!("/v1/tasks/{}/artifacts", encode(id));
+    loop {
+        match client.get_as(&path, vec![("wait", Some("true".to_owned()))]).await {
+            Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
+                output.say(&problem.detail);
+                tokio::time::sleep(Duration::from_secs(problem.retry_after_s.unwrap_or(1))).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// Downloads an output while `consume` reads it on a blocking thread.
+async fn receive<T: Send + 'static>(
+    client: &Client,
+    item: &ArtifactView,
+    bar: &ProgressBar,
+    consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
+    if item.expired {
+        let why = "has expired: the node keeps outputs for `artifacts.result_ttl_s` after a task ends; run the task again";
+        return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
+    }
+    let expected = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
+    let (sender, received) = mpsc::channel(PIECES_AHEAD);
+    let mut content = Verified { received, piece: Bytes::new(), hash: Sha256::new(), expected };
+    let (_, mut pieces) = client.bytes(&format!("/v1/artifacts/{}", content.expected), Vec::new()).await?;
+    let consumer = tokio::task::spawn_blocking(move || consume(&mut content));
+    let forward = async move {
+        while let Some(piece) = pieces.next().await {
+            let piece = piece?;
+            bar.inc(piece.len() as u64);
+            // A send fails if the consumer has failed; its error is returned below.
+            if sender.send(piece).await.is_err() {
+                break;
+            }
+        }
+        Ok::<_, CliError>(())
+    };
+    let (forwarded, consumed) = tokio::join!(forward, consumer);
+    forwarded?;
+    consumed.map_err(anyhow::Error::new)?
+}
+
+/// A download that ends with an error unless it matches its digest.
+struct Verified {
+    received: mpsc::Receiver<Bytes>,
+    piece: Bytes,
+    hash: Sha256,
+    expected: ContentDigest,
+}
+
+impl Read for Verified {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            match self.received.blocking_recv() {
+                Some(piece) => {
+                    self.hash.update(&piece);
+                    self.piece = piece;
+                }
+                None if ContentDigest(self.hash.clone().finalize().into()) == self.expected => return Ok(0),
+                None => return Err(io::Error::other(format!("the downloaded content does not match {}", self.expected))),
+            }
+        }
+        let count = buffer.len().min(self.piece.len());
+        self.piece.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}

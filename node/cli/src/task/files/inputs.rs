@@ -1,0 +1,253 @@
+//! Reads the local inputs of a task document (files, pipes, folders, patterns and `workdir`), and replaces them with
+//! digests.
+
+use super::upload::Inputs;
+use super::{progress, some_of};
+use crate::exit::CliError;
+use crate::output::Output;
+use adapter_files::archive::ArchiveError;
+use adapter_files::folder::{Content, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, scan, split, split_pattern};
+use adapter_files::outputs::archive_folder;
+use cpi::ids::ContentDigest;
+use cpi::task::InputFile;
+use cpi::task::job::{FolderInput, TaskDocument};
+use indicatif::ProgressBar;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+/// Names that nobody is surprised to find ignored.
+const USUALLY_IGNORED: [&str; 12] = [
+    "__pycache__",
+    "node_modules",
+    "target",
+    "venv",
+    ".venv",
+    ".git",
+    ".DS_Store",
+    ".idea",
+    ".ipynb_checkpoints",
+    ".mypy_cache",
+    ".pytest_cache",
+    ".ruff_cache",
+];
+
+/// A folder or pattern to send.
+struct LocalFolder {
+    /// `workdir` or `input "data"`.
+    label: String,
+    /// The place in the run's folder.
+    path: String,
+    source: PathBuf,
+    pattern: Option<String>,
+    is_named: bool,
+    stated: Option<ContentDigest>,
+}
+
+struct Reader<'a> {
+    output: &'a Output,
+    base: PathBuf,
+    is_stdin_used: bool,
+    /// A pipe can be read only once, however many inputs name it.
+    pipes: BTreeMap<PathBuf, SourceFile>,
+    bar: ProgressBar,
+    inputs: Inputs,
+}
+
+/// Hashes the local inputs of `spec` and fills in their digests and sizes. Nothing is sent. Paths are relative to the
+/// file `document`, or to the current folder if that is `-`, a pipe or empty.
+pub(crate) fn read_inputs(spec: &mut TaskDocument, document: &str, output: &Output) -> Result<Inputs, CliError> {
+    let is_stored = Path::new(document).is_file() && !is_descriptor(document);
+    let base = Path::new(document).parent().filter(|_| is_stored).unwrap_or(Path::new("")).to_owned();
+    let bar = progress(output, None, "reading");
+    let (is_stdin_used, pipes, inputs) = (is_stdin(document), BTreeMap::new(), Inputs::default());
+    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs };
+    let mut folders = Vec::new();
+    if let Some(workdir) = spec.job.workdir.take() {
+        let (label, path, source) = ("workdir".to_owned(), ".".to_owned(), reader.locate(&workdir));
+        folders.push(LocalFolder { label, path, source, pattern: None, is_named: false, stated: None });
+    }
+    for mut input in std::mem::take(&mut spec.inputs) {
+        if let Some(from) = input.from.take() {
+            if let Some(folder) = reader.as_folder(&input, &from) {
+                folders.push(folder);
+                continue;
+            }
+            reader.file(&mut input, &from)?;
+        }
+        spec.inputs.push(input);
+    }
+    let read = folders.iter().map(|folder| reader.folder(folder, &replaced(folder, &folders, spec)));
+    let read: Vec<FolderInput> = read.collect::<Result<_, _>>()?;
+    spec.job.folders.splice(0..0, read);
+    Ok(reader.inputs)
+}
+
+fn is_stdin(path: &str) -> bool {
+    matches!(path, "-" | "/dev/stdin" | "/dev/fd/0" | "/proc/self/fd/0")
+}
+
+fn is_descriptor(path: &str) -> bool {
+    is_stdin(path) || path.starts_with("/dev/fd/") || path.starts_with("/proc/self/fd/")
+}
+
+/// The entries of `folder` that other inputs provide instead. Two different folders at one place are merged.
+fn replaced(folder: &LocalFolder, folders: &[LocalFolder], spec: &TaskDocument) -> Vec<PathBuf> {
+    let top = if folder.path == "." { "" } else { &folder.path };
+    let below = |path: &str| Path::new(path).strip_prefix(top).ok().map(Path::to_owned);
+    let is_folder = |path: &Path| folder.source.join(path).symlink_metadata().is_ok_and(|meta| meta.is_dir());
+    let job = &spec.job;
+    let files = spec.inputs.iter().map(|input| &input.path);
+    let others = (job.downloads.iter().map(|input| &input.path))
+        .chain(job.task_inputs.iter().map(|input| &input.path))
+        .chain(job.folders.iter().map(|input| &input.path))
+        .chain(folders.iter().map(|input| &input.path));
+    let same = folders.iter().filter(|other| other.pattern.is_none()).filter_map(|other| {
+        let path = below(&other.path)?;
+        (folder.source.join(&path).canonicalize().ok() == other.source.canonicalize().ok()).then_some(path)
+    });
+    (files.filter_map(|path| below(path)))
+        .chain(others.filter_map(|path| below(path)).filter(|path| !is_folder(path)))
+        .chain(same)
+        // The run's own files go there.
+        .chain(below(".causeway"))
+        .collect()
+}
+
+fn refused(label: &str, error: &ArchiveError) -> CliError {
+    let (code, hint) = match error {
+        ArchiveError::Unsafe { .. } => {
+            (" (unsafe_path)", Some(format!("list the link in {IGNORE_FILE}, or name it as an input of its own")))
+        }
+        ArchiveError::TooManyEntries(_) => ("", Some(format!("list what the task does not need in {IGNORE_FILE}"))),
+        _ => ("", None),
+    };
+    CliError::Usage { message: format!("{label}: {error}{code}"), hint }
+}
+
+impl Reader<'_> {
+    fn say(&self, text: String) {
+        self.bar.suspend(|| self.output.say(text));
+    }
+
+    fn locate(&self, from: &str) -> PathBuf {
+        let literal = self.base.join(from);
+        match (Path::new(from).strip_prefix("~"), std::env::home_dir()) {
+            (Ok(rest), Some(home)) if !literal.exists() => home.join(rest),
+            _ if literal.as_os_str().is_empty() => PathBuf::from("."),
+            _ => literal,
+        }
+    }
+
+    /// Returns `None` if the input is a single file. An existing name takes precedence over a pattern.
+    fn as_folder(&self, input: &InputFile, from: &str) -> Option<LocalFolder> {
+        let literal = self.locate(from);
+        let (source, pattern) = match literal.metadata() {
+            _ if is_stdin(from) => return None,
+            Ok(meta) if meta.is_dir() => (literal, None),
+            Err(_) if is_pattern(from) => {
+                let (folder, pattern) = split_pattern(from);
+                (self.locate(folder), Some(pattern.to_owned()))
+            }
+            _ => return None,
+        };
+        let is_short_form = pattern.is_some() && is_pattern(&input.path);
+        let path = if is_short_form { archive_folder(&input.path) } else { input.path.trim_end_matches('/') };
+        let label = format!("input {:?}", if pattern.is_some() { from } else { path });
+        Some(LocalFolder { label, path: path.to_owned(), source, pattern, is_named: true, stated: input.digest })
+    }
+
+    fn file(&mut self, input: &mut InputFile, from: &str) -> Result<(), CliError> {
+        let label = format!("input {:?}", input.path);
+        let path = if is_stdin(from) { PathBuf::from("/dev/stdin") } else { self.locate(from) };
+        let wrong = |why: &dyn std::fmt::Display| CliError::usage(format!("{label}: {}: {why}", path.display()));
+        let (file, is_executable) = self.open(&path).map_err(|error| wrong(&error))?;
+        let part = Part::of(Content::File(file), &|count| self.bar.inc(count)).map_err(|error| refused(&label, &error))?;
+        if input.digest.is_some_and(|stated| stated != part.digest) {
+            return Err(CliError::usage(format!("{label}: {} does not match the digest in the document", path.display())));
+        }
+        if input.path == "." {
+            input.path = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        }
+        (input.digest, input.size_bytes) = (Some(part.digest), Some(part.size_bytes));
+        input.executable |= is_executable;
+        if input.executable && has_windows_interpreter_line(&path) {
+            self.say(format!(
+                "warning: {label}: {} has Windows line ends (CRLF), so Linux will not find the interpreter in its #! \
+                 line; save it with LF line ends",
+                path.display()
+            ));
+        }
+        self.inputs.files.push(part);
+        Ok(())
+    }
+
+    /// Returns a file and whether it is executable. What cannot be read twice is copied to a temporary file.
+    fn open(&mut self, path: &Path) -> io::Result<(SourceFile, bool)> {
+        if let Some(copy) = self.pipes.get(path) {
+            return Ok((copy.clone(), false));
+        }
+        let pipe: Box<dyn Read> = if path == Path::new("/dev/stdin") {
+            if self.is_stdin_used {
+                return Err(io::Error::other("standard input already holds the task document"));
+            }
+            Box::new(io::stdin())
+        } else {
+            let meta = path.metadata()?;
+            // Files in /proc report a length of 0.
+            if meta.is_file() && meta.len() > 0 {
+                return Ok((SourceFile::new(path.to_owned(), &meta), meta.mode() & 0o100 != 0));
+            }
+            if !(meta.is_file() || meta.file_type().is_fifo() || path == Path::new("/dev/null")) {
+                return Err(io::Error::other("not a file, a folder or a pipe"));
+            }
+            Box::new(File::open(path)?)
+        };
+        let mut copy = tempfile::tempfile()?;
+        let size_bytes = io::copy(&mut io::BufReader::with_capacity(256 << 10, self.bar.wrap_read(pipe)), &mut copy)?;
+        let copy = SourceFile::copy_of(path.to_owned(), copy, size_bytes);
+        if !path.is_file() {
+            self.pipes.insert(path.to_owned(), copy.clone());
+        }
+        Ok((copy, false))
+    }
+
+    fn folder(&mut self, folder: &LocalFolder, replaced: &[PathBuf]) -> Result<FolderInput, CliError> {
+        let LocalFolder { label, path, source, pattern, is_named, stated } = folder;
+        let base = self.locate("");
+        let selection = Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
+        let mut found = scan(&selection).map_err(|error| refused(label, &error))?;
+        let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
+        if pattern.is_some() && found.entries.is_empty() && !is_replaced() {
+            return Err(CliError::usage(format!("{label}: nothing in {} matches", source.display())));
+        }
+        found.ignored.retain(|path| {
+            !USUALLY_IGNORED.iter().any(|name| path.ends_with(name)) && path.extension().is_none_or(|end| end != "pyc")
+        });
+        if !found.ignored.is_empty() {
+            self.say(format!("{label}: ignored by {IGNORE_FILE} or .gitignore: {}", some_of(&found.ignored)));
+        }
+        if !found.special.is_empty() {
+            self.say(format!("{label}: sockets, pipes and devices are not sent: {}", some_of(&found.special)));
+        }
+        let split = split(&found.entries, &|count| self.bar.inc(count));
+        let (manifest, parts) = split.map_err(|error| refused(label, &error))?;
+        if stated.is_some_and(|stated| stated != manifest.digest) {
+            let why = "does not match the digest in the document";
+            return Err(CliError::usage(format!("{label}: {} {why}", source.display())));
+        }
+        let size_bytes = parts.iter().map(|part| part.size_bytes).sum::<u64>() + manifest.size_bytes;
+        let input = FolderInput { path: path.clone(), digest: manifest.digest, size_bytes };
+        self.inputs.parts.extend(parts.into_iter().chain([manifest]));
+        Ok(input)
+    }
+}
+
+fn has_windows_interpreter_line(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let is_read = path.is_file() && File::open(path).and_then(|file| file.take(256).read_to_end(&mut head)).is_ok();
+    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    is_read && line.starts_with(b"#!") && line.ends_with(b"\r")
+}

@@ -1,0 +1,139 @@
+//! Uploads those artifacts of a task's inputs that the node does not have.
+
+use super::{progress, some_of};
+use crate::client::Client;
+use crate::exit::CliError;
+use crate::output::{Output, bytes};
+use adapter_files::archive::ArchiveError;
+use adapter_files::folder::Part;
+use bytes::Bytes;
+use cpi::ids::ContentDigest;
+use futures::{StreamExt as _, TryStreamExt as _};
+use indicatif::ProgressBar;
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::mpsc;
+
+/// Concurrent uploads. The node syncs each artifact, and this overlaps the waits.
+const UPLOADS_AT_ONCE: usize = 4;
+/// Pieces that are read ahead of the network.
+const PIECES_AHEAD: usize = 4;
+
+/// The artifacts of a document's local inputs.
+#[derive(Default)]
+pub(crate) struct Inputs {
+    /// Inputs that are single files.
+    pub(super) files: Vec<Part>,
+    /// The parts and manifests of folders.
+    pub(super) parts: Vec<Part>,
+}
+
+impl Inputs {
+    /// Uploads what the node does not have, with a progress bar.
+    ///
+    /// A single file must not change meanwhile. A file in a folder may grow, as a log does; the task then gets what it
+    /// held when it was read.
+    pub(crate) async fn upload(&self, client: &Client, output: &Output) -> Result<(), CliError> {
+        let missing = self.missing(client).await?;
+        let bar = progress(output, Some(missing.iter().map(|part| part.size_bytes).sum()), "uploading");
+        let uploads: Vec<_> = missing.into_iter().map(|part| upload(client, part, &bar)).collect();
+        futures::stream::iter(uploads).buffer_unordered(UPLOADS_AT_ONCE).try_collect::<()>().await?;
+        bar.finish_and_clear();
+        self.files.iter().try_for_each(check_unchanged)?;
+        let changed: Vec<&Path> = self.parts.iter().flat_map(|part| part.content.changed_files()).collect();
+        if !changed.is_empty() {
+            output.say(format!("warning: changed during the upload, and sent as before: {}", some_of(&changed)));
+        }
+        Ok(())
+    }
+
+    /// Says how much a submission would upload, if anything. A node that does not answer gives no figure.
+    pub(crate) async fn report_missing(&self, client: &Client, output: &Output) {
+        let missing = self.missing(client).await.unwrap_or_default();
+        if !missing.is_empty() {
+            let total = bytes(missing.iter().map(|part| part.size_bytes).sum());
+            output.say(format!("{total} of inputs are not uploaded yet; the plan counts them"));
+        }
+    }
+
+    async fn missing(&self, client: &Client) -> Result<Vec<&Part>, CliError> {
+        let all = self.files.iter().chain(&self.parts);
+        let distinct: BTreeMap<ContentDigest, &Part> = all.map(|part| (part.digest, part)).collect();
+        let distinct: Vec<&Part> = distinct.into_values().collect();
+        let mut missing = Vec::new();
+        for batch in distinct.chunks(DIGESTS_MAX) {
+            let known = ask_at_once(client, batch).await?;
+            for part in batch {
+                let is_missing = match &known {
+                    Some(known) => known.contains(&part.digest.to_string()),
+                    None => !client.has_artifact(part.digest).await?,
+                };
+                missing.extend(is_missing.then_some(*part));
+            }
+        }
+        Ok(missing)
+    }
+}
+
+/// The digests in `batch` that the node lacks. `None` if they must be checked singly: release 0.1.0 has no such route.
+async fn ask_at_once(client: &Client, batch: &[&Part]) -> Result<Option<BTreeSet<String>>, CliError> {
+    let digests = batch.iter().map(|part| part.digest.to_string()).collect();
+    match client.post_as::<MissingArtifacts>("/v1/artifacts:missing", &DigestList { digests }).await {
+        Ok(reply) => Ok(Some(reply.missing.iter().cloned().collect())),
+        Err(CliError::Problem(problem)) if matches!(problem.status, 404 | 405) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn check_unchanged(part: &Part) -> Result<(), CliError> {
+    let changed: Vec<&Path> = part.content.changed_files().collect();
+    if changed.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Usage {
+        message: format!("{} changed during the upload; nothing was submitted", some_of(&changed)),
+        hint: Some("wait until nothing writes to it, and repeat the command".to_owned()),
+    })
+}
+
+async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<(), CliError> {
+    let unreadable = Arc::new(OnceLock::new());
+    let open = || {
+        let (sender, mut pieces) = mpsc::channel(PIECES_AHEAD);
+        let (content, unreadable) = (part.content.clone(), Arc::clone(&unreadable));
+        tokio::task::spawn_blocking(move || {
+            let mut writer = PieceWriter(sender);
+            // A write fails only if the request has ended, and that reports its own error.
+            if let Err(error @ ArchiveError::Io { .. }) = content.write_to(&mut writer) {
+                let _ = unreadable.set(error.to_string());
+                let _ = writer.0.blocking_send(Err(io::Error::other(error)));
+            }
+        });
+        futures::stream::poll_fn(move |context| pieces.poll_recv(context)).boxed()
+    };
+    let bar = bar.clone();
+    let sent = client.upload_stream(part.digest, part.size_bytes, open, move |count| bar.inc(count)).await;
+    let Err(error) = sent else { return Ok(()) };
+    let is_mismatch = matches!(&error, CliError::Problem(problem) if problem.reason.as_deref() == Some("input_corrupt"));
+    if is_mismatch || unreadable.get().is_some() {
+        check_unchanged(part)?;
+    }
+    Err(unreadable.get().map_or(error, CliError::usage))
+}
+
+/// Passes what a blocking thread writes to a request's body.
+struct PieceWriter(mpsc::Sender<io::Result<Bytes>>);
+
+impl io::Write for PieceWriter {
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
