@@ -9,7 +9,8 @@ use crate::reply::Reply;
 use cpi::ids::ContentDigest;
 use eventsource_stream::Eventsource as _;
 use futures::future::BoxFuture;
-use futures::{Stream, StreamExt as _};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use node_api::page::{LIMIT_DEFAULT, LIMIT_MAX, Page};
 use node_api::problem::Problem;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -356,12 +357,26 @@ impl Client {
         file: &Path,
         progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<(), CliError> {
+        let length = tokio::fs::metadata(file).await?.len();
+        let open = || {
+            let opened = futures::stream::once(tokio::fs::File::open(file.to_owned()));
+            opened.map_ok(|opened| tokio_util::io::ReaderStream::with_capacity(opened, 256 << 10)).try_flatten().boxed()
+        };
+        self.upload_stream(digest, length, open, progress).await
+    }
+
+    /// Like [`Self::upload`], for `length` bytes that `open` produces, from the start for each attempt.
+    pub(crate) async fn upload_stream(
+        &self,
+        digest: ContentDigest,
+        length: u64,
+        open: impl Fn() -> BoxStream<'static, std::io::Result<bytes::Bytes>> + Sync,
+        progress: impl Fn(u64) + Send + Sync + 'static,
+    ) -> Result<(), CliError> {
         let (progress, reported) = (Arc::new(progress), Arc::new(AtomicU64::new(0)));
         let attempt = || async {
-            let opened = tokio::fs::File::open(file).await?;
-            let length = opened.metadata().await?.len();
             let (progress, reported, mut read) = (Arc::clone(&progress), Arc::clone(&reported), 0);
-            let pieces = tokio_util::io::ReaderStream::with_capacity(opened, 256 << 10).inspect(move |piece| {
+            let pieces = open().inspect(move |piece| {
                 read += piece.as_ref().map_or(0, |piece| piece.len() as u64);
                 // A retry does not report the same bytes again.
                 progress(read.saturating_sub(reported.fetch_max(read, Ordering::Relaxed)));

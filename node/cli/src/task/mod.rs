@@ -21,7 +21,7 @@ use cpi::task::job::TaskDocument;
 use diff::diff;
 use document::{read_task, wrong_document};
 use failover::{TaskClient, awaits_adoption};
-use files::{ARTIFACTS, digest_inputs, fetch_artifacts, upload_all, warn_of_missing};
+use files::{ARTIFACTS, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
 use follow::{LogOptions, RECONNECT_TIMEOUT, follow_logs, is_ended, print_events, wait_for_end};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::auth::OPERATOR;
@@ -218,10 +218,16 @@ pub enum TaskCommand {
         id: String,
     },
     /// Lists a task's outputs, or downloads them.
+    #[command(
+        after_help = "Examples:\n  causeway task artifacts ID --output results\n  causeway task artifacts ID metrics.json --output -"
+    )]
     Artifacts {
         /// The task's id.
         id: String,
-        /// Download the outputs into this folder.
+        /// Only this output, or this file or folder inside one.
+        #[arg(requires = "output")]
+        name: Option<String>,
+        /// Download the outputs into this folder; `-` prints one.
         #[arg(long, value_name = "DIR")]
         output: Option<PathBuf>,
     },
@@ -248,7 +254,7 @@ pub struct RunArgs {
     /// With --wait, stream the task's standard output.
     #[arg(long, requires = "wait")]
     logs: bool,
-    /// With --wait, download the outputs into this folder.
+    /// With --wait, download the outputs into this folder, also those of a task that fails.
     #[arg(long, value_name = "DIR", requires = "wait")]
     output: Option<PathBuf>,
     /// Validate and plan only; nothing is submitted.
@@ -322,14 +328,17 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
             output.one(&task.json, STATUS, "id")?;
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
-        TaskCommand::Artifacts { id, output: folder } => {
+        TaskCommand::Artifacts { id, name, output: folder } => {
             let task = TaskClient::open(context, &id)?;
             match folder {
                 None => {
                     let page = task.call(async |client| client.get(&task.path("/artifacts"), Vec::new()).await).await?;
                     output.list(&page, ARTIFACTS, "path")?;
+                    if items(&page).iter().any(|item| item["expired"] == true) {
+                        output.say("these outputs have expired, and can no longer be downloaded");
+                    }
                 }
-                Some(folder) => task.call(async |client| fetch_artifacts(client, output, &id, &folder).await).await?,
+                Some(folder) => task.call(async |client| fetch_outputs(client, output, &id, name.as_deref(), &folder).await).await?,
             }
             warn_of_missing(output, &*task.status().await?);
         }
@@ -386,8 +395,9 @@ async fn regions_of_members(context: &Context) -> Vec<String> {
 
 async fn plan(context: &Context, file: &str) -> Result<Exit, CliError> {
     let (mut spec, _) = read_task(file, context).await?;
-    digest_inputs(&mut spec, file)?;
+    let inputs = read_inputs(&mut spec, file, &context.output)?;
     let client = context.client()?;
+    inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
     show_plan(&context.output, &plan)?;
     if let Some(offer) = plan.offers.iter().find(|offer| offer.chosen && plan.feasible) {
@@ -411,7 +421,7 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>) -> Result<(), CliError> {
 async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
     let output = &context.output;
     let (mut spec, _) = read_task(&arguments.file, context).await?;
-    let uploads = digest_inputs(&mut spec, &arguments.file)?;
+    let inputs = read_inputs(&mut spec, &arguments.file, output)?;
     let client = context.client()?;
     let origin = own_member(&client).await?;
     if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
@@ -422,7 +432,7 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
         show_plan(output, &plan)?;
         return Ok(Exit::Ok);
     }
-    upload_all(&client, output, uploads).await?;
+    inputs.upload(&client, output).await?;
     let key = arguments.idempotency_key.unwrap_or_else(|| new_key(origin.as_ref()));
     let mut task = post_task(&client, &spec, arguments.plan, &key).await.inspect_err(|error| {
         if may_be_taken(error) {
@@ -444,12 +454,17 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
     output.say(format!("task {id} accepted by {}", task.origin));
     let task = wait_for_end(&client, context.limit(), arguments.logs).await?;
     if let Some(folder) = &arguments.output
-        && task.state == "succeeded"
+        && (task.state == "succeeded" || !task.artifacts.is_empty())
     {
-        client.call(async |client| fetch_artifacts(client, output, &id, folder).await).await?;
+        match client.call(async |client| fetch_outputs(client, output, &id, None, folder).await).await {
+            // The task's own failure decides the exit code.
+            Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
+            fetched => fetched?,
+        }
     }
     warn_of_missing(output, &task);
     match output.format {
+        _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
         Format::Table => output.list(&task.json, COLUMNS, "id")?,
         _ => output.one(&task.json, STATUS, "id")?,
     }

@@ -57,7 +57,13 @@ pub(crate) async fn fetch_outputs(
     if is_stdout(target) && inside.is_none() {
         return match selected[..] {
             [] => Err(absent()),
-            [item] => ignore_closed_pipe(receive(client, item, &ProgressBar::hidden(), print).await),
+            [item] => match receive(client, item, &ProgressBar::hidden(), print).await {
+                // Another custodian would print the beginning again.
+                Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
+                    Err(CliError::failed(Exit::Unavailable, &error))
+                }
+                printed => ignore_closed_pipe(printed),
+            },
             _ => Err(CliError::usage(format!("name the output to print: {names}"))),
         };
     }
