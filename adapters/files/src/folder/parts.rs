@@ -201,7 +201,8 @@ impl Write for Reporting<'_> {
 
 /// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
 pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
-    let count = |bytes| entries.iter().filter(|entry| entry.own_path(bytes).is_some() || entry.ends_archive(bytes)).count();
+    let count =
+        |bytes| entries.iter().filter(|entry| entry.own_path(bytes).is_some() || entry.ends_archive(bytes)).count();
     let mut sizes = std::iter::successors(Some(ARCHIVE_BYTES), |bytes| bytes.checked_mul(4));
     let archive_bytes = sizes.find(|bytes| count(*bytes) <= PARTS_WANTED).unwrap_or(u64::MAX);
     let (mut archives, mut files, mut parts, mut small) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());

@@ -338,7 +338,9 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
                         output.say("these outputs have expired, and can no longer be downloaded");
                     }
                 }
-                Some(folder) => task.call(async |client| fetch_outputs(client, output, &id, name.as_deref(), &folder).await).await?,
+                Some(folder) => {
+                    task.call(async |client| fetch_outputs(client, output, &id, name.as_deref(), &folder).await).await?
+                }
             }
             warn_of_missing(output, &*task.status().await?);
         }

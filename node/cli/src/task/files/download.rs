@@ -44,7 +44,9 @@ pub(crate) async fn fetch_outputs(
     if page.items.is_empty() {
         if task.state != "succeeded" {
             let state = &task.state;
-            return Err(anyhow!("the task has no outputs: its state is {state}; see `causeway task explain {id}`").into());
+            return Err(
+                anyhow!("the task has no outputs: its state is {state}; see `causeway task explain {id}`").into()
+            );
         }
         if name.is_none() {
             output.say("the task left no outputs");
@@ -53,7 +55,8 @@ pub(crate) async fn fetch_outputs(
     }
     let (selected, inside) = select(&page.items, name);
     let names = page.items.iter().map(shown_name).collect::<Vec<_>>().join(", ");
-    let absent = || CliError::NotFound(format!("the task has no output {:?}; it has: {names}", name.unwrap_or_default()));
+    let absent =
+        || CliError::NotFound(format!("the task has no output {:?}; it has: {names}", name.unwrap_or_default()));
     if is_stdout(target) && inside.is_none() {
         return match selected[..] {
             [] => Err(absent()),
@@ -115,7 +118,8 @@ async fn save_all(
     only: Option<&str>,
     folder: &Path,
 ) -> Result<usize, CliError> {
-    let bar = progress(output, Some(items.iter().map(|item| item.size_bytes).fold(0, u64::saturating_add)), "downloading");
+    let bar =
+        progress(output, Some(items.iter().map(|item| item.size_bytes).fold(0, u64::saturating_add)), "downloading");
     let (mut saved, mut failure) = (0, None);
     for item in items {
         let job = Save { item: (*item).clone(), only: only.unwrap_or_default().into(), folder: folder.to_owned() };
@@ -199,7 +203,8 @@ async fn receive<T: Send + 'static>(
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
     if item.expired {
-        let why = "has expired: the node keeps outputs for `artifacts.result_ttl_s` after a task ends; run the task again";
+        let why =
+            "has expired: the node keeps outputs for `artifacts.result_ttl_s` after a task ends; run the task again";
         return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
     }
     let expected = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
@@ -240,7 +245,9 @@ impl Read for Verified {
                     self.piece = piece;
                 }
                 None if ContentDigest(self.hash.clone().finalize().into()) == self.expected => return Ok(0),
-                None => return Err(io::Error::other(format!("the downloaded content does not match {}", self.expected))),
+                None => {
+                    return Err(io::Error::other(format!("the downloaded content does not match {}", self.expected)));
+                }
             }
         }
         let count = buffer.len().min(self.piece.len());

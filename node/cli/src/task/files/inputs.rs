@@ -6,7 +6,9 @@ use super::{progress, some_of};
 use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
-use adapter_files::folder::{Content, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, scan, split, split_pattern};
+use adapter_files::folder::{
+    Content, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, scan, split, split_pattern,
+};
 use adapter_files::outputs::archive_folder;
 use cpi::ids::ContentDigest;
 use cpi::task::InputFile;
@@ -164,9 +166,13 @@ impl Reader<'_> {
         let path = if is_stdin(from) { PathBuf::from("/dev/stdin") } else { self.locate(from) };
         let wrong = |why: &dyn std::fmt::Display| CliError::usage(format!("{label}: {}: {why}", path.display()));
         let (file, is_executable) = self.open(&path).map_err(|error| wrong(&error))?;
-        let part = Part::of(Content::File(file), &|count| self.bar.inc(count)).map_err(|error| refused(&label, &error))?;
+        let part =
+            Part::of(Content::File(file), &|count| self.bar.inc(count)).map_err(|error| refused(&label, &error))?;
         if input.digest.is_some_and(|stated| stated != part.digest) {
-            return Err(CliError::usage(format!("{label}: {} does not match the digest in the document", path.display())));
+            return Err(CliError::usage(format!(
+                "{label}: {} does not match the digest in the document",
+                path.display()
+            )));
         }
         if input.path == "." {
             input.path = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -217,7 +223,8 @@ impl Reader<'_> {
     fn folder(&mut self, folder: &LocalFolder, replaced: &[PathBuf]) -> Result<FolderInput, CliError> {
         let LocalFolder { label, path, source, pattern, is_named, stated } = folder;
         let base = self.locate("");
-        let selection = Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
+        let selection =
+            Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
         let mut found = scan(&selection).map_err(|error| refused(label, &error))?;
         let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
         if pattern.is_some() && found.entries.is_empty() && !is_replaced() {

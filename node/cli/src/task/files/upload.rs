@@ -117,7 +117,8 @@ async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<(), C
     let bar = bar.clone();
     let sent = client.upload_stream(part.digest, part.size_bytes, open, move |count| bar.inc(count)).await;
     let Err(error) = sent else { return Ok(()) };
-    let is_mismatch = matches!(&error, CliError::Problem(problem) if problem.reason.as_deref() == Some("input_corrupt"));
+    let is_mismatch =
+        matches!(&error, CliError::Problem(problem) if problem.reason.as_deref() == Some("input_corrupt"));
     if is_mismatch || unreadable.get().is_some() {
         check_unchanged(part)?;
     }
