@@ -37,9 +37,9 @@ async fn a_node_that_requires_isolation_and_lacks_it_runs_only_its_own_tasks() {
 async fn an_optional_output_is_returned_or_named() {
     let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
     let script = "mkdir folder; echo weights | tee folder/a > 1.pt; ln -s 1.pt last; ln -s /etc/passwd outside";
-    let lost = ["folder", "*.pt", "outside", "absent"];
+    let lost = ["*.bin", "outside", "absent"];
     let mut document = shell_task("outputs", script, &[]);
-    document["outputs"] = lost.iter().chain(&["last"]).map(|path| json!({ "path": path, "optional": true })).collect();
+    document["outputs"] = lost.iter().chain(&["last", "folder", "*.pt"]).map(|path| json!({ "path": path, "optional": true })).collect();
     let file = ring.folder().join("task.json");
     std::fs::write(&file, document.to_string()).unwrap();
 

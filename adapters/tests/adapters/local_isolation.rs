@@ -80,7 +80,7 @@ async fn an_output_that_links_to_a_key_is_rejected() {
     wanted.outputs = vec![adapters::contract::RunOutput { path: "out".to_owned(), optional: false }];
     let ended = run(&adapter, wanted).await;
     assert!(ended.outputs.is_empty());
-    assert_eq!(ended.reason.unwrap().code, cpi::reason::ReasonCode::OutputMissing);
+    assert_eq!(ended.reason.unwrap().code, cpi::reason::ReasonCode::UnsafePath);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

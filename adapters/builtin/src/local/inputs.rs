@@ -5,9 +5,9 @@ use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use sha2::Digest as _;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, BufReader, Read};
-use std::os::unix::fs::{OpenOptionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Component, Path};
 
 /// The disk space that a file or folder may take beyond its length.
@@ -61,8 +61,9 @@ fn archive_failure(error: ArchiveError) -> AdapterError {
     }
 }
 
-/// Copies `input` into `work`, which must have no links yet. The copy belongs to the run; the node's own file never does.
-pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>) -> Result<(), AdapterError> {
+/// Copies `input` into `work`, which must have no links yet. The copy belongs to the run. A file that `is_disposable` is
+/// given to the run itself, if it is on the same file system and no other input has taken it.
+pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>, is_disposable: bool) -> Result<(), AdapterError> {
     let disk = |error: io::Error| failure(ReasonCode::DiskFull, input, error);
     let mut source = Source::open(input)?;
     if let Some(parent) = Path::new(&input.path).parent() {
@@ -70,6 +71,12 @@ pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>) -> Result<(
     }
     let mode = if input.executable { 0o700 } else { 0o600 };
     let target = work.join(&input.path);
+    let is_unshared = || source.file.metadata().is_ok_and(|meta| meta.nlink() == 1);
+    // A link instead of a rename leaves the file for a repeated submission.
+    if is_disposable && is_unshared() && std::fs::hard_link(&input.source, &target).is_ok() {
+        source.file.set_permissions(Permissions::from_mode(mode)).map_err(disk)?;
+        return std::os::unix::fs::fchown(&source.file, uid, uid).map_err(disk);
+    }
     let mut target = File::options().write(true).create_new(true).mode(mode).open(target).map_err(disk)?;
     io::copy(&mut BufReader::with_capacity(256 << 10, &mut source), &mut target).map_err(disk)?;
     source.verify()?;

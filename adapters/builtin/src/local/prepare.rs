@@ -33,7 +33,7 @@ pub(super) fn fill(
     for input in
         request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path))
     {
-        inputs::place(&work, input, uid)?;
+        inputs::place(&work, input, uid, options.inputs_are_disposable)?;
     }
     let mut unpacked_bytes = 0;
     for archive in &options.archives {
