@@ -39,7 +39,8 @@ async fn an_optional_output_is_returned_or_named() {
     let script = "mkdir folder; echo weights | tee folder/a > 1.pt; ln -s 1.pt last; ln -s /etc/passwd outside";
     let lost = ["*.bin", "outside", "absent"];
     let mut document = shell_task("outputs", script, &[]);
-    document["outputs"] = lost.iter().chain(&["last", "folder", "*.pt"]).map(|path| json!({ "path": path, "optional": true })).collect();
+    document["outputs"] =
+        lost.iter().chain(&["last", "folder", "*.pt"]).map(|path| json!({ "path": path, "optional": true })).collect();
     let file = ring.folder().join("task.json");
     std::fs::write(&file, document.to_string()).unwrap();
 
