@@ -3,8 +3,12 @@
 //!
 //! After a run ends, its logs are read from the origin's artifact store instead.
 
+pub mod size;
+pub(crate) mod store;
+
 use crate::RunTable;
 use adapter_contract::contract::{LogChunk, LogStream, RunKey};
+use adapter_files::log::Part;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::codec;
@@ -16,8 +20,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const VERSION: u8 = 1;
+/// The version of a request for the time index, whose `stream` is ignored. A node of release 0.1.0 refuses it.
+const INDEX_VERSION: u8 = 2;
+/// The same for an unknown run and an unauthorized reader, so that existence is not revealed.
+const UNKNOWN_RUN: &str = "no such run here, or this member may not read it";
 /// Maximum log bytes per frame; well below the stream class's limit.
-const CHUNK_BYTES_MAX: usize = 256 << 10;
+pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Maximum time one request waits for new output, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 10_000;
 /// Interval for polling the log while a reader waits.
@@ -96,10 +104,30 @@ impl LogService {
     ) -> Result<LogChunk, ReadLogError> {
         let bytes_max = u32::try_from(bytes_max.min(CHUNK_BYTES_MAX)).unwrap_or(u32::MAX);
         let ask = LogAsk { key, stream, offset, bytes_max, wait_ms: wait_ms.min(WAIT_MS_MAX) };
-        if member == mesh.me() {
-            return self.answer(member, ask).await.map_err(ReadLogError::Refused);
+        self.request(mesh, member, Part::Stream(stream), ask).await
+    }
+
+    /// Reads a chunk of the time index of a run's logs. It is empty if the provider or its backend has no index.
+    pub async fn read_index(
+        &self,
+        mesh: &MeshHandle,
+        member: MemberId,
+        key: RunKey,
+        offset: u64,
+    ) -> Result<LogChunk, ReadLogError> {
+        let ask = LogAsk { key, stream: LogStream::Stdout, offset, bytes_max: CHUNK_BYTES_MAX as u32, wait_ms: 0 };
+        match self.request(mesh, member, Part::Index, ask).await {
+            Err(ReadLogError::Refused(why)) if why != UNKNOWN_RUN => Ok(LogChunk { offset, bytes: Vec::new(), end: true }),
+            other => other,
         }
-        let frame = codec::encode(VERSION, &ask).expect("an ask has only plain fields");
+    }
+
+    async fn request(&self, mesh: &MeshHandle, member: MemberId, part: Part, ask: LogAsk) -> Result<LogChunk, ReadLogError> {
+        if member == mesh.me() {
+            return self.answer(member, part, ask).await.map_err(ReadLogError::Refused);
+        }
+        let version = if part == Part::Index { INDEX_VERSION } else { VERSION };
+        let frame = codec::encode(version, &ask).expect("an ask has only plain fields");
         let deadline = DEADLINE + Duration::from_millis(ask.wait_ms);
         let response = match mesh.request(member, StreamClass::Logs, frame.into(), deadline).await {
             Ok(response) => response,
@@ -110,16 +138,15 @@ impl LogService {
             .map_err(|source| ReadLogError::Answer { member, source })
     }
 
-    async fn answer(&self, from: MemberId, ask: LogAsk) -> Result<LogChunk, String> {
-        // Use the same error for an unknown run and an unauthorized reader, so that existence is not revealed.
+    async fn answer(&self, from: MemberId, part: Part, ask: LogAsk) -> Result<LogChunk, String> {
         let snapshot = self.table.get(&ask.key).filter(|snapshot| snapshot.readers.contains(&from));
         let adapter =
-            snapshot.and_then(|snapshot| snapshot.adapter).ok_or("no such run here, or this member may not read it")?;
+            snapshot.and_then(|snapshot| snapshot.adapter).ok_or(UNKNOWN_RUN)?;
         let bytes_max = usize::try_from(ask.bytes_max).unwrap_or(CHUNK_BYTES_MAX).clamp(1, CHUNK_BYTES_MAX);
         let until = tokio::time::Instant::now() + Duration::from_millis(ask.wait_ms.min(WAIT_MS_MAX));
         loop {
             let waits = tokio::time::Instant::now() < until;
-            match adapter.logs(ask.key, ask.stream, ask.offset, bytes_max).await {
+            match part.read(adapter.as_ref(), ask.key, ask.offset, bytes_max).await {
                 Ok(chunk) if chunk.bytes.is_empty() && !chunk.end && waits => {}
                 Ok(chunk) => return Ok(chunk),
                 // The run is leased but not started, so its log is still empty.
@@ -138,8 +165,10 @@ impl LogService {
 #[async_trait]
 impl FrameHandler for LogService {
     async fn on_request(&self, from: MemberId, _: StreamClass, frame: Bytes) -> Result<Bytes, String> {
-        let ask: LogAsk = codec::decode(VERSION, &frame, ASK_BYTES_MAX).map_err(|error| error.to_string())?;
-        let chunk = self.answer(from, ask).await?;
+        let is_index = frame.first() == Some(&INDEX_VERSION);
+        let version = if is_index { INDEX_VERSION } else { VERSION };
+        let ask: LogAsk = codec::decode(version, &frame, ASK_BYTES_MAX).map_err(|error| error.to_string())?;
+        let chunk = self.answer(from, if is_index { Part::Index } else { Part::Stream(ask.stream) }, ask).await?;
         if !chunk.bytes.is_empty() {
             (self.note_egress)(ask.key, chunk.bytes.len() as u64);
         }
@@ -161,6 +190,7 @@ mod tests {
     use cpi::resource::Quantity;
 
     const ORIGIN: MemberId = MemberId(1);
+    const STDOUT: Part = Part::Stream(LogStream::Stdout);
 
     fn request() -> RunRequest {
         let fence = Fence { epoch: Epoch { counter: 1, member: ORIGIN }, attempt: 1 };
@@ -191,15 +221,15 @@ mod tests {
         let request = request();
         let ask =
             |offset, wait_ms| LogAsk { key: request.key, stream: LogStream::Stdout, offset, bytes_max: 100, wait_ms };
-        assert!(service.answer(ORIGIN, ask(0, 0)).await.is_err(), "no such run");
+        assert!(service.answer(ORIGIN, STDOUT, ask(0, 0)).await.is_err(), "no such run");
         table.set(request.key, RunSnapshot { readers: vec![ORIGIN], adapter: Some(Arc::new(fake.clone())) });
-        let early = service.answer(ORIGIN, ask(0, 100)).await.unwrap();
+        let early = service.answer(ORIGIN, STDOUT, ask(0, 100)).await.unwrap();
         assert_eq!((early.bytes.len(), early.end), (0, false), "leased and not started: empty so far");
         fake.submit(request.clone()).await.unwrap();
-        assert_eq!(service.answer(ORIGIN, ask(0, 5000)).await.unwrap().bytes, b"said");
-        let rest = service.answer(ORIGIN, ask(4, 5000)).await.unwrap();
+        assert_eq!(service.answer(ORIGIN, STDOUT, ask(0, 5000)).await.unwrap().bytes, b"said");
+        let rest = service.answer(ORIGIN, STDOUT, ask(4, 5000)).await.unwrap();
         assert_eq!((rest.bytes.len(), rest.end), (0, true), "waits for the end");
-        assert!(service.answer(MemberId(2), ask(0, 0)).await.is_err());
+        assert!(service.answer(MemberId(2), STDOUT, ask(0, 0)).await.is_err());
         let frame = codec::encode(VERSION, &ask(0, 0)).unwrap();
         let response = service.on_request(ORIGIN, StreamClass::Logs, frame.clone().into()).await.unwrap();
         let chunk: LogChunk = codec::decode(VERSION, &response, CHUNK_BYTES_MAX).unwrap();

@@ -1,6 +1,6 @@
 //! The time index of a run's logs: when each stream was written to, and so in which order.
 
-use adapter_contract::contract::LogStream;
+use adapter_contract::contract::{Adapter, AdapterError, LogChunk, LogStream, RunKey};
 
 /// An entry of the index. The bytes from its offsets to those of the next mark were written at its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,3 +48,52 @@ pub fn name(stream: LogStream) -> &'static str {
 
 /// The name of the index's file.
 pub const INDEX: &str = "log-index";
+
+/// One of the three logs of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// An output stream.
+    Stream(LogStream),
+    /// The time index.
+    Index,
+}
+
+impl Part {
+    /// All parts, in the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Stream(LogStream::Stdout), Self::Stream(LogStream::Stderr), Self::Index];
+
+    /// The position in [`Self::ALL`].
+    pub fn number(self) -> usize {
+        match self {
+            Self::Stream(stream) => stream as usize,
+            Self::Index => 2,
+        }
+    }
+
+    /// The name of its file, and of its entry in a run's results.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Stream(stream) => name(stream),
+            Self::Index => INDEX,
+        }
+    }
+
+    /// Its size limit, if that of each stream is `log_bytes_max`.
+    pub fn bytes_max(self, log_bytes_max: u64) -> u64 {
+        if self == Self::Index { index_bytes_max(log_bytes_max) } else { log_bytes_max }
+    }
+
+    /// Reads it from a backend.
+    pub async fn read(
+        self,
+        adapter: &dyn Adapter,
+        key: RunKey,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogChunk, AdapterError> {
+        match self {
+            Self::Stream(stream) => adapter.logs(key, stream, offset, bytes_max).await,
+            Self::Index => adapter.log_index(key, offset, bytes_max).await,
+        }
+    }
+}

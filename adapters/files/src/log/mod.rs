@@ -1,13 +1,15 @@
 //! The logs of a run: two size-limited streams with masked secrets, and an index of their times.
 
 mod file;
+mod gaps;
 mod index;
 mod mask;
 #[cfg(test)]
 mod tests;
 
 pub use file::{LogFile, gap_marker, length, read, read_kept, sync};
-pub use index::{INDEX, Mark, STREAMS, index_bytes_max, name};
+pub use gaps::{GAPS, Gaps, Located};
+pub use index::{INDEX, Mark, Part, STREAMS, index_bytes_max, name};
 
 use adapter_contract::contract::{LogChunk, LogStream};
 use mask::Masker;

@@ -1,15 +1,14 @@
-//! Follows a task's events and logs, and resumes interrupted streams.
+//! Follows a task's events, and resumes interrupted streams.
 
 use super::failover::TaskClient;
+use super::logs::show_until_end;
 use crate::client::{Client, StreamEvent};
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Format, Kind, column, ignore_closed_pipe, print_stream};
+use crate::output::{Column, Format, Kind, column, print_stream};
 use crate::reply::Reply;
-use crate::terminal::{self, LogFilter};
+use crate::terminal;
 use futures::StreamExt as _;
-use node_api::tasks::{EventView, LogEvent, TaskView};
-use serde::Deserialize;
-use std::io::IsTerminal as _;
+use node_api::tasks::{EventView, TaskView};
 use std::time::{Duration, Instant};
 
 /// How long to retry a node that has responded before: long enough for a restart with recovery. `--timeout` replaces
@@ -33,35 +32,22 @@ pub(crate) const EVENTS: &[Column] = &[
     column("CAUSE", "reason.detail", Kind::Text),
 ];
 
-/// Selects a log and how to read it.
-#[derive(Debug, Clone, Copy)]
-pub struct LogOptions {
-    /// Keep streaming until the task ends.
-    pub follow: bool,
-    /// Standard error instead of standard output.
-    pub stderr: bool,
-    /// Byte offset to start at.
-    pub offset: u64,
-    /// The run number, from 1. Default: the current run.
-    pub run: Option<u32>,
-}
-
 /// Whether a task state is terminal.
 pub fn is_ended(state: &str) -> bool {
     matches!(state, "succeeded" | "failed" | "cancelled")
 }
 
 /// The stream to follow, and the time limit.
-struct Subscription<'a> {
-    /// `events` or `logs`.
-    part: &'a str,
-    query: Vec<(&'a str, Option<String>)>,
-    limit: Option<Duration>,
+pub(super) struct Subscription<'a> {
+    /// `events`, `logs` or `logs:merged`.
+    pub part: &'a str,
+    pub query: Vec<(&'a str, Option<String>)>,
+    pub limit: Option<Duration>,
 }
 
 /// Calls `each` for every event until it returns false, the task has ended and the stream is exhausted, or the time
 /// limit expires. Reconnects any number of times.
-async fn follow(
+pub(super) async fn follow(
     task: &TaskClient<'_>,
     what: Subscription<'_>,
     mut each: impl FnMut(&StreamEvent) -> Result<bool, CliError>,
@@ -70,7 +56,7 @@ async fn follow(
     let path = task.path(&format!("/{}", what.part));
     task.want_ticket();
     let timed_out = || CliError::TimedOut {
-        what: format!("waiting for the end of the {}", if what.part == "logs" { "log" } else { "task" }),
+        what: format!("waiting for the end of the {}", if what.part == "events" { "task" } else { "log" }),
         limit: what.limit.unwrap_or_default(),
     };
     let mut last_id: Option<String> = None;
@@ -180,7 +166,7 @@ pub(crate) fn event_line(event: &EventView) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// Waits for a task to end and returns it. Prints its events meanwhile and, with `logs`, its standard output.
+/// Waits for a task to end and returns it. Prints its events meanwhile and, with `logs`, its two streams.
 pub(crate) async fn wait_for_end(
     task: &TaskClient<'_>,
     limit: Option<Duration>,
@@ -191,11 +177,12 @@ pub(crate) async fn wait_for_end(
         Ok(())
     });
     if logs {
-        let options = LogOptions { follow: true, stderr: false, offset: 0, run: None };
-        let (watched, logged) = tokio::join!(watch, follow_logs(task, options, limit));
+        let (watched, logged) = tokio::join!(watch, show_until_end(task, limit));
         watched?;
-        // The task decides the exit code, even if the log's reader has left.
-        ignore_closed_pipe(logged)?;
+        // The task decides the exit code, and its outputs are still wanted.
+        if let Err(error) = logged {
+            task.output.say(format!("warning: the log is incomplete: {error}"));
+        }
     } else {
         watch.await?;
     }
@@ -214,65 +201,4 @@ pub(crate) async fn wait_for_end(
         }
         tokio::time::sleep(RESUME_PAUSE).await;
     }
-}
-
-/// The data of a `run` event in a log stream: the log continues with another run.
-#[derive(Deserialize)]
-struct RunChange {
-    fence: Option<String>,
-    region: String,
-}
-
-/// Copies a task's log to standard output: unchanged into a pipe or file, and without terminal commands to a terminal. A
-/// switch to another run is reported on standard error.
-pub(crate) async fn follow_logs(
-    task: &TaskClient<'_>,
-    options: LogOptions,
-    limit: Option<Duration>,
-) -> Result<(), CliError> {
-    let stream = if options.stderr { "stderr" } else { "stdout" };
-    let mut query = vec![
-        ("stream", Some(stream.to_owned())),
-        ("offset", Some(options.offset.to_string())),
-        ("run", options.run.map(|run| run.to_string())),
-    ];
-    let mut filter = std::io::stdout().is_terminal().then(LogFilter::default);
-    let mut write = |bytes: &[u8]| match &mut filter {
-        Some(filter) => print_stream(&filter.filter(bytes)),
-        None => print_stream(bytes),
-    };
-    if !options.follow {
-        let mut has_begun = false;
-        let download = async |client: &Client| {
-            let (_, mut pieces) = client.bytes(&task.path("/logs"), query.clone()).await?;
-            // Another node would start over, so a download that has begun does not fail over.
-            if std::mem::replace(&mut has_begun, true) {
-                let message = "the download of the log was interrupted".to_owned();
-                return Err(CliError::Failed { message, exit: Exit::Unavailable });
-            }
-            while let Some(piece) = pieces.next().await {
-                write(&piece?)?;
-            }
-            Ok(())
-        };
-        return task.call(download).await;
-    }
-    query.push(("follow", Some("true".to_owned())));
-    follow(task, Subscription { part: "logs", query, limit }, |event| match event.kind.as_str() {
-        "log" => {
-            let piece = Reply::<LogEvent>::parse(event.data.clone())?;
-            let decoded = data_encoding::BASE64.decode(piece.base64.as_bytes());
-            write(&decoded.map_err(|error| anyhow::anyhow!("invalid Base64 in a log event: {error}"))?)?;
-            Ok(true)
-        }
-        "run" => {
-            let next = Reply::<RunChange>::parse(event.data.clone())?;
-            let (run, region) = (next.fence.as_deref().unwrap_or_default(), &next.region);
-            task.output.say(format!("the task was placed again: continuing with the log of run {run} in {region}"));
-            Ok(true)
-        }
-        "end" => Ok(false),
-        _ => Ok(true),
-    })
-    .await
 }

@@ -29,7 +29,7 @@ const EVENT_BYTES: u64 = 64 << 10;
 /// Bytes read at once for a download. Each read opens a stored log and decrypts ahead, so small ones are slow.
 const DOWNLOAD_BYTES: u64 = 2 << 20;
 /// Initial and maximum delay before polling a log that has not grown.
-const LOG_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+pub(super) const LOG_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// Selects a log and a start position.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
@@ -80,11 +80,18 @@ struct Log {
     stream: LogStream,
     /// The most bytes of one read.
     bytes_max: u64,
+    /// Whether offsets count the bytes that were left out of a long log, even after the run has ended.
+    as_written: bool,
 }
 
 impl Log {
     async fn read(self, tasks: &Arc<dyn TaskPort>, offset: u64) -> Result<LogPiece, ApiError> {
-        tasks.logs(self.task, self.run, self.stream, offset, self.bytes_max as usize).await
+        let Self { task, run, stream, bytes_max, as_written } = self;
+        if as_written {
+            tasks.logs_as_written(task, run, stream, offset, bytes_max as usize).await
+        } else {
+            tasks.logs(task, run, stream, offset, bytes_max as usize).await
+        }
     }
 }
 
@@ -135,15 +142,14 @@ pub async fn logs(
     Query(query): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
     let task = task_id(&id)?;
-    let which = match query.stream.as_deref() {
-        None | Some("stdout") => LogStream::Stdout,
-        Some("stderr") => LogStream::Stderr,
-        Some(other) => return Err(ApiError::parameter("stream", format!("{other:?}: expected stdout or stderr"))),
-    };
-    let log = Log { task, run: query.run, stream: which, bytes_max: EVENT_BYTES };
+    let which = query.stream.as_deref().map_or(Ok(LogStream::Stdout), stream_of)?;
     let tasks = state.services().tasks()?.clone();
-    let is_over = is_ended(&tasks.get(task).await?.state);
-    if query.follow || wants_stream(&headers) {
+    let status = tasks.get(task).await?;
+    let (is_over, follows) = (is_ended(&status.state), query.follow || wants_stream(&headers));
+    // A read that starts during a run must keep its place when the run ends.
+    let as_written = follows || (!is_over && query.run.is_none_or(|run| run >= status.runs));
+    let log = Log { task, run: query.run, stream: which, bytes_max: EVENT_BYTES, as_written };
+    if follows {
         if query.limit.is_some() {
             return Err(ApiError::parameter("limit", "a followed log has no limit: leave it out"));
         }
@@ -181,6 +187,15 @@ pub async fn logs(
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
+/// Parses the parameter `stream`.
+pub(super) fn stream_of(name: &str) -> Result<LogStream, ApiError> {
+    match name {
+        "stdout" => Ok(LogStream::Stdout),
+        "stderr" => Ok(LogStream::Stderr),
+        other => Err(ApiError::parameter("stream", format!("{other:?}: expected stdout or stderr"))),
+    }
+}
+
 /// Selects a run.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -214,7 +229,7 @@ async fn read_on(tasks: &Arc<dyn TaskPort>, log: Log, piece: &LogPiece) -> io::R
 }
 
 /// Whether the same read may succeed later.
-fn may_pass(error: &ApiError) -> bool {
+pub(super) fn may_pass(error: &ApiError) -> bool {
     error.code.is_retryable() || error.reason.is_some_and(|reason| reason.is_retryable())
 }
 

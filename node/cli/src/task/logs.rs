@@ -1,0 +1,244 @@
+//! `task logs`: prints a task's standard output and standard error.
+
+use super::failover::TaskClient;
+use super::follow::{Subscription, follow};
+use crate::client::Client;
+use crate::exit::{CliError, Exit};
+use crate::output::{ignore_closed_pipe, print_stream};
+use crate::reply::Reply;
+use crate::terminal::LogFilter;
+use futures::StreamExt as _;
+use node_api::tasks::{LogEntry, LogEvent, LogRun};
+use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::time::Duration;
+
+/// Stands for a time that the region did not record, in the width of one.
+const UNKNOWN_TIME: &str = "-                       ";
+
+/// Selects a task's logs and how to print them.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct LogOptions {
+    /// Keep streaming until the task ends.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Only standard output.
+    #[arg(long, conflicts_with_all = ["stderr", "merge"])]
+    pub stdout: bool,
+    /// Only standard error, printed on standard output.
+    #[arg(long, conflicts_with = "merge")]
+    pub stderr: bool,
+    /// Print both streams on standard output.
+    #[arg(long)]
+    pub merge: bool,
+    /// Start with the last N lines.
+    #[arg(short = 'n', long, value_name = "N")]
+    pub tail: Option<u32>,
+    /// Begin each line with the time at which it was written, in UTC.
+    #[arg(short, long)]
+    pub timestamps: bool,
+    /// Start at this byte offset of standard output, or of standard error with `--stderr`.
+    #[arg(long, conflicts_with_all = ["merge", "tail", "timestamps"])]
+    pub offset: Option<u64>,
+    /// Show the log of this run, numbered from 1 as in `task status`.
+    #[arg(long, visible_alias = "attempt", value_name = "N")]
+    pub run: Option<u32>,
+}
+
+/// Prints a task's logs: unchanged into a pipe or file, and without terminal commands to a terminal. A switch to
+/// another run is reported on standard error.
+pub(crate) async fn print_logs(
+    task: &TaskClient<'_>,
+    options: LogOptions,
+    limit: Option<Duration>,
+) -> Result<(), CliError> {
+    copy(task, options, limit, &mut Printer::new(options, false)).await
+}
+
+/// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output
+/// leaves, standard error is still shown.
+pub(super) async fn show_until_end(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), CliError> {
+    let options = LogOptions { follow: true, ..LogOptions::default() };
+    let mut printer = Printer::new(options, true);
+    let copied = copy(task, options, limit, &mut printer).await;
+    for to_stderr in [false, true] {
+        if !printer.sinks[usize::from(to_stderr)].at_line_start {
+            printer.write(to_stderr, None, b"\n")?;
+        }
+    }
+    copied
+}
+
+async fn copy(
+    task: &TaskClient<'_>,
+    options: LogOptions,
+    limit: Option<Duration>,
+    printer: &mut Printer,
+) -> Result<(), CliError> {
+    let is_single = options.stdout || options.stderr || options.offset.is_some();
+    let only = is_single.then_some(if options.stderr { "stderr" } else { "stdout" });
+    let is_plain = options.tail.is_none() && !options.timestamps;
+    let streams = match only {
+        Some(stream) if is_plain => vec![stream],
+        _ => match copy_merged(task, options, only, limit, printer).await {
+            // A node of release 0.1.0 has only the single streams. A missing task or log gives the same error there.
+            Err(CliError::Problem(problem)) if problem.status == 404 && is_plain && !printer.has_printed => {
+                vec!["stdout", "stderr"]
+            }
+            copied => return copied,
+        },
+    };
+    for stream in streams {
+        copy_stream(task, options, stream, limit, printer).await?;
+    }
+    Ok(())
+}
+
+async fn copy_merged(
+    task: &TaskClient<'_>,
+    options: LogOptions,
+    only: Option<&str>,
+    limit: Option<Duration>,
+    printer: &mut Printer,
+) -> Result<(), CliError> {
+    let query = vec![
+        ("stream", only.map(str::to_owned)),
+        ("tail", options.tail.map(|lines| lines.to_string())),
+        ("run", options.run.map(|run| run.to_string())),
+    ];
+    let what = Subscription { part: "logs:merged", query, limit };
+    let mut print = |entry: &LogEntry| printer.print(&entry.stream, entry.at.as_deref(), &decode(&entry.base64)?);
+    if options.follow {
+        return follow_log(task, what, |data| print(&*Reply::<LogEntry>::parse(data)?)).await;
+    }
+    let mut line = Vec::new();
+    download(task, what, |mut piece| {
+        while piece.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+            print(&serde_json::from_slice(&line).map_err(|error| anyhow::anyhow!("invalid log entry: {error}"))?)?;
+            line.clear();
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn copy_stream(
+    task: &TaskClient<'_>,
+    options: LogOptions,
+    stream: &str,
+    limit: Option<Duration>,
+    printer: &mut Printer,
+) -> Result<(), CliError> {
+    let query = vec![
+        ("stream", Some(stream.to_owned())),
+        ("offset", Some(options.offset.unwrap_or(0).to_string())),
+        ("run", options.run.map(|run| run.to_string())),
+    ];
+    let what = Subscription { part: "logs", query, limit };
+    let mut print = |bytes: &[u8]| printer.print(stream, None, bytes);
+    if options.follow {
+        follow_log(task, what, |data| print(&decode(&Reply::<LogEvent>::parse(data)?.base64)?)).await
+    } else {
+        download(task, what, print).await
+    }
+}
+
+fn decode(base64: &str) -> Result<Vec<u8>, CliError> {
+    let decoded = data_encoding::BASE64.decode(base64.as_bytes());
+    Ok(decoded.map_err(|error| anyhow::anyhow!("invalid Base64 in a log entry: {error}"))?)
+}
+
+async fn download(
+    task: &TaskClient<'_>,
+    what: Subscription<'_>,
+    mut each: impl FnMut(&[u8]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let (path, mut has_begun) = (task.path(&format!("/{}", what.part)), false);
+    task.call(async |client: &Client| {
+        let (_, mut pieces) = client.bytes(&path, what.query.clone()).await?;
+        // Another node would start over, so a download that has begun does not fail over.
+        if std::mem::replace(&mut has_begun, true) {
+            let message = "the download of the log was interrupted".to_owned();
+            return Err(CliError::Failed { message, exit: Exit::Unavailable });
+        }
+        while let Some(piece) = pieces.next().await {
+            each(&piece?)?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Calls `each` with the data of every `log` event.
+async fn follow_log(
+    task: &TaskClient<'_>,
+    mut what: Subscription<'_>,
+    mut each: impl FnMut(serde_json::Value) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    what.query.push(("follow", Some("true".to_owned())));
+    follow(task, what, |event| match event.kind.as_str() {
+        "log" => each(event.data.clone()).map(|()| true),
+        "run" => {
+            let next = Reply::<LogRun>::parse(event.data.clone())?;
+            let (run, region) = (next.fence.as_deref().unwrap_or_default(), &next.region);
+            task.output.say(format!("the task was placed again: continuing with the log of run {run} in {region}"));
+            Ok(true)
+        }
+        "end" => Ok(false),
+        _ => Ok(true),
+    })
+    .await
+}
+
+/// Writes a task's streams to those of this program.
+struct Printer {
+    options: LogOptions,
+    /// Whether to continue after the reader of standard output has left.
+    outlives_reader: bool,
+    /// Standard output and standard error.
+    sinks: [Sink; 2],
+    has_printed: bool,
+}
+
+struct Sink {
+    /// Set for a terminal.
+    filter: Option<LogFilter>,
+    at_line_start: bool,
+}
+
+impl Printer {
+    fn new(options: LogOptions, outlives_reader: bool) -> Self {
+        let sinks = [std::io::stdout().is_terminal(), std::io::stderr().is_terminal()]
+            .map(|is_terminal| Sink { filter: is_terminal.then(LogFilter::default), at_line_start: true });
+        Self { options, outlives_reader, sinks, has_printed: false }
+    }
+
+    fn print(&mut self, stream: &str, at: Option<&str>, bytes: &[u8]) -> Result<(), CliError> {
+        self.has_printed = true;
+        let to_stderr = stream == "stderr" && !self.options.merge && !self.options.stderr;
+        self.write(to_stderr, self.options.timestamps.then(|| at.unwrap_or(UNKNOWN_TIME)), bytes)
+    }
+
+    fn write(&mut self, to_stderr: bool, prefix: Option<&str>, bytes: &[u8]) -> Result<(), CliError> {
+        let sink = &mut self.sinks[usize::from(to_stderr)];
+        let prefixed = prefix.map(|prefix| with_prefix(prefix, sink.at_line_start, bytes));
+        sink.at_line_start = bytes.last().map_or(sink.at_line_start, |byte| *byte == b'\n');
+        let bytes = prefixed.as_deref().unwrap_or(bytes);
+        let filtered = sink.filter.as_mut().map(|filter| filter.filter(bytes));
+        let bytes = filtered.as_deref().unwrap_or(bytes);
+        let written = if to_stderr { std::io::stderr().write_all(bytes).map_err(Into::into) } else { print_stream(bytes) };
+        // A closed standard error must not cut standard output short.
+        if self.outlives_reader || to_stderr { ignore_closed_pipe(written) } else { written }
+    }
+}
+
+fn with_prefix(prefix: &str, at_line_start: bool, bytes: &[u8]) -> Vec<u8> {
+    let mut prefixed = Vec::with_capacity(bytes.len());
+    for (number, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        if number > 0 || at_line_start {
+            prefixed.extend_from_slice(prefix.as_bytes());
+            prefixed.push(b' ');
+        }
+        prefixed.extend_from_slice(line);
+    }
+    prefixed
+}
