@@ -33,11 +33,10 @@ impl LogFile {
     /// Opens a log to append to it. Nothing is created before the first write.
     pub fn open(path: &Path, bytes_max: u64) -> io::Result<Self> {
         let bytes_max = bytes_max.max(LIMIT_MIN);
-        let segment_bytes = bytes_max / 2 / TAIL_SEGMENTS as u64;
         Ok(Self {
             path: path.to_owned(),
-            head_bytes: bytes_max - segment_bytes * TAIL_SEGMENTS as u64,
-            segment_bytes,
+            head_bytes: bytes_max / 2,
+            segment_bytes: bytes_max.div_ceil(2 * TAIL_SEGMENTS as u64),
             segments: segments(path)?,
             file: None,
             length: length(path)?,

@@ -15,6 +15,8 @@ const READ_BYTES: usize = 2 << 20;
 /// The most bytes of one entry, and the most entries of one call.
 const ENTRY_BYTES: u64 = 64 << 10;
 const ENTRIES_MAX: usize = 4096;
+/// The most reads of a provider's index in one call, so that an endless one cannot hold the reader.
+const INDEX_READS_MAX: u32 = 256;
 
 /// Bytes that were written to one stream at one time.
 #[derive(Debug)]
@@ -64,13 +66,14 @@ impl Merger {
         let (stdout, stderr) = tokio::try_join!(self.read(log, STREAMS[0]), self.read(log, STREAMS[1]))?;
         self.chunks = [stdout, stderr];
         let is_drained = self.chunks.each_ref().map(|chunk| chunk.bytes.is_empty());
-        let mut entries = Vec::new();
+        let (mut entries, mut index_reads) = (Vec::new(), 0);
         while entries.len() < ENTRIES_MAX && self.chunks.iter().any(|chunk| !chunk.bytes.is_empty()) {
             if self.marks.is_empty() {
                 // The entries so far would be lost if the read failed.
-                if !entries.is_empty() {
+                if !entries.is_empty() || (index_reads == INDEX_READS_MAX && !log.is_complete()) {
                     break;
                 }
+                index_reads += 1;
                 self.read_marks(log).await?;
             }
             let ends = self.marks.front().map_or([u64::MAX; 2], |mark| mark.offsets);
