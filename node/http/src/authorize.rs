@@ -62,6 +62,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/tasks/{id}/artifacts", Task(View)),
     ("GET", "/v1/tasks/{id}/logs", Task(Logs)),
     ("GET", "/v1/tasks/{id}/logs:size", Task(Logs)),
+    ("GET", "/v1/tasks/{id}/logs:merged", Task(Logs)),
     ("GET", "/v1/tasks/{id}/document", Task(View)),
     ("POST", "/v1/tasks/{id}/cancel", Task(Cancel)),
     ("POST", "/v1/tasks/{id}/ticket", Task(View)),

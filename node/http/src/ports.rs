@@ -305,4 +305,15 @@ pub trait TaskPort: Send + Sync {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogPiece, ApiError>;
+    /// Like `logs`, but offsets also count the bytes that were left out of an ended run's long log.
+    async fn logs_as_written(
+        &self,
+        id: TaskId,
+        run: Option<u32>,
+        stream: LogStream,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogPiece, ApiError> {
+        self.logs(id, run, stream, offset, bytes_max).await
+    }
 }

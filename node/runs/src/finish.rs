@@ -2,9 +2,9 @@
 //! custodians may fetch them too.
 
 use crate::job::figures_of;
-use adapter_contract::contract::{Adapter, AdapterError, LogStream, RunEnd, RunKey};
+use crate::logs::store::put_logs;
+use adapter_contract::contract::{Adapter, RunEnd, RunKey};
 use adapter_files::outputs::executable_marker;
-use bytes::Bytes;
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -16,10 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum outputs kept per run; below the limit for a `RunOutcome`.
 const OUTPUTS_MAX: usize = 1000;
-/// How much of a log is read at once.
-const LOG_CHUNK_BYTES: usize = 1 << 20;
-/// Allowance above the log limit for the truncation notice of a backend that enforces the limit itself.
-const CUT_LINE_BYTES: u64 = 256;
 /// Attempts to store the results before the run is reported as failed. A lack of space uses up none.
 const TRIES: u32 = 5;
 const BACK_OFF: Duration = Duration::from_millis(500);
@@ -95,11 +91,7 @@ async fn store_output(
         let stored = stored.map_err(|error| PutError::Disk(io::Error::other(error)))??;
         outcome.outputs.push(file_ref(&output.path, stored));
     }
-    for (name, stream) in [("stdout", LogStream::Stdout), ("stderr", LogStream::Stderr)] {
-        if let Some(stored) = put_log(key, stream, adapter, store, log_bytes_max).await? {
-            outcome.logs.push(file_ref(name, stored));
-        }
-    }
+    outcome.logs = put_logs(key, adapter, store, log_bytes_max).await?;
     let is_executable = |path| std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0);
     let flags: Vec<bool> = end.outputs.iter().take(OUTPUTS_MAX).map(|output| is_executable(&output.source)).collect();
     // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
@@ -124,50 +116,4 @@ async fn store_output(
 
 fn file_ref(path: &str, stored: Stored) -> FileRef {
     FileRef { path: path.to_owned(), digest: stored.digest, size_bytes: stored.size_bytes }
-}
-
-/// If `bytes` is longer than `room`, truncates it and appends a notice. Returns whether it did.
-fn cut(bytes: &mut Vec<u8>, limit: u64) -> bool {
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let is_over = bytes.len() > limit;
-    if is_over {
-        bytes.truncate(limit);
-        bytes.extend_from_slice(b"\n[causeway: the log was cut here: the region keeps no more of it]\n");
-    }
-    is_over
-}
-
-/// Stores up to `bytes_max` of a log. Returns `None` if the log is empty or the backend keeps none.
-async fn put_log(
-    key: RunKey,
-    stream: LogStream,
-    adapter: &dyn Adapter,
-    store: &ArtifactStore,
-    bytes_max: u64,
-) -> Result<Option<Stored>, PutError> {
-    let bytes_max = bytes_max.saturating_add(CUT_LINE_BYTES);
-    let mut first = match adapter.logs(key, stream, 0, LOG_CHUNK_BYTES).await {
-        Ok(chunk) if chunk.bytes.is_empty() => return Ok(None),
-        Ok(chunk) => chunk,
-        Err(AdapterError { retryable: false, .. }) => return Ok(None),
-        Err(error) => return Err(PutError::Source(io::Error::other(error))),
-    };
-    let offset = first.bytes.len() as u64;
-    // A plugin could return an endless log.
-    let end = cut(&mut first.bytes, bytes_max) || first.end;
-    let rest = futures::stream::try_unfold((offset, end), |(offset, end)| async move {
-        if end {
-            return Ok::<_, io::Error>(None);
-        }
-        let mut chunk = adapter.logs(key, stream, offset, LOG_CHUNK_BYTES).await.map_err(io::Error::other)?;
-        // An ended run writes nothing more, so an empty chunk is the end even if the backend does not flag it.
-        if chunk.bytes.is_empty() {
-            return Ok(None);
-        }
-        let next = offset + chunk.bytes.len() as u64;
-        let end = cut(&mut chunk.bytes, bytes_max.saturating_sub(offset)) || chunk.end;
-        Ok(Some((Bytes::from(chunk.bytes), (next, end))))
-    });
-    let whole = futures::StreamExt::chain(futures::stream::iter([Ok(Bytes::from(first.bytes))]), rest);
-    store.put(Box::pin(whole), None, u64::MAX).await.map(Some)
 }

@@ -201,4 +201,15 @@ impl TaskPort for Tasks {
     ) -> Result<LogPiece, ApiError> {
         Ok(self.service.logs(id, run, stream, offset, bytes_max).await?)
     }
+
+    async fn logs_as_written(
+        &self,
+        id: TaskId,
+        run: Option<u32>,
+        stream: LogStream,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogPiece, ApiError> {
+        Ok(self.service.logs_as_written(id, run, stream, offset, bytes_max).await?)
+    }
 }

@@ -97,3 +97,8 @@ impl Part {
         }
     }
 }
+
+/// Whether an entry among the logs of a run's result is an output stream, and not data about the results.
+pub fn is_stream(entry: &str) -> bool {
+    STREAMS.into_iter().any(|stream| name(stream) == entry)
+}

@@ -9,7 +9,7 @@ mod tests;
 
 pub use file::{LogFile, gap_marker, length, read, read_kept, sync};
 pub use gaps::{GAPS, Gaps, Located};
-pub use index::{INDEX, Mark, Part, STREAMS, index_bytes_max, name};
+pub use index::{INDEX, Mark, Part, STREAMS, index_bytes_max, is_stream, name};
 
 use adapter_contract::contract::{LogChunk, LogStream};
 use mask::Masker;

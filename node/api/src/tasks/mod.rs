@@ -335,6 +335,28 @@ pub struct LogPiece {
     pub fence: Option<String>,
 }
 
+/// Bytes that a run wrote to one stream at one time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogEntry {
+    /// `stdout` or `stderr`.
+    pub stream: String,
+    /// When they were written, by the executing machine's clock. Null if the backend does not record it.
+    pub at: Option<String>,
+    /// How many bytes the run had written to the stream before.
+    pub offset: u64,
+    /// The bytes, Base64-encoded. They may begin or end within a line or a character.
+    pub base64: String,
+}
+
+/// The run with which a followed log continues.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogRun {
+    /// The run, as `epoch.member.attempt`.
+    pub fence: Option<String>,
+    /// Its region.
+    pub region: String,
+}
+
 /// The sizes of a run's logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogSizes {

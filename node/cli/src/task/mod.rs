@@ -5,6 +5,7 @@ mod document;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
+pub(crate) mod logs;
 pub(crate) mod places;
 pub(crate) mod show;
 mod tickets;
@@ -22,7 +23,7 @@ use diff::diff;
 use document::{read_task, wrong_document};
 use failover::{TaskClient, awaits_adoption};
 use files::{ARTIFACTS, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
-use follow::{LogOptions, RECONNECT_TIMEOUT, follow_logs, is_ended, print_events, wait_for_end};
+use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::auth::OPERATOR;
 use node_api::members::MemberView;
@@ -181,23 +182,13 @@ pub enum TaskCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Prints a task's log.
-    #[command(after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --run 1")]
+    /// Prints a task's standard output and standard error, each on this program's stream of the same name.
+    #[command(after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --merge --tail 20 --timestamps\n  causeway task logs ID --run 1")]
     Logs {
         /// The task's id.
         id: String,
-        /// Keep streaming until the task ends.
-        #[arg(short, long)]
-        follow: bool,
-        /// Standard error instead of standard output.
-        #[arg(long)]
-        stderr: bool,
-        /// Start at this byte offset.
-        #[arg(long, default_value_t = 0)]
-        offset: u64,
-        /// Show the log of this run, numbered from 1 as in `task status`.
-        #[arg(long, visible_alias = "attempt", value_name = "N")]
-        run: Option<u32>,
+        #[command(flatten)]
+        options: logs::LogOptions,
     },
     /// Cancels a task and stops its run.
     #[command(visible_alias = "stop")]
@@ -308,9 +299,8 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
         TaskCommand::Places { id } => places(context, &id).await?,
         TaskCommand::Verify { file } => verify(context, &file).await?,
         TaskCommand::Audit { digest, list } => audit(context, digest, &list).await?,
-        TaskCommand::Logs { id, follow, stderr, offset, run } => {
-            let options = LogOptions { follow, stderr, offset, run };
-            follow_logs(&TaskClient::open(context, &id)?, options, context.limit()).await?;
+        TaskCommand::Logs { id, options } => {
+            logs::print_logs(&TaskClient::open(context, &id)?, options, context.limit()).await?;
         }
         TaskCommand::Cancel { id, wait, yes } => {
             let client = TaskClient::open(context, &id)?;

@@ -54,15 +54,15 @@ async fn a_run_is_staged_started_and_its_results_wait_for_the_origin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_over_the_limit_is_truncated_with_a_notice() {
+async fn a_log_over_the_limit_keeps_its_beginning_and_its_end() {
     let mut region = Region::new();
     let lease = lease(1, PLAIN);
-    region.fake.script(lease.key.task, FakeScript { stdout: "x".repeat(5 << 20), ..writes() });
+    region.fake.script(lease.key.task, FakeScript { stdout: "a".repeat(3 << 20) + &"z".repeat(2 << 20), ..writes() });
     region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
     region.send(start(lease.key)).await;
     let outcome = region.ended().await;
     assert!(outcome.is_success(), "{outcome:?}");
-    let kept = "x".repeat((2 << 20) + 256) + "\n[causeway: the log was cut here: the region keeps no more of it]\n";
+    let kept = "a".repeat(1 << 20) + &adapter_files::log::gap_marker(3 << 20) + &"z".repeat(1 << 20);
     assert_eq!(outcome.logs[0].digest, ContentDigest::of(kept.as_bytes()));
 }
 

@@ -5,6 +5,7 @@ mod documents;
 mod events;
 mod list;
 mod logs;
+mod merged_logs;
 mod quotas;
 mod tasks;
 
@@ -32,6 +33,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(events::events))
         .routes(routes!(logs::logs))
         .routes(routes!(logs::log_sizes))
+        .routes(routes!(merged_logs::merged_logs))
         .routes(routes!(quotas::list))
         .routes(routes!(quotas::get_project, quotas::change_project, quotas::remove_project))
         .routes(routes!(quotas::get_partner, quotas::change_partner, quotas::remove_partner))

@@ -13,7 +13,7 @@ mod error;
 pub(crate) mod explain;
 pub(crate) mod inputs;
 pub(crate) mod list;
-mod log_size;
+pub(crate) mod logs;
 pub(crate) mod outputs;
 pub mod places;
 mod plan_owners;

@@ -1,8 +1,9 @@
 //! Renders tasks and events for the API.
 
-use super::outputs::{file_view, is_executable_marker, missing, outputs_view};
+use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
+use adapter_files::log::is_stream;
 use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -105,7 +106,7 @@ fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
         logs: run
             .logs
             .as_ref()
-            .map(|logs| logs.iter().filter(|log| !is_executable_marker(log)).map(file_view).collect()),
+            .map(|logs| logs.iter().filter(|log| is_stream(&log.path)).map(file_view).collect()),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Reads task logs, during and after a run, and fetches and pins outputs.
 
 use super::error::TaskError;
-use super::{TaskService, log_size, now_ms};
+use super::{TaskService, now_ms};
 use crate::negotiation::{ResultFetcher, TaskEntry};
-use adapter_contract::contract::{LogStream, RunKey};
+use adapter_contract::contract::LogStream;
+use adapter_files::log::name;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::custody::CustodyRecord;
@@ -13,12 +14,11 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::FolderInput;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
-use node_runs::logs::ReadLogError;
 
 /// The logs of an ended run.
-struct StoredLogs {
-    files: Vec<FileRef>,
-    fence: Option<Fence>,
+pub(super) struct StoredLogs {
+    pub files: Vec<FileRef>,
+    pub fence: Option<Fence>,
 }
 
 impl TaskService {
@@ -66,25 +66,13 @@ impl TaskService {
         bytes_max: usize,
     ) -> Result<LogPiece, TaskError> {
         let task = self.find(id)?;
-        if let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? {
-            return self.kept_log(&task.custody, &files, fence, stream, offset, bytes_max).await;
-        }
-        let Some(binding) = &task.custody.binding else {
-            let region = self.parts.members.region(self.parts.mesh.me());
-            return Ok(LogPiece { offset, bytes: Bytes::new(), end: false, region, fence: None });
+        let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? else {
+            return self.logs_as_written(id, run, stream, offset, bytes_max).await;
         };
-        let key = RunKey { task: id, fence: binding.fence };
-        let region = self.parts.members.region(binding.provider);
-        let fence = Some(binding.fence.to_string());
-        let read = self.parts.logs.read(&self.parts.mesh, binding.provider, key, stream, offset, bytes_max, 0).await;
-        match read {
-            // Never signal the end here. The task ends when its record says so, and the log is then read from the local
-            // store.
-            Ok(chunk) => Ok(LogPiece { offset: chunk.offset, bytes: chunk.bytes.into(), end: false, region, fence }),
-            // The run is bound, but the provider does not know it yet.
-            Err(ReadLogError::Refused(_)) => Ok(LogPiece { offset, bytes: Bytes::new(), end: false, region, fence }),
-            Err(error) => Err(error.into()),
-        }
+        let bytes = self.read_stored(&task.custody, &files, name(stream), offset, bytes_max).await?;
+        let size = files.iter().find(|file| file.path == name(stream)).map_or(0, |file| file.size_bytes);
+        let (end, region) = (offset.saturating_add(bytes.len() as u64) >= size, self.parts.members.region(self.parts.mesh.me()));
+        Ok(LogPiece { offset, bytes, end, region, fence: fence.map(|fence| fence.to_string()) })
     }
 
     /// Returns the sizes of a run's logs. `run` is as in [`Self::logs`].
@@ -95,21 +83,13 @@ impl TaskService {
             let fence = fence.map(|fence| fence.to_string());
             return Ok(LogSizes { stdout_bytes: size("stdout"), stderr_bytes: size("stderr"), complete: true, fence });
         }
-        let size = |stream| {
-            log_size::measure(move |offset| async move {
-                let piece = self.logs(id, run, stream, offset, log_size::PROBE_BYTES).await?;
-                Ok::<_, TaskError>(
-                    (!piece.bytes.is_empty()).then(|| piece.offset.saturating_add(piece.bytes.len() as u64)),
-                )
-            })
-        };
-        let (stdout_bytes, stderr_bytes) = tokio::try_join!(size(LogStream::Stdout), size(LogStream::Stderr))?;
-        let fence = task.custody.binding.as_ref().map(|binding| binding.fence.to_string());
+        let log = self.open_log(id, run).await?;
+        let ([stdout_bytes, stderr_bytes], fence) = (log.lengths([true; 2]).await?, log.fence);
         Ok(LogSizes { stdout_bytes, stderr_bytes, complete: false, fence })
     }
 
     /// Finds the logs of an ended run. Returns `None` if the run is active or has not begun.
-    fn stored_logs(&self, task: &TaskEntry, run: Option<u32>) -> Result<Option<StoredLogs>, TaskError> {
+    pub(super) fn stored_logs(&self, task: &TaskEntry, run: Option<u32>) -> Result<Option<StoredLogs>, TaskError> {
         let is_ended = task.summary.state.is_ended();
         if let Some(run) = run {
             let runs = task.custody.runs;
@@ -132,29 +112,21 @@ impl TaskService {
         }))
     }
 
-    /// Reads part of a log from the local store, fetching the log first if necessary.
-    async fn kept_log(
+    /// Reads part of the file `name` of an ended run's `logs`, fetching it first if necessary. Returns nothing if there
+    /// is no such file, or beyond its end.
+    pub(super) async fn read_stored(
         &self,
         custody: &CustodyRecord,
         logs: &[FileRef],
-        fence: Option<Fence>,
-        stream: LogStream,
+        name: &str,
         offset: u64,
         bytes_max: usize,
-    ) -> Result<LogPiece, TaskError> {
-        let name = match stream {
-            LogStream::Stdout => "stdout",
-            LogStream::Stderr => "stderr",
-        };
-        let region = self.parts.members.region(self.parts.mesh.me());
-        let fence = fence.map(|fence| fence.to_string());
+    ) -> Result<Bytes, TaskError> {
         let Some(file) = logs.iter().find(|file| file.path == name).filter(|file| offset < file.size_bytes) else {
-            return Ok(LogPiece { offset, bytes: Bytes::new(), end: true, region, fence });
+            return Ok(Bytes::new());
         };
         self.bring(custody, std::slice::from_ref(file)).await?;
-        let bytes = self.read_file(custody, file, offset, bytes_max).await?;
-        let end = offset + bytes.len() as u64 >= file.size_bytes;
-        Ok(LogPiece { offset, bytes, end, region, fence })
+        self.read_file(custody, file, offset, bytes_max).await
     }
 
     async fn read_file(

@@ -1,10 +1,10 @@
-//! Finds the size of an active run's log. Adapters and peers can only read a log at an offset, so this is a search for
+//! Finds the size of a backend's log. Adapters and peers can only read a log at an offset, so this is a search for
 //! its end, with several reads in each round trip.
 
 use futures::future::try_join_all;
 
 /// Bytes that one read asks for.
-pub(super) const PROBE_BYTES: usize = 512;
+pub const PROBE_BYTES: usize = 512;
 /// Concurrent reads in one round.
 const PROBES: u64 = 8;
 /// Enough for a log of 100 GiB. A log that grows during the search could otherwise prolong it.
@@ -12,7 +12,7 @@ const ROUNDS_MAX: usize = 12;
 
 /// Returns a size that the log had during the call. `read` returns the offset after the bytes that it found at an
 /// offset, or `None` if there were none.
-pub(super) async fn measure<E, F>(read: impl Fn(u64) -> F) -> Result<u64, E>
+pub async fn measure<E, F>(read: impl Fn(u64) -> F) -> Result<u64, E>
 where
     F: Future<Output = Result<Option<u64>, E>>,
 {
