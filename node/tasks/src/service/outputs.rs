@@ -17,11 +17,6 @@ pub(crate) fn file_view(file: &FileRef) -> ArtifactView {
     }
 }
 
-/// Whether an entry among a run's logs only says which outputs are executable.
-pub(crate) fn is_executable_marker(log: &FileRef) -> bool {
-    !executable_outputs(&log.path).is_empty()
-}
-
 pub(crate) fn outputs_view(declared: &[OutputFile], outcome: &RunOutcome) -> Vec<ArtifactView> {
     let executable: Vec<usize> = outcome.logs.iter().flat_map(|log| executable_outputs(&log.path)).collect();
     let view = |(index, file): (usize, &FileRef)| {
