@@ -117,12 +117,20 @@ impl LogService {
     ) -> Result<LogChunk, ReadLogError> {
         let ask = LogAsk { key, stream: LogStream::Stdout, offset, bytes_max: CHUNK_BYTES_MAX as u32, wait_ms: 0 };
         match self.request(mesh, member, Part::Index, ask).await {
-            Err(ReadLogError::Refused(why)) if why != UNKNOWN_RUN => Ok(LogChunk { offset, bytes: Vec::new(), end: true }),
+            Err(ReadLogError::Refused(why)) if why != UNKNOWN_RUN => {
+                Ok(LogChunk { offset, bytes: Vec::new(), end: true })
+            }
             other => other,
         }
     }
 
-    async fn request(&self, mesh: &MeshHandle, member: MemberId, part: Part, ask: LogAsk) -> Result<LogChunk, ReadLogError> {
+    async fn request(
+        &self,
+        mesh: &MeshHandle,
+        member: MemberId,
+        part: Part,
+        ask: LogAsk,
+    ) -> Result<LogChunk, ReadLogError> {
         if member == mesh.me() {
             return self.answer(member, part, ask).await.map_err(ReadLogError::Refused);
         }
@@ -140,8 +148,7 @@ impl LogService {
 
     async fn answer(&self, from: MemberId, part: Part, ask: LogAsk) -> Result<LogChunk, String> {
         let snapshot = self.table.get(&ask.key).filter(|snapshot| snapshot.readers.contains(&from));
-        let adapter =
-            snapshot.and_then(|snapshot| snapshot.adapter).ok_or(UNKNOWN_RUN)?;
+        let adapter = snapshot.and_then(|snapshot| snapshot.adapter).ok_or(UNKNOWN_RUN)?;
         let bytes_max = usize::try_from(ask.bytes_max).unwrap_or(CHUNK_BYTES_MAX).clamp(1, CHUNK_BYTES_MAX);
         let until = tokio::time::Instant::now() + Duration::from_millis(ask.wait_ms.min(WAIT_MS_MAX));
         loop {

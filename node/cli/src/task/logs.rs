@@ -225,7 +225,8 @@ impl Printer {
         let bytes = prefixed.as_deref().unwrap_or(bytes);
         let filtered = sink.filter.as_mut().map(|filter| filter.filter(bytes));
         let bytes = filtered.as_deref().unwrap_or(bytes);
-        let written = if to_stderr { std::io::stderr().write_all(bytes).map_err(Into::into) } else { print_stream(bytes) };
+        let written =
+            if to_stderr { std::io::stderr().write_all(bytes).map_err(Into::into) } else { print_stream(bytes) };
         // A closed standard error must not cut standard output short.
         if self.outlives_reader || to_stderr { ignore_closed_pipe(written) } else { written }
     }

@@ -183,7 +183,9 @@ pub enum TaskCommand {
         list: ListArgs,
     },
     /// Prints a task's standard output and standard error, each on this program's stream of the same name.
-    #[command(after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --merge --tail 20 --timestamps\n  causeway task logs ID --run 1")]
+    #[command(
+        after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --merge --tail 20 --timestamps\n  causeway task logs ID --run 1"
+    )]
     Logs {
         /// The task's id.
         id: String,

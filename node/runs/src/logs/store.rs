@@ -107,7 +107,9 @@ impl LogCopy<'_> {
         }
         let probe = |offset| async move {
             let chunk = self.read(offset, size::PROBE_BYTES as u64).await?;
-            Ok::<_, AdapterError>((!chunk.bytes.is_empty()).then(|| chunk.offset.saturating_add(chunk.bytes.len() as u64)))
+            Ok::<_, AdapterError>(
+                (!chunk.bytes.is_empty()).then(|| chunk.offset.saturating_add(chunk.bytes.len() as u64)),
+            )
         };
         let tail = size::measure(probe).await?.saturating_sub(left);
         let skipped = tail.saturating_sub(self.offset);

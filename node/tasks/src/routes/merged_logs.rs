@@ -151,7 +151,10 @@ enum Step {
 impl Reader {
     async fn step(&mut self) -> Result<Step, ApiError> {
         let log: RunLog<'_> = self.service.open_log(self.task, self.run).await?;
-        if log.fence.is_some() && log.fence != self.fence && std::mem::replace(&mut self.fence, log.fence.clone()).is_some() {
+        if log.fence.is_some()
+            && log.fence != self.fence
+            && std::mem::replace(&mut self.fence, log.fence.clone()).is_some()
+        {
             self.merger = Merger::new([0; 2], self.endless);
             return Ok(Step::Run(LogRun { fence: log.fence, region: log.region }));
         }

@@ -17,7 +17,8 @@ pub(crate) fn data_of(task: &TaskEntry, document: &Value) -> TaskData {
     let inputs = document["inputs"].as_array().into_iter().flatten();
     let outcome = task.custody.end.as_ref().and_then(|end| end.outcome.as_ref());
     // A run has two logs. Ignore extras, so a provider cannot make the record too long to sign.
-    let earlier = task.past_runs.iter().flat_map(|run| run.logs.iter().flatten().filter(|log| is_stream(&log.path)).take(2));
+    let earlier =
+        task.past_runs.iter().flat_map(|run| run.logs.iter().flatten().filter(|log| is_stream(&log.path)).take(2));
     let last = outcome.iter().flat_map(|outcome| &outcome.logs).filter(|log| is_stream(&log.path));
     TaskData {
         inputs: inputs.filter_map(|input| input["digest"].as_str()).map(str::to_owned).collect(),

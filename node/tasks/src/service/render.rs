@@ -103,10 +103,7 @@ fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
         signal: run.signal,
         reason: run.reason.as_ref().map(Into::into),
         ended_at: rfc3339(run.at),
-        logs: run
-            .logs
-            .as_ref()
-            .map(|logs| logs.iter().filter(|log| is_stream(&log.path)).map(file_view).collect()),
+        logs: run.logs.as_ref().map(|logs| logs.iter().filter(|log| is_stream(&log.path)).map(file_view).collect()),
     }
 }
 

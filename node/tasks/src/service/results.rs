@@ -71,7 +71,8 @@ impl TaskService {
         };
         let bytes = self.read_stored(&task.custody, &files, name(stream), offset, bytes_max).await?;
         let size = files.iter().find(|file| file.path == name(stream)).map_or(0, |file| file.size_bytes);
-        let (end, region) = (offset.saturating_add(bytes.len() as u64) >= size, self.parts.members.region(self.parts.mesh.me()));
+        let (end, region) =
+            (offset.saturating_add(bytes.len() as u64) >= size, self.parts.members.region(self.parts.mesh.me()));
         Ok(LogPiece { offset, bytes, end, region, fence: fence.map(|fence| fence.to_string()) })
     }
 
