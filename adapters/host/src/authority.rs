@@ -149,6 +149,19 @@ impl std::fmt::Debug for Authority {
     }
 }
 
+/// An uncompressed P-256 point.
+struct PublicKey<'a>(&'a [u8]);
+
+impl rcgen::PublicKeyData for PublicKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P256_SHA256
+    }
+}
+
 impl Authority {
     /// Opens the CA in `folder`, creating it if necessary.
     pub fn open(folder: &Path) -> Result<Self, AuthorityError> {
@@ -187,6 +200,11 @@ impl Authority {
         &self.cert_pem
     }
 
+    /// SHA-256 of the CA certificate (DER).
+    pub fn fingerprint(&self) -> ContentDigest {
+        ContentDigest::of(&self.cert)
+    }
+
     /// Lists all stored client certificates, oldest first.
     pub fn passes(&self) -> Result<Vec<ClientCertificate>, AuthorityError> {
         self.read()
@@ -206,11 +224,27 @@ impl Authority {
             return Err(AuthorityError::Name { name: plugin.chars().take(64).collect() });
         }
         let key = KeyPair::generate()?;
+        let (pass, cert_pem) = self.certify(plugin, &key, expires_at)?;
+        Ok(NewCertificate { pass, cert_pem, key_pem: zeroize::Zeroizing::new(key.serialize_pem()) })
+    }
+
+    /// Issues a certificate (PEM) for a worker's own P-256 key, with the longest validity.
+    pub fn certify_worker(&self, plugin: &str, public_key: &[u8]) -> Result<String, AuthorityError> {
+        let expires_at = now() + u64::from(PASS_DAYS_MAX) * 86_400;
+        Ok(self.certify(plugin, &PublicKey(public_key), expires_at)?.1)
+    }
+
+    fn certify(
+        &self,
+        plugin: &str,
+        key: &impl rcgen::PublicKeyData,
+        expires_at: u64,
+    ) -> Result<(ClientCertificate, String), AuthorityError> {
         let mut params = CertificateParams::new(vec![format!("{plugin}.plugin.causeway.invalid")])?;
         params.distinguished_name.push(DnType::CommonName, plugin);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         holds(&mut params, now().min(expires_at), expires_at);
-        let cert = params.signed_by(&key, &self.issuer)?;
+        let cert = params.signed_by(key, &self.issuer)?;
         let fingerprint = ContentDigest::of(cert.der());
         let pass = ClientCertificate {
             plugin: plugin.to_owned(),
@@ -220,10 +254,10 @@ impl Authority {
             revoked_at: None,
         };
         self.change(|passes| {
-            // Make space by dropping expired certificates.
+            // Make space by dropping expired and revoked certificates. An unlisted one is rejected too.
             if passes.len() >= PASSES_MAX {
                 let now = now();
-                passes.retain(|pass| pass.expires_at > now);
+                passes.retain(|pass| pass.expires_at > now && pass.revoked_at.is_none());
             }
             if passes.len() >= PASSES_MAX {
                 return Err(AuthorityError::TooMany);
@@ -231,7 +265,7 @@ impl Authority {
             passes.push(pass.clone());
             Ok(())
         })?;
-        Ok(NewCertificate { pass, cert_pem: cert.pem(), key_pem: zeroize::Zeroizing::new(key.serialize_pem()) })
+        Ok((pass, cert.pem()))
     }
 
     /// Revokes all certificates of a plugin, or the one with a fingerprint, and returns them. Connections that use them
@@ -266,8 +300,8 @@ impl Authority {
         }
     }
 
-    /// Builds the node's TLS 1.3 server configuration, which requires a client certificate.
-    pub(super) fn server(self: &Arc<Self>) -> Result<ServerConfig, AuthorityError> {
+    /// Builds the node's TLS 1.3 server configuration. It requires a client certificate, unless it is for enrolment.
+    pub(super) fn server(self: &Arc<Self>, is_for_enrolment: bool) -> Result<ServerConfig, AuthorityError> {
         let wrong = |error: &dyn std::fmt::Display| AuthorityError::Tls(error.to_string());
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(vec![NODE_NAME.to_owned()])?;
@@ -282,12 +316,19 @@ impl Authority {
             .build()
             .map_err(|error| wrong(&error))?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let mut config = ServerConfig::builder_with_provider(provider)
+        let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| wrong(&error))?
-            .with_client_cert_verifier(Arc::new(AllowlistVerifier { inner, authority: Arc::clone(self) }))
-            .with_single_cert(vec![cert.der().clone()], key)
             .map_err(|error| wrong(&error))?;
+        let mut chain = vec![cert.der().clone()];
+        let builder = if is_for_enrolment {
+            // The machine has only the digest of the CA's certificate.
+            chain.push(self.cert.clone());
+            builder.with_no_client_auth()
+        } else {
+            builder.with_client_cert_verifier(Arc::new(AllowlistVerifier { inner, authority: Arc::clone(self) }))
+        };
+        let mut config = builder.with_single_cert(chain, key).map_err(|error| wrong(&error))?;
+        config.alpn_protocols.extend(is_for_enrolment.then(|| crate::enrolment::ALPN.to_vec()));
         // A resumed session would skip certificate verification.
         config.send_tls13_tickets = 0;
         Ok(config)

@@ -30,6 +30,7 @@ mod container;
 mod credentials;
 mod discover;
 mod engine;
+pub mod enrolment;
 mod gateway_runs;
 mod group;
 mod instance;
@@ -49,6 +50,7 @@ mod transfers;
 mod unit;
 mod version;
 mod view;
+mod workers;
 
 pub use adapter_protocol::plugin::NODE_NAME;
 pub use authority::{Authority, AuthorityError, ClientCertificate, NewCertificate, PASS_DAYS_MAX};
@@ -60,3 +62,4 @@ pub use plugins::{AddPluginError, HostConfig, PLUGINS_MAX, PluginHost, UnknownPl
 pub use remote::{NOT_STARTED, PluginAdapter};
 pub use unit::SwapError;
 pub use view::{InstanceView, PluginState, PluginView};
+pub use workers::{WORKER_POOL, WORKERS_MAX};

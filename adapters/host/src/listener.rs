@@ -10,20 +10,22 @@
 
 use crate::authority::{Authority, AuthorityError, CertificateRejection};
 use crate::config::Launch;
+use crate::enrolment::{self, Enrolment};
 use crate::link::Link;
 use crate::unit::Units;
 use adapter_contract::sync::lock;
 use adapter_protocol::wire::Tether;
 use cpi::ids::ContentDigest;
+use rustls::ServerConfig;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_rustls::TlsAcceptor;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
@@ -65,7 +67,7 @@ pub struct ListenerView {
     /// Connections accepted since the start.
     pub accepted: u64,
     /// Rejected connections, by reason: `no_pass`, `unknown_pass`, `revoked`, `expired`, `no_such_plugin`, `full`,
-    /// `slow`, `not_tls`.
+    /// `slow`, `not_tls`, `enrolment`.
     pub refused: BTreeMap<&'static str, u64>,
 }
 
@@ -77,7 +79,9 @@ pub(super) struct PluginListener {
 
 struct Inner {
     authority: Arc<Authority>,
-    acceptor: TlsAcceptor,
+    tls: Arc<ServerConfig>,
+    enrolment_tls: Arc<ServerConfig>,
+    enrolments: OnceLock<mpsc::Sender<Enrolment>>,
     units: Units,
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
@@ -105,12 +109,14 @@ impl PluginListener {
         stop: CancellationToken,
     ) -> Result<Self, OpenListenerError> {
         let in_listen = |source| OpenListenerError::Listen { listen, source };
-        let acceptor = TlsAcceptor::from(Arc::new(authority.server()?));
+        let (tls, enrolment_tls) = (Arc::new(authority.server(false)?), Arc::new(authority.server(true)?));
         let listener = TcpListener::bind(listen).await.map_err(in_listen)?;
         let address = listener.local_addr().map_err(in_listen)?;
         let inner = Arc::new(Inner {
             authority,
-            acceptor,
+            tls,
+            enrolment_tls,
+            enrolments: OnceLock::new(),
             units,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -128,6 +134,16 @@ impl PluginListener {
 
     pub(super) fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    pub(super) fn authority(&self) -> Arc<Authority> {
+        Arc::clone(&self.inner.authority)
+    }
+
+    /// Starts to accept enrolments; `None` if that has happened before.
+    pub(super) fn enrolments(&self) -> Option<mpsc::Receiver<Enrolment>> {
+        let (sender, receiver) = mpsc::channel(HANDSHAKES_MAX);
+        self.inner.enrolments.set(sender).ok().map(|()| receiver)
     }
 
     pub(super) fn view(&self) -> ListenerView {
@@ -161,6 +177,12 @@ impl Inner {
         }
     }
 
+    async fn handshake(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        let enrols = start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == enrolment::ALPN));
+        start.into_stream(Arc::clone(if enrols { &self.enrolment_tls } else { &self.tls })).await
+    }
+
     async fn admit(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -169,10 +191,16 @@ impl Inner {
     ) -> Result<(), Refused> {
         let refused = |reason, detail: String| Refused { reason, detail };
         let _ = stream.set_nodelay(true);
-        let stream = tokio::time::timeout(HANDSHAKE_WITHIN, self.acceptor.accept(stream))
+        let stream = tokio::time::timeout(HANDSHAKE_WITHIN, self.handshake(stream))
             .await
             .map_err(|_| refused("slow", "the handshake timed out".to_owned()))?
             .map_err(|error| refused(reason_of(&error), error.to_string()))?;
+        if stream.get_ref().1.alpn_protocol() == Some(enrolment::ALPN) {
+            let serving = enrolment::server::serve(stream, &self.authority, self.enrolments.get());
+            let served = tokio::time::timeout(HANDSHAKE_WITHIN, serving).await;
+            let served = served.map_err(|_| refused("slow", "the enrolment timed out".to_owned()))?;
+            return served.map_err(|error| refused("enrolment", error.to_string()));
+        }
         let fingerprint = fingerprint(&stream).ok_or_else(|| refused("no_pass", "no client certificate".to_owned()))?;
         let plugin = self.authority.admits(&fingerprint).map_err(|why| match why {
             CertificateRejection::Unknown => {

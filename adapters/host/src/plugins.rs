@@ -5,6 +5,7 @@ use crate::config::{Launch, PluginSpec, Timing, Versions, is_name};
 use crate::credentials::Credentials;
 use crate::discover::{FoundPlugin, discover};
 use crate::engine::{Containers, ContainersConfig};
+use crate::enrolment::WORKER_PREFIX;
 use crate::group::Groups;
 use crate::listener::{ListenerView, OpenListenerError, PluginListener};
 use crate::output::Output;
@@ -12,7 +13,7 @@ use crate::remote::PluginAdapter;
 use crate::setting::{GatewayLink, Setting};
 use crate::unit::{SwapError, Unit, Units};
 use crate::view::PluginView;
-use adapter_contract::contract::Adapter as _;
+use adapter_contract::contract::{Adapter as _, RunEvent};
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Vault;
 use adapter_runner::RunnerGateway;
@@ -22,13 +23,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{broadcast, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of plugins per node.
 pub const PLUGINS_MAX: usize = 64;
 /// Capacity of a plugin's reconciliation queue. Dropped hints are caught by the next listing.
 const HINTS_MAX: usize = 4096;
+/// Number of events that a slow subscriber may lag behind before it must list the runs again.
+const EVENTS_KEPT: usize = 16_384;
 
 /// Configuration of the plugin host.
 pub struct HostConfig {
@@ -92,8 +95,8 @@ pub struct PluginHost {
     config: HostConfig,
     /// A private temporary folder for sockets, whose paths must be short.
     sockets: tempfile::TempDir,
-    units: Units,
-    listener: Option<PluginListener>,
+    pub(super) units: Units,
+    pub(super) listener: Option<PluginListener>,
     stop: CancellationToken,
     gateway: Option<Arc<RunnerGateway>>,
     containers: Option<Arc<Containers>>,
@@ -214,9 +217,22 @@ impl PluginHost {
         if !spec.config.is_object() {
             return Err(wrong("config", "a table"));
         }
-        if units.len() >= PLUGINS_MAX {
+        if units.keys().filter(|name| !name.starts_with(WORKER_PREFIX)).count() >= PLUGINS_MAX {
             return Err(AddPluginError::TooMany);
         }
+        let adapter = self.new_plugin(spec, pools, self.gateway.as_ref(), broadcast::channel(EVENTS_KEPT).0);
+        units.insert(name, Arc::clone(&adapter.unit));
+        Ok(adapter)
+    }
+
+    pub(super) fn new_plugin(
+        &self,
+        spec: PluginSpec,
+        pools: Vec<PoolSpec>,
+        gateway: Option<&Arc<RunnerGateway>>,
+        events: broadcast::Sender<RunEvent>,
+    ) -> PluginAdapter {
+        let name = spec.name.clone();
         let secrets = self.config.vault.clone().map(|vault| (vault, spec.credentials.clone()));
         let output = Output::new(self.config.data_dir.join("logs").join(format!("{name}.log")), secrets);
         let mut setting = Setting {
@@ -235,18 +251,17 @@ impl PluginHost {
             groups: self.groups.clone(),
         };
         let mut hints = None;
-        if let Some(gateway) = &self.gateway {
+        if let Some(gateway) = gateway {
             let (sender, receiver) = mpsc::channel(HINTS_MAX);
             setting.gateway = Some(GatewayLink { gateway: Arc::clone(gateway), hints: sender });
             hints = Some((Arc::clone(gateway), receiver));
         }
-        let unit = Unit::new(setting, self.stop.child_token());
-        units.insert(name.clone(), Arc::clone(&unit));
+        let unit = Unit::new(setting, events, self.stop.child_token());
         let adapter = PluginAdapter::new(unit, Arc::clone(&self.config.knows_chip));
         if let Some((gateway, receiver)) = hints {
             tokio::spawn(adapter.clone().watch_gateway(gateway, receiver));
         }
-        Ok(adapter)
+        adapter
     }
 
     /// Removes a plugin and waits for its processes to exit. Its work on the platform continues.

@@ -8,3 +8,4 @@ pub mod operations;
 pub mod plugins;
 pub mod pools;
 pub mod routes;
+mod workers;

@@ -27,8 +27,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// Number of events that a slow subscriber may lag behind before it must list the runs again.
-const EVENTS_KEPT: usize = 16_384;
 /// Lines of history kept.
 const HISTORY_MAX: usize = 64;
 
@@ -76,7 +74,7 @@ pub(super) struct Unit {
 }
 
 impl Unit {
-    pub(super) fn new(setting: Setting, stop: CancellationToken) -> Arc<Self> {
+    pub(super) fn new(setting: Setting, events: broadcast::Sender<RunEvent>, stop: CancellationToken) -> Arc<Self> {
         let dialled = setting.spec.launch == Launch::Dialled;
         // A remote plugin gets a spare slot, so that a new version can connect before the old one leaves.
         let replicas = usize::from(setting.spec.replicas.clamp(1, 8)) + usize::from(dialled);
@@ -88,7 +86,7 @@ impl Unit {
             setting,
             stop,
             reset: Notify::new(),
-            events: broadcast::channel(EVENTS_KEPT).0,
+            events,
             live: watch::channel(vec![None; replicas]).0,
             gate: RwLock::new(()),
             swapping: tokio::sync::Mutex::new(()),

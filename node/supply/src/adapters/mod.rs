@@ -147,7 +147,7 @@ fn repository(image: &str) -> &str {
 
 /// Runs a plugin change to completion even if the caller disconnects or times out. An interrupted change could leave
 /// calls routed to an unsupervised process, or a backend that nothing has open.
-async fn to_its_end<T: Send + 'static>(
+pub(crate) async fn to_its_end<T: Send + 'static>(
     change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
     match tokio::spawn(change).await {

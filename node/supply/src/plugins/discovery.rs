@@ -81,6 +81,7 @@ impl Plugins {
         let mode = |backend: &str| match config.adapters.plugin.iter().find(|plugin| plugin.name == backend) {
             Some(plugin) if plugin.remote => AccessMode::CloudNative,
             None if backend == super::MANUAL => AccessMode::StaticFlow,
+            None if backend == node_api::workers::WORKERS_BACKEND => AccessMode::CloudNative,
             _ => AccessMode::DeepIntegration,
         };
         config.pools.iter().take(pools_max).map(|pool| (pool.name.clone(), mode(&pool.backend))).collect()

@@ -28,6 +28,8 @@ pub(super) struct InventoryState {
     pub(super) inventories: Inventories,
     /// Derived identifiers by pool, for pools that declare none.
     pub(super) derived: BTreeMap<String, Vec<String>>,
+    /// The classes of worker pools as the negotiator needs them: `servers` includes the numbers of removed workers.
+    pub(super) worker_slots: BTreeMap<String, Vec<ServerClass>>,
 }
 
 /// Where a pool's server classes come from.
@@ -84,7 +86,7 @@ impl InventoryState {
 pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &InventoryState) -> Vec<OwnPool> {
     let pools = declared.iter().map(|declared| {
         let mut spec = declared.clone();
-        if let Some(classes) = seen.reported_classes(declared) {
+        if let Some(classes) = seen.worker_slots.get(&spec.name).cloned().or_else(|| seen.reported_classes(declared)) {
             spec.classes = classes;
         }
         if spec.identifiers.is_empty() {

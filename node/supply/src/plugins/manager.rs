@@ -9,6 +9,7 @@ use super::rows::{PluginRows, PluginRowsError};
 use super::runner_program::RunnerProgram;
 use super::settings::{desk_config, plugins_dir, spec_of, timing};
 use super::stored::StoredPools;
+use crate::workers::Workers;
 use adapter_contract::vault::{OpenVaultError, Vault};
 use adapter_host::{
     AddPluginError, Authority, AuthorityError, ContainersConfig, HostConfig, ImageSpec, Launch, OpenListenerError,
@@ -54,7 +55,8 @@ pub enum PluginsError {
 
 /// This node's plugin host, with the state of its plugins and their pools.
 pub struct Plugins {
-    pub(super) host: PluginHost,
+    pub(super) host: Arc<PluginHost>,
+    pub(super) workers: Arc<Workers>,
     pub(super) vault: Arc<Vault>,
     pub(super) backends: Backends,
     pub(super) rows: PluginRows,
@@ -166,12 +168,15 @@ impl Plugins {
             }
         }
         host.forget_programs();
+        let host = Arc::new(host);
+        let workers = Workers::open(Arc::clone(&host), rows.clone(), config.plugin_address())?;
         let seen = InventoryState {
             pools: own_pools(&config.pools, &backends, &InventoryState::default()),
             ..InventoryState::default()
         };
         Ok(Arc::new(Self {
             host,
+            workers,
             vault,
             backends,
             rows,

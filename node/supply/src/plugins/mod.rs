@@ -6,6 +6,7 @@
 //! - `registering` adds and removes plugins, and `rows` persists them.
 //! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
 //! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
+//! - `worker_pools` connects the backend of plain machines that dial in.
 //! - `discovery` exposes what plugins report, for comparison with what was declared.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
@@ -23,6 +24,7 @@ mod runner_program;
 mod settings;
 mod stored;
 mod watching;
+mod worker_pools;
 
 pub use discovery::{Discovered, ObservedPool};
 pub(crate) use inventory_state::InventorySource;

@@ -81,7 +81,8 @@ impl Plugins {
                 });
             }
         }
-        if name == super::MANUAL && problems.is_empty() && self.backends.get(&name).is_some() {
+        let is_built_in = name == super::MANUAL || name == node_api::workers::WORKERS_BACKEND;
+        if is_built_in && problems.is_empty() && self.backends.get(&name).is_some() {
             let message = "the built-in backend of this name is in use: choose another name".to_owned();
             problems.push(ConfigProblem { place: String::new(), key: "name".to_owned(), message, hint: None });
         }

@@ -71,7 +71,7 @@ impl PluginRows {
         self.read(tables::PLUGIN_VERSIONS)
     }
 
-    fn read<T: DeserializeOwned>(&self, table: Table) -> Result<Vec<T>, PluginRowsError> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, table: Table) -> Result<Vec<T>, PluginRowsError> {
         let rows = self.0.scan(table, b"", None, ROWS_MAX)?;
         let read = rows.into_iter().map(|(key, value)| {
             let wrong = |why: String| PluginRowsError::Row { name: String::from_utf8_lossy(&key).into_owned(), why };
@@ -93,7 +93,7 @@ impl PluginRows {
         self.write(tables::PLUGIN_VERSIONS, &swapped.name, swapped).await
     }
 
-    async fn write(&self, table: Table, name: &str, row: &impl Serialize) -> Result<(), StoreError> {
+    pub(crate) async fn write(&self, table: Table, name: &str, row: &impl Serialize) -> Result<(), StoreError> {
         let mut value = vec![VERSION];
         serde_json::to_writer(&mut value, row).expect("a row has only plain fields");
         let mut batch = RecordBatch::default();
@@ -111,8 +111,12 @@ impl PluginRows {
 
     /// Deletes a plugin's swap record. Durable on return.
     pub async fn delete_swapped(&self, name: &str) -> Result<(), StoreError> {
+        self.delete_row(tables::PLUGIN_VERSIONS, name).await
+    }
+
+    pub(crate) async fn delete_row(&self, table: Table, name: &str) -> Result<(), StoreError> {
         let mut batch = RecordBatch::default();
-        batch.delete(tables::PLUGIN_VERSIONS, name.as_bytes());
+        batch.delete(table, name.as_bytes());
         self.0.write(batch).await.unwrap_or(Err(StoreError::Stopped))
     }
 }

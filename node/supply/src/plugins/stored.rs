@@ -129,6 +129,7 @@ impl Plugins {
             return Err(error);
         }
         self.list_manual(&after);
+        self.list_workers(&after);
         self.backends.set_pools(after.pools.clone());
         {
             let backends: BTreeSet<_> = after.pools.iter().map(|pool| (&pool.name, &pool.backend)).collect();
@@ -195,7 +196,8 @@ impl Plugins {
         let ready_in_ms = self.lead_times(&config);
         let job_features = job_features(&config.pools, &self.backends);
         let stored = self.stored().restrictions.clone();
-        (config.pools.clone(), Restrictions { own_only_pools, ready_in_ms, job_features, ..stored })
+        let closed_servers = self.refresh_worker_pools(&config);
+        (config.pools.clone(), Restrictions { own_only_pools, ready_in_ms, closed_servers, job_features, ..stored })
     }
 
     /// Sends the current pools and restrictions to the negotiator. After an error, the monitoring loop retries.

@@ -5,6 +5,7 @@ use super::manager::{Plugins, lock};
 use super::manual::{NO_GATEWAY, is_manual};
 use super::platform::Platform;
 use super::registering::RegisterError;
+use super::worker_pools::is_workers;
 use adapter_contract::contract::{Adapter as _, AdapterError};
 use consensus_core::negotiation::Input;
 use node_tasks::negotiation::NegotiationHandle;
@@ -20,12 +21,14 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 impl Plugins {
     /// Starts the plugins that pools name, and reports their state to the negotiator until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, negotiation: NegotiationHandle, stop: CancellationToken) {
+        self.workers.start(negotiation.clone(), &stop);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 looked = self.look(&negotiation) => if looked.is_err() && stop.is_cancelled() { return },
             }
-            let pause = if self.host.standing().is_empty() { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
+            let is_idle = self.host.standing().is_empty() && lock(&self.seen).worker_slots.is_empty();
+            let pause = if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.registered.notified() => {}
@@ -42,6 +45,8 @@ impl Plugins {
         for pool in &config.pools {
             let why = match pool.backend.as_str() {
                 "local" | "fake" => None,
+                // Tasks wait for an offline worker as they do for a busy one.
+                name if is_workers(&config, name) => None,
                 name if is_manual(&config, name) => self.gateway.is_none().then(|| NO_GATEWAY.to_owned()),
                 name => match standing.get(name) {
                     None => Some(format!(

@@ -5,6 +5,7 @@ mod guests;
 mod operations;
 mod pools;
 pub(crate) mod runner;
+mod workers;
 
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
@@ -33,6 +34,11 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(adapters::servers))
         .routes(routes!(adapters::volumes))
         .routes(routes!(adapters::begin_test, adapters::test))
+        .routes(routes!(workers::list))
+        .routes(routes!(workers::invite))
+        .routes(routes!(workers::show, workers::remove))
+        .routes(routes!(workers::drain))
+        .routes(routes!(workers::uncordon))
         .routes(routes!(operations::begin, operations::list))
         .routes(routes!(operations::get))
         .routes(routes!(operations::look))

@@ -1,0 +1,135 @@
+//! A worker's folder and process: the `local` plugin, with this machine's own settings, dialling its node.
+
+use crate::exit::{CliError, Exit};
+use adapter_builtin::local::LocalBackend;
+use adapter_contract::contract::{Adapter, AdapterError};
+use adapter_host::WORKER_POOL;
+use adapter_protocol::plugin::Backend;
+use anyhow::Context as _;
+use clap::Args;
+use cpi::resource::{PoolSpec, Quantity, ServerClass};
+use node_api::pool_definitions::PoolDefinition;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+pub(super) const CONFIG: &str = "worker.toml";
+pub(super) const CA: &str = "ca.pem";
+pub(super) const CERTIFICATE: &str = "cert.pem";
+pub(super) const KEY: &str = "key.pem";
+
+/// Selects a worker's folder.
+#[derive(Debug, Args)]
+pub struct Folder {
+    /// The folder for the worker's settings, key and runs. Default: /var/lib/causeway-worker for root, and
+    /// ~/.local/state/causeway-worker for other users.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+impl Folder {
+    /// The absolute path.
+    pub(super) fn path(&self) -> Result<PathBuf, CliError> {
+        match (&self.dir, std::env::home_dir()) {
+            (Some(dir), _) => Ok(std::path::absolute(dir)?),
+            _ if nix::unistd::geteuid().is_root() => Ok("/var/lib/causeway-worker".into()),
+            (None, Some(home)) => Ok(home.join(".local/state/causeway-worker")),
+            (None, None) => Err(CliError::usage("this user has no home folder: give --dir")),
+        }
+    }
+}
+
+/// The content of `worker.toml`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WorkerConfig {
+    /// The node's plugin listener, as `HOST:PORT`.
+    pub node: String,
+    pub cpu_milli: u64,
+    pub memory_bytes: u64,
+    pub storage_bytes: u64,
+    /// Keys of the `local` plugin's configuration.
+    #[serde(default)]
+    pub local: toml::Table,
+}
+
+impl WorkerConfig {
+    pub(super) fn read(folder: &Path) -> Result<Self, CliError> {
+        let path = folder.join(CONFIG);
+        let text = crate::read_text(&path.to_string_lossy(), 1 << 20)?;
+        toml::from_str(&text).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
+    }
+}
+
+/// Takes the lock that keeps a second process out of the folder.
+pub(super) fn lock(folder: &Path) -> Result<File, CliError> {
+    if !folder.is_dir() {
+        let hint = Some("run `causeway worker invite` on the node, and the command that it prints here".to_owned());
+        return Err(CliError::Usage { message: format!("there is no worker in {}", folder.display()), hint });
+    }
+    let file = File::create(folder.join("lock")).with_context(|| format!("cannot write in {}", folder.display()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            Err(CliError::Failed { message: format!("a worker is running in {}", folder.display()), exit: Exit::Conflict })
+        }
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
+
+/// Serves the node until SIGTERM or SIGINT. Runs continue afterwards, and the next start finds them.
+pub(super) fn run(folder: &Path, _lock: File) -> Result<Exit, CliError> {
+    let config = WorkerConfig::read(folder)?;
+    let mut arguments: Vec<OsString> = vec!["--dial".into(), config.node.clone().into()];
+    for (option, file) in [("--ca", CA), ("--cert", CERTIFICATE), ("--key", KEY)] {
+        arguments.extend([option.into(), folder.join(file).into()]);
+    }
+    let code = adapter_protocol::plugin::main_with(WorkerBackend { folder: folder.to_owned(), config }, arguments);
+    Ok(if code == ExitCode::SUCCESS { Exit::Ok } else { Exit::Failed })
+}
+
+/// The `local` plugin. It ignores the node's configuration, and reports this machine as a pool of one server.
+struct WorkerBackend {
+    folder: PathBuf,
+    config: WorkerConfig,
+}
+
+#[async_trait::async_trait]
+impl Backend for WorkerBackend {
+    fn kind(&self) -> String {
+        LocalBackend.kind()
+    }
+
+    fn exclusive(&self) -> bool {
+        true
+    }
+
+    fn config_schema(&self) -> Value {
+        json!({ "type": "object" })
+    }
+
+    fn spool_dir(&self, _: &Value) -> Option<PathBuf> {
+        Some(self.folder.join("inputs"))
+    }
+
+    async fn open(&self, _: Value, _: Vec<PoolSpec>) -> Result<Arc<dyn Adapter>, AdapterError> {
+        let WorkerConfig { cpu_milli, memory_bytes, storage_bytes, .. } = self.config;
+        let mut local = json!({ "runs_dir": self.folder.join("runs").to_string_lossy() });
+        for (key, value) in &self.config.local {
+            local[key] = json!(value);
+        }
+        let class = ServerClass {
+            name: WORKER_POOL.to_owned(),
+            cpu_model: String::new(),
+            chip: None,
+            per_server: Quantity { cpu_milli, memory_bytes, storage_bytes, chip_milli: 0 },
+            servers: 1,
+        };
+        let pool = PoolDefinition::new(self.kind(), vec![class]).to_spec(WORKER_POOL);
+        LocalBackend.open(local, vec![pool]).await.inspect_err(|error| eprintln!("cannot start runs: {error}"))
+    }
+}

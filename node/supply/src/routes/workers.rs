@@ -1,0 +1,97 @@
+//! `/v1/workers`: the plain machines that have joined this region's pools.
+
+use crate::plugins::Plugins;
+use axum::http::StatusCode;
+use node_api::page::{Page, PageQuery, PageRequest};
+use node_api::problem::ApiError;
+use node_api::workers::{InviteWorker, WorkerInvitation, WorkerView};
+use node_http::extract::{Json, Path, Query, Service};
+use node_registry::routes::identifiers::Nothing;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+
+type Supply = Result<Service<Arc<Plugins>>, ApiError>;
+
+/// Lists this region's workers with their state.
+#[utoipa::path(get, path = "/v1/workers", tag = "workers", params(PageQuery),
+    responses((status = 200, description = "A page", body = Page<WorkerView>)))]
+pub async fn list(plugins: Supply, Query(query): Query<PageQuery>) -> Result<Json<Page<WorkerView>>, ApiError> {
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), "workers")?;
+    Ok(Json(page.cut(plugins?.0.workers().views().await?, |worker| worker.name.clone())))
+}
+
+/// Returns a worker.
+#[utoipa::path(get, path = "/v1/workers/{worker}", tag = "workers",
+    params(("worker" = String, Path, description = "The worker's name")),
+    responses((status = 200, description = "The worker", body = WorkerView)))]
+pub async fn show(plugins: Supply, Path(name): Path<String>) -> Result<Json<WorkerView>, ApiError> {
+    Ok(Json(plugins?.0.workers().view(&name).await?))
+}
+
+/// Issues a short-lived token with which one machine can join a pool.
+#[utoipa::path(post, path = "/v1/workers:invite", tag = "workers", request_body = InviteWorker,
+    responses((status = 201, description = "The token, shown once", body = WorkerInvitation)))]
+pub async fn invite(
+    plugins: Supply,
+    Json(request): Json<InviteWorker>,
+) -> Result<(StatusCode, Json<WorkerInvitation>), ApiError> {
+    Ok((StatusCode::CREATED, Json(plugins?.0.invite_worker(request)?)))
+}
+
+/// Stops a worker from accepting new work. Its runs continue.
+#[utoipa::path(post, path = "/v1/workers/{worker}/drain", tag = "workers", request_body = Nothing,
+    params(("worker" = String, Path, description = "The worker's name")),
+    responses((status = 200, description = "The worker", body = WorkerView)))]
+pub async fn drain(
+    plugins: Supply,
+    Path(name): Path<String>,
+    Json(Nothing {}): Json<Nothing>,
+) -> Result<Json<WorkerView>, ApiError> {
+    set_drained(&plugins?.0, &name, true).await
+}
+
+/// Lets a drained worker accept new work again.
+#[utoipa::path(post, path = "/v1/workers/{worker}/uncordon", tag = "workers", request_body = Nothing,
+    params(("worker" = String, Path, description = "The worker's name")),
+    responses((status = 200, description = "The worker", body = WorkerView)))]
+pub async fn uncordon(
+    plugins: Supply,
+    Path(name): Path<String>,
+    Json(Nothing {}): Json<Nothing>,
+) -> Result<Json<WorkerView>, ApiError> {
+    set_drained(&plugins?.0, &name, false).await
+}
+
+async fn set_drained(plugins: &Plugins, name: &str, is_drained: bool) -> Result<Json<WorkerView>, ApiError> {
+    plugins.workers().set_drained(name, is_drained).await?;
+    plugins.announce_workers().await?;
+    Ok(Json(plugins.workers().view(name).await?))
+}
+
+/// Options for removing a worker.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveWorkerQuery {
+    /// Give up the worker's runs, so that their tasks are placed again.
+    pub force: Option<bool>,
+}
+
+/// Removes a worker and revokes its certificate. Refused while it has runs, unless `force` is set.
+#[utoipa::path(delete, path = "/v1/workers/{worker}", tag = "workers",
+    params(("worker" = String, Path, description = "The worker's name"), RemoveWorkerQuery),
+    responses((status = 204, description = "Removed")))]
+pub async fn remove(
+    plugins: Supply,
+    Path(name): Path<String>,
+    Query(query): Query<RemoveWorkerQuery>,
+) -> Result<StatusCode, ApiError> {
+    let plugins = plugins?.0;
+    crate::adapters::to_its_end(async move {
+        plugins.workers().expel(&name, query.force.unwrap_or(false)).await?;
+        plugins.announce_workers().await?;
+        Ok(StatusCode::NO_CONTENT)
+    })
+    .await
+}

@@ -1,0 +1,102 @@
+//! Lists, drains and removes workers.
+
+use super::roster::Record;
+use super::{Worker, Workers, key_of};
+use adapter_contract::contract::Adapter as _;
+use adapter_contract::sync::lock;
+use adapter_host::enrolment::worker_plugin;
+use consensus_core::negotiation::LeasePhase;
+use node_api::problem::{ApiError, Code};
+use node_api::workers::{WorkerState, WorkerView};
+use node_storage::tables;
+use node_tasks::negotiation::ProviderRun;
+
+fn unstored(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(Code::DiskFull, format!("failed to store the change: {error}"))
+}
+
+impl Workers {
+    fn named(&self, name: &str) -> Result<Worker, ApiError> {
+        self.get(name).ok_or_else(|| ApiError::not_found(format!("worker {name:?}")))
+    }
+
+    /// The leases whose runs have not ended.
+    async fn active_leases(&self) -> Result<Vec<ProviderRun>, ApiError> {
+        let mut leases = self.leases().await.map_err(|error| ApiError::new(Code::Busy, error.reason.detail))?;
+        leases.retain(|lease| lease.phase != LeasePhase::Ended);
+        Ok(leases)
+    }
+
+    /// All workers, by name.
+    pub(crate) async fn views(&self) -> Result<Vec<WorkerView>, ApiError> {
+        let leases = self.active_leases().await?;
+        Ok(self.all().iter().map(|worker| self.view_of(worker, &leases)).collect())
+    }
+
+    pub(crate) async fn view(&self, name: &str) -> Result<WorkerView, ApiError> {
+        Ok(self.view_of(&self.named(name)?, &self.active_leases().await?))
+    }
+
+    fn view_of(&self, worker: &Worker, leases: &[ProviderRun]) -> WorkerView {
+        let (record, runs) = (&worker.record, worker.leases(leases).count() as u32);
+        let plugin = self.host.show(&worker_plugin(&record.name)).ok();
+        let process = plugin.as_ref().and_then(|plugin| plugin.instances.first());
+        let state = match process {
+            None => WorkerState::Offline,
+            Some(_) if record.is_drained && runs > 0 => WorkerState::Draining,
+            Some(_) if record.is_drained => WorkerState::Drained,
+            Some(_) if worker.is_ready() => WorkerState::Ready,
+            Some(_) => WorkerState::NotReady,
+        };
+        let notes = match process {
+            Some(process) => worker.problem.iter().chain(&process.notes).cloned().collect(),
+            None => plugin.iter().filter_map(|plugin| plugin.reason.clone()).collect(),
+        };
+        let slot = record.slot.as_ref();
+        WorkerView {
+            name: record.name.clone(),
+            pool: record.pool.clone(),
+            state,
+            drained: record.is_drained,
+            class: slot.map(|slot| slot.class.clone()),
+            server: slot.map(|slot| slot.server),
+            capacity: slot.map(|slot| slot.hardware.capacity.into()),
+            chip_model: slot.and_then(|slot| slot.hardware.chip.as_ref()).map(|chip| chip.model.clone()),
+            runs_images: record.runs_images,
+            runs,
+            // The address is the last word of the place.
+            address: process.and_then(|process| process.place.rsplit(' ').next()).map(str::to_owned),
+            version: process.map(|process| process.version.clone()),
+            joined_at: record.joined_at.clone(),
+            notes,
+        }
+    }
+
+    /// Stops or allows new work on a worker. Durable on return.
+    pub(crate) async fn set_drained(&self, name: &str, is_drained: bool) -> Result<(), ApiError> {
+        let _one = self.writing.lock().await;
+        self.store(Record { is_drained, ..self.named(name)?.record }).await.map_err(unstored)
+    }
+
+    /// Revokes a worker's certificate and frees its name and its slot. With `force`, its runs are given up.
+    pub(crate) async fn expel(&self, name: &str, force: bool) -> Result<(), ApiError> {
+        let _one = self.writing.lock().await;
+        let (worker, leases) = (self.named(name)?, self.active_leases().await?);
+        let runs: Vec<_> = worker.leases(&leases).map(key_of).collect();
+        if !runs.is_empty() && !force {
+            let hint = format!("Run `causeway worker drain {name}` first, or give up the runs with --force.");
+            return Err(ApiError::new(Code::Conflict, format!("worker {name} has {} runs", runs.len())).hint(hint));
+        }
+        let plugin = worker_plugin(name);
+        self.rows.delete_row(tables::WORKERS, name).await.map_err(unstored)?;
+        lock(&self.workers).remove(name);
+        if worker.adapter.connection().is_some() {
+            futures::future::join_all(runs.iter().map(|key| worker.adapter.cancel(*key, 0))).await;
+        }
+        let _ = self.host.remove_worker(name).await;
+        tracing::info!(worker = name, "worker removed");
+        let Some(authority) = self.host.authority() else { return Ok(()) };
+        let revoked = tokio::task::spawn_blocking(move || authority.revoke(&plugin)).await.map_err(unstored)?;
+        revoked.map(drop).map_err(unstored)
+    }
+}

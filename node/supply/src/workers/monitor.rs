@@ -1,0 +1,95 @@
+//! Follows the workers' connections. A worker gets work only after its current connection has passed a check: its
+//! hardware is what its class states, and it has no run that the negotiator does not count.
+
+use super::roster::{Hardware, Record, Slot, assign};
+use super::{Worker, Workers, key_of};
+use adapter_contract::contract::Adapter as _;
+use adapter_contract::sync::lock;
+use node_tasks::negotiation::ProviderRun;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Delay before a failed check is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Workers {
+    pub(super) async fn monitor(self: Arc<Self>) {
+        let mut checks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+        loop {
+            checks.retain(|_, check| !check.is_finished());
+            for (name, worker) in lock(&self.workers).iter_mut() {
+                let Some(connection) = worker.adapter.connection() else { continue };
+                worker.seen_at = Instant::now();
+                if worker.checked != Some(connection) {
+                    // In the background, so that a slow worker does not delay the others.
+                    let check = || tokio::spawn(Arc::clone(&self).check_connection(worker.clone(), connection));
+                    checks.entry(name.clone()).or_insert_with(check);
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_connection(self: Arc<Self>, worker: Worker, connection: u64) {
+        let (name, problem) = (&worker.record.name, self.check(&worker).await.err());
+        let has_passed = problem.is_none();
+        match &problem {
+            None => tracing::info!(worker = name, "worker is ready"),
+            Some(why) if problem != worker.problem => tracing::warn!(worker = name, why, "worker is not ready"),
+            Some(_) => {}
+        }
+        self.update(name, |worker| (worker.checked, worker.problem) = (has_passed.then_some(connection), problem));
+        if !has_passed {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn check(&self, worker: &Worker) -> Result<(), String> {
+        let adapter = &worker.adapter;
+        let runs = adapter.list().await.map_err(|error| error.to_string())?;
+        // Read after the runs, so that each of them that has a lease is recognized.
+        let leases = self.leases().await.map_err(|error| error.to_string())?;
+        let mut orphans = 0;
+        for run in runs {
+            if worker.leases(&leases).any(|lease| key_of(lease) == run.key) {
+                lock(&self.runs).insert(run.key, worker.record.name.clone());
+            } else if !lock(&self.runs).contains_key(&run.key) {
+                let _ = adapter.cancel(run.key, 0).await;
+                orphans += u32::from(adapter.remove(run.key).await.is_err());
+            }
+        }
+        if orphans > 0 {
+            return Err(format!("stopping {orphans} runs that were given up while it was offline"));
+        }
+        let pools = adapter.inventory().await.map_err(|error| error.to_string())?;
+        let class = pools.into_iter().flat_map(|pool| pool.classes).next();
+        let class = class.ok_or("it reports no usable hardware; its chip may be missing from the dictionary")?;
+        self.place(&worker.record.name, Hardware { capacity: class.per_server, chip: class.chip }, &leases).await
+    }
+
+    /// Stores the worker's features, and gives it a slot that matches its hardware.
+    async fn place(&self, name: &str, hardware: Hardware, leases: &[ProviderRun]) -> Result<(), String> {
+        let _one = self.writing.lock().await;
+        let worker = self.get(name).ok_or("it was removed")?;
+        let slot = match &worker.record.slot {
+            Some(slot) if slot.hardware == hardware => slot.clone(),
+            _ if worker.leases(leases).next().is_some() => {
+                return Err("its hardware has changed; it gets a new class when its runs have ended".to_owned());
+            }
+            _ => {
+                let records = self.all().into_iter().map(|other| other.record);
+                let others = records.filter(|other| other.pool == worker.record.pool && other.name != name);
+                assign(hardware, &others.filter_map(|other| other.slot).collect::<Vec<Slot>>())
+            }
+        };
+        let (features, runs_images) = (worker.adapter.job_features(), worker.adapter.describe().runs_images);
+        let record = Record { slot: Some(slot), features, runs_images, ..worker.record.clone() };
+        if record == worker.record {
+            return Ok(());
+        }
+        self.store(record).await.map_err(|error| format!("failed to store its record: {error}"))
+    }
+}
