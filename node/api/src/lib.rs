@@ -33,3 +33,4 @@ pub mod secrets;
 pub mod system;
 pub mod tasks;
 pub mod time;
+pub mod workers;

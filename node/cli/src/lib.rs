@@ -49,6 +49,7 @@ pub mod terminal;
 mod tests;
 mod tls_files;
 pub mod vault;
+pub mod worker;
 
 pub use client::{Client, Extra, StreamEvent, encode};
 pub use exit::{CliError, Exit};

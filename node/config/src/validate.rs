@@ -417,10 +417,11 @@ impl Check {
                 "fake" => (config.adapters.fake.enabled, false),
                 // A plugin may have had this name before the backend was built in.
                 "manual" if !plugins.contains("manual") => (true, false),
+                "workers" if !plugins.contains("workers") => (true, true),
                 other => {
                     if !plugins.contains(other) && !found.get_or_insert_with(|| found_in(config)).contains(other) {
                         let known: Vec<&str> =
-                            ["local", "fake", "manual"].into_iter().chain(plugins.iter().copied()).collect();
+                            ["local", "fake", "manual", "workers"].into_iter().chain(plugins.iter().copied()).collect();
                         let message =
                             format!("{other:?} is not a backend of this node: expected one of {}", known.join(", "));
                         let hint = "for a plugin, add an [[adapters.plugin]] entry with this name";

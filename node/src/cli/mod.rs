@@ -81,6 +81,9 @@ enum Command {
     /// Pools: list, add, change, import, cordon, drain, retire.
     #[command(subcommand)]
     Pool(pool::PoolCommand),
+    /// Plain machines that join a pool: invite, join, run, list, drain, remove.
+    #[command(subcommand)]
+    Worker(node_cli::worker::WorkerCommand),
     /// Suppliers without a node: apply, upload documents, approve, suspend.
     #[command(subcommand)]
     Partner(node_cli::partner::PartnerCommand),
@@ -257,6 +260,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Dict(command) => block_on(dict::run(command, context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
         Command::Pool(command) => block_on(pool::run(command, context)),
+        Command::Worker(command) => node_cli::worker::run(command, context),
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
         Command::Partner(command) => block_on(node_cli::partner::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),

@@ -149,6 +149,8 @@ tables! {
     PLUGINS = b'P';
     /// The current and previous program of each plugin that was swapped.
     PLUGIN_VERSIONS = b'V';
+    /// Plain machines that have joined this region's pools.
+    WORKERS = b'+';
 
     // node-tasks
     /// Task documents, as submitted.

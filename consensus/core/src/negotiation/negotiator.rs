@@ -351,7 +351,7 @@ impl Negotiator {
                 name: c.name.as_str().into(),
                 chip: c.chip.clone(),
                 per_server: c.per_server,
-                servers: c.servers,
+                servers: capacity.open_servers(index as u16, class as u16),
                 free: if_open(&c.name, capacity.free(index as u16, class as u16)),
                 largest_fit: if_open(&c.name, capacity.largest_fit(index as u16, class as u16)),
                 whole_chips: capacity.chips_free(index as u16, class as u16).0,

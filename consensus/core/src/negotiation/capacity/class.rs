@@ -17,6 +17,8 @@ pub struct ClassCapacity {
     servers: Vec<ServerFree>,
     groups: BTreeMap<ServerFree, Group>,
     sum: Quantity,
+    /// Servers that keep their allocations and get no new ones. They are in no group.
+    closed: BTreeSet<u32>,
 }
 
 /// Servers with equal free capacity, and values cached for the current task shapes.
@@ -58,11 +60,34 @@ impl ClassCapacity {
         if servers > 0 {
             groups.insert(free.shape(), Group { servers: (0..servers).collect(), ..Group::default() });
         }
-        Self { per_server, chip, servers: vec![free; servers as usize], groups, sum: total_of(&per_server, servers) }
+        Self { per_server, chip, servers: vec![free; servers as usize], groups, sum: total_of(&per_server, servers), closed: BTreeSet::new() }
     }
 
-    /// Total free capacity.
+    /// Replaces the set of closed servers.
+    pub fn close(&mut self, closed: BTreeSet<u32>) {
+        if closed == self.closed {
+            return;
+        }
+        self.groups.clear();
+        for (server, free) in (0..).zip(&self.servers).filter(|(server, _)| !closed.contains(server)) {
+            self.groups.entry(free.shape()).or_default().servers.insert(server);
+        }
+        self.closed = closed;
+    }
+
+    /// The number of servers that are not closed.
+    pub fn open_servers(&self) -> u32 {
+        self.servers.len() as u32 - self.closed.range(..self.servers.len() as u32).count() as u32
+    }
+
+    /// Total free capacity of the open servers.
     pub fn sum(&self) -> Quantity {
+        let closed = self.closed.iter().filter_map(|server| self.servers.get(*server as usize));
+        closed.fold(self.sum, |sum, free| sum.checked_sub(&free.sum).unwrap_or_default())
+    }
+
+    /// Total capacity that is not allocated, including that of closed servers.
+    pub fn unallocated(&self) -> Quantity {
         self.sum
     }
 
@@ -224,7 +249,9 @@ impl ClassCapacity {
                 self.groups.remove(&old);
             }
         }
-        self.groups.entry(new).or_default().servers.insert(server);
+        if !self.closed.contains(&server) {
+            self.groups.entry(new).or_default().servers.insert(server);
+        }
         true
     }
 

@@ -148,6 +148,25 @@ impl CapacityTable {
         self.class(pool, class).sum()
     }
 
+    /// Like [`Self::free`], but includes closed servers.
+    pub fn unallocated(&self, pool: u16, class: u16) -> Quantity {
+        self.class(pool, class).unallocated()
+    }
+
+    /// The number of servers of a class that accept new work.
+    pub fn open_servers(&self, pool: u16, class: u16) -> u32 {
+        self.class(pool, class).open_servers()
+    }
+
+    /// Closes these servers to new work, and opens all others. Allocations stay.
+    pub fn close_servers(&mut self, closed: &super::ClosedServers) {
+        for pool in &mut self.pools {
+            for (spec, class) in pool.spec.classes.iter().zip(&mut pool.classes) {
+                class.close(closed.get(&(pool.spec.name.clone(), spec.name.clone())).cloned().unwrap_or_default());
+            }
+        }
+    }
+
     /// The most that one task can get on a single server of a class.
     pub fn largest_fit(&self, pool: u16, class: u16) -> Quantity {
         self.class(pool, class).largest()

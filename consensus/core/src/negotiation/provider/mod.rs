@@ -57,7 +57,7 @@ use waitlist::Waitlist;
 
 pub(super) use eviction::is_eviction;
 pub use pricing::{PriceSchedule, QuoteRequest};
-pub use restrictions::Restrictions;
+pub use restrictions::{ClosedServers, Restrictions};
 pub use signal::Signal;
 
 /// A local pool and the capabilities of its backend.
@@ -300,7 +300,7 @@ impl Provider {
         let sums_agree = classes.into_iter().all(|(pool, class, spec)| {
             let total = total_of(&spec.per_server, spec.servers);
             let held = taken.get(&(pool, class)).copied().unwrap_or_default();
-            total.checked_sub(&held) == Some(self.book.free(pool, class))
+            total.checked_sub(&held) == Some(self.book.unallocated(pool, class))
         });
         sums_agree && self.book.is_sound()
     }
@@ -329,6 +329,7 @@ impl Provider {
         self.stops = pools.iter().map(|p| p.stops_on_lapse).collect();
         let mut book = CapacityTable::new(pools.into_iter().map(|p| p.spec).collect());
         book.remember_shapes_of(&self.book);
+        book.close_servers(&self.restrictions.closed_servers);
         self.book = book;
         self.update_prices();
         self.leases_of_pool.clear();

@@ -5,6 +5,9 @@ use super::Provider;
 use cpi::task::job::JobFeatures;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The numbers of servers, by pool and class.
+pub type ClosedServers = BTreeMap<(String, String), BTreeSet<u32>>;
+
 /// The restrictions on all local pools. Existing runs and offers are not affected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Restrictions {
@@ -12,6 +15,8 @@ pub struct Restrictions {
     pub closed_pools: BTreeSet<String>,
     /// Server classes that accept no new work, by pool. Capacity digests show them as full.
     pub closed_classes: BTreeMap<String, BTreeSet<String>>,
+    /// Single servers that accept no new work. Capacity digests do not count them.
+    pub closed_servers: ClosedServers,
     /// Pools that decline other regions' tasks, each with the reason.
     pub own_only_pools: BTreeMap<String, String>,
     /// The manual pools, each with the time in ms after which a work order opened now is expected to start its run.
@@ -27,6 +32,9 @@ impl Restrictions {
         self.own_only_pools.extend(other.own_only_pools);
         self.ready_in_ms.extend(other.ready_in_ms);
         self.job_features.extend(other.job_features);
+        for (class, servers) in other.closed_servers {
+            self.closed_servers.entry(class).or_default().extend(servers);
+        }
         for (pool, classes) in other.closed_classes {
             self.closed_classes.entry(pool).or_default().extend(classes);
         }
@@ -42,6 +50,7 @@ impl Provider {
     /// Replaces the restrictions.
     pub fn restrict(&mut self, restrictions: Restrictions) {
         self.changes += u64::from(self.restrictions != restrictions);
+        self.book.close_servers(&restrictions.closed_servers);
         self.restrictions = restrictions;
     }
 
