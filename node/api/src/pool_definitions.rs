@@ -48,7 +48,8 @@ impl PoolDefinition {
     pub fn new(backend: String, classes: Vec<ServerClass>) -> Self {
         let has_chips = classes.iter().any(|class| class.chip.is_some());
         let class = if has_chips { ComputeClass::Intelligent } else { ComputeClass::General };
-        let firmness = if matches!(backend.as_str(), "local" | "fake" | "workers") { Firmness::Held } else { Firmness::Estimate };
+        let firmness =
+            if matches!(backend.as_str(), "local" | "fake" | "workers") { Firmness::Held } else { Firmness::Estimate };
         Self { backend, partner: None, class, firmness, classes, price: PriceList::default(), carbon_g_per_kwh: None }
     }
 

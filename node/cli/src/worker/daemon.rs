@@ -74,9 +74,10 @@ pub(super) fn lock(folder: &Path) -> Result<File, CliError> {
     let file = File::create(folder.join("lock")).with_context(|| format!("cannot write in {}", folder.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
-            Err(CliError::Failed { message: format!("a worker is running in {}", folder.display()), exit: Exit::Conflict })
-        }
+        Err(TryLockError::WouldBlock) => Err(CliError::Failed {
+            message: format!("a worker is running in {}", folder.display()),
+            exit: Exit::Conflict,
+        }),
         Err(TryLockError::Error(error)) => Err(error.into()),
     }
 }

@@ -10,7 +10,8 @@ const RESERVE_BYTES: (u64, u64) = (256 << 20, 16 << 30);
 /// Returns the cores, the memory and the scratch space in `folder` that runs may use.
 pub(super) fn detect(folder: &Path) -> io::Result<Quantity> {
     let meminfo = std::fs::read_to_string("/proc/meminfo")?;
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
+    let total =
+        meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
     let total_kib: u64 = total.ok_or_else(|| io::Error::other("/proc/meminfo has no MemTotal"))?;
     let disk = nix::sys::statvfs::statvfs(folder)?;
     Ok(Quantity {

@@ -76,8 +76,7 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
         CliError::failed(exit, &error)
     })?;
     drop(runtime);
-    let files =
-        [(KEY, &*enrolled.key_pem), (CA, &enrolled.ca_pem), (CERTIFICATE, &enrolled.cert_pem), (CONFIG, &text)];
+    let files = [(KEY, &*enrolled.key_pem), (CA, &enrolled.ca_pem), (CERTIFICATE, &enrolled.cert_pem), (CONFIG, &text)];
     for (file, content) in files {
         replace_file(&folder.join(file), content.as_bytes())
             .with_context(|| format!("cannot write {}; remove worker {name} and join again", folder.display()))?;
@@ -90,7 +89,8 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
         bytes(config.storage_bytes),
         folder.join(CONFIG).display()
     ));
-    let again = format!("causeway worker run --dir {}", shlex::try_quote(&folder.to_string_lossy()).unwrap_or_default());
+    let again =
+        format!("causeway worker run --dir {}", shlex::try_quote(&folder.to_string_lossy()).unwrap_or_default());
     let Some(lock) = lock else {
         systemd::install(&folder).with_context(|| format!("the machine has joined; start it with `{again}`"))?;
         context.output.say(format!("started {0}.service; `journalctl -u {0}` shows its log", systemd::UNIT));

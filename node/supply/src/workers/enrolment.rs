@@ -66,7 +66,8 @@ impl Workers {
         let _one = self.writing.lock().await;
         let (name, digest) = (&request.name, ContentDigest::of(&request.secret));
         let invitation = lock(&self.invitations).get(&digest).filter(|(_, until)| *until > Instant::now()).cloned();
-        let (pool, _) = invitation.ok_or("the token has expired or was used: make another with `causeway worker invite`")?;
+        let (pool, _) =
+            invitation.ok_or("the token has expired or was used: make another with `causeway worker invite`")?;
         if !is_name(name) {
             return Err("a worker's name has 1 to 32 lower-case letters, digits and hyphens".to_owned());
         }

@@ -102,7 +102,10 @@ mod tests {
     use super::*;
 
     fn hardware(storage_bytes: u64) -> Hardware {
-        Hardware { capacity: Quantity { cpu_milli: 8000, memory_bytes: 30 << 30, storage_bytes, chip_milli: 0 }, chip: None }
+        Hardware {
+            capacity: Quantity { cpu_milli: 8000, memory_bytes: 30 << 30, storage_bytes, chip_milli: 0 },
+            chip: None,
+        }
     }
 
     #[test]

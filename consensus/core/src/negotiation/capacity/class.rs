@@ -60,7 +60,14 @@ impl ClassCapacity {
         if servers > 0 {
             groups.insert(free.shape(), Group { servers: (0..servers).collect(), ..Group::default() });
         }
-        Self { per_server, chip, servers: vec![free; servers as usize], groups, sum: total_of(&per_server, servers), closed: BTreeSet::new() }
+        Self {
+            per_server,
+            chip,
+            servers: vec![free; servers as usize],
+            groups,
+            sum: total_of(&per_server, servers),
+            closed: BTreeSet::new(),
+        }
     }
 
     /// Replaces the set of closed servers.
