@@ -121,7 +121,8 @@ pub async fn may_read(state: &AppState, caller: &Caller, digest: &ContentDigest)
 
 /// Whether `held` allows reading a file of `task`. A file that is neither an output nor a log needs both permissions.
 fn reads_from(held: Permissions, task: &TaskView, digest: &str) -> bool {
-    let is_output = task.artifacts.iter().any(|file| file.digest == digest);
+    let is_output = task.artifacts.iter().any(|file| file.digest == digest)
+        || task.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.digest == digest);
     let is_log = task.ended_runs.iter().flat_map(|run| run.logs.iter().flatten()).any(|file| file.digest == digest);
     let (outputs, logs) = (held.has(Permission::Outputs), held.has(Permission::Logs));
     (is_output && outputs) || (is_log && logs) || (outputs && logs)

@@ -1,1 +1,4 @@
 //! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
+
+mod checkpoints;
+mod secrets;

@@ -1,5 +1,6 @@
 //! `task`: validates, plans, submits and inspects tasks, and retrieves their results.
 
+pub(crate) mod checkpoint;
 mod diff;
 mod document;
 pub(crate) mod failover;
@@ -210,6 +211,15 @@ pub enum TaskCommand {
         /// The task's id.
         id: String,
     },
+    /// Shows a task's latest checkpoint, or downloads it.
+    #[command(after_help = "Example:\n  causeway task checkpoint ID --output state")]
+    Checkpoint {
+        /// The task's id.
+        id: String,
+        /// Unpack it into this folder; `-` prints the tar archive.
+        #[arg(long, value_name = "DIR")]
+        output: Option<PathBuf>,
+    },
     /// Lists a task's outputs, or downloads them.
     #[command(
         after_help = "Examples:\n  causeway task artifacts ID --output results\n  causeway task artifacts ID metrics.json --output -"
@@ -320,6 +330,7 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
             output.one(&task.json, STATUS, "id")?;
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
+        TaskCommand::Checkpoint { id, output: folder } => checkpoint::run(context, &id, folder.as_deref()).await?,
         TaskCommand::Artifacts { id, name, output: folder } => {
             let task = TaskClient::open(context, &id)?;
             match folder {
@@ -533,6 +544,7 @@ fn show_status(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> 
     output.one(&task.json, STATUS, "id")?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
         print(&runs_text(task))?;
+        print(&checkpoint::status_line(task))?;
     }
     warn_of_missing(output, task);
     Ok(())

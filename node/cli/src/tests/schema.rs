@@ -126,6 +126,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<operations::OperationView>(resource::MACHINES, &[]);
     check::<tasks::TaskView>(task::COLUMNS, &[]);
     check::<tasks::TaskView>(task::STATUS, &["cost.summary"]);
+    check::<tasks::checkpoint::TaskCheckpointView>(task::checkpoint::COLUMNS, &[]);
+    check::<node_api::secrets::SecretView>(crate::project_secret::COLUMNS, &[]);
     check::<tasks::ArtifactView>(task::files::ARTIFACTS, &[]);
     check::<tasks::EventView>(task::follow::EVENTS, &[]);
     check::<tasks::places::TaskPlace>(task::places::COLUMNS, &["task", "as"]);

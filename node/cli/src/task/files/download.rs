@@ -60,13 +60,7 @@ pub(crate) async fn fetch_outputs(
     if is_stdout(target) && inside.is_none() {
         return match selected[..] {
             [] => Err(absent()),
-            [item] => match receive(client, item, &ProgressBar::hidden(), print).await {
-                // Another custodian would print the beginning again.
-                Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
-                    Err(CliError::failed(Exit::Unavailable, &error))
-                }
-                printed => ignore_closed_pipe(printed),
-            },
+            [item] => print_whole(client, item).await,
             _ => Err(CliError::usage(format!("name the output to print: {names}"))),
         };
     }
@@ -86,6 +80,22 @@ pub(crate) async fn fetch_outputs(
         return ignore_closed_pipe(print(&mut std::fs::File::open(path)?));
     }
     Ok(())
+}
+
+/// Unpacks one archive into the folder `target`, or prints it if that is `-`.
+pub(crate) async fn fetch_archive(client: &Client, output: &Output, item: &ArtifactView, target: &Path) -> Result<(), CliError> {
+    match is_stdout(target) {
+        true => print_whole(client, item).await,
+        false => save_all(client, output, &[item], None, target).await.map(drop),
+    }
+}
+
+async fn print_whole(client: &Client, item: &ArtifactView) -> Result<(), CliError> {
+    match receive(client, item, &ProgressBar::hidden(), print).await {
+        // Another custodian would print the beginning again.
+        Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => Err(CliError::failed(Exit::Unavailable, &error)),
+        printed => ignore_closed_pipe(printed),
+    }
 }
 
 fn shown_name(item: &ArtifactView) -> &str {
