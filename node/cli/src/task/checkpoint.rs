@@ -24,7 +24,13 @@ pub(crate) const COLUMNS: &[Column] = &[
 /// The line about a task's checkpoint in its status, or nothing.
 pub(super) fn status_line(task: &TaskView) -> String {
     task.checkpoint.as_ref().map_or_else(String::new, |saved| {
-        format!("Checkpoint {} from {}: {}, saved at {}\n", saved.sequence, saved.region, bytes(saved.size_bytes), saved.saved_at)
+        format!(
+            "Checkpoint {} from {}: {}, saved at {}\n",
+            saved.sequence,
+            saved.region,
+            bytes(saved.size_bytes),
+            saved.saved_at
+        )
     })
 }
 
@@ -44,7 +50,9 @@ pub(super) async fn run(context: &Context, id: &str, target: Option<&Path>) -> R
     let time = |checkpoint: &TaskCheckpointView| checkpoint.saved_at.parse::<jiff::Timestamp>().ok();
     if let Some(known) = known.filter(|known| time(known) > time(&found)) {
         let (sequence, region) = (known.sequence, &known.region);
-        output.say(format!("warning: checkpoint {sequence} from {region} is later, but no reachable custodian stores it"));
+        output.say(format!(
+            "warning: checkpoint {sequence} from {region} is later, but no reachable custodian stores it"
+        ));
     }
     if target.is_none() {
         output.one(&found.json, COLUMNS, "digest")?;

@@ -83,7 +83,12 @@ pub(crate) async fn fetch_outputs(
 }
 
 /// Unpacks one archive into the folder `target`, or prints it if that is `-`.
-pub(crate) async fn fetch_archive(client: &Client, output: &Output, item: &ArtifactView, target: &Path) -> Result<(), CliError> {
+pub(crate) async fn fetch_archive(
+    client: &Client,
+    output: &Output,
+    item: &ArtifactView,
+    target: &Path,
+) -> Result<(), CliError> {
     match is_stdout(target) {
         true => print_whole(client, item).await,
         false => save_all(client, output, &[item], None, target).await.map(drop),
@@ -93,7 +98,9 @@ pub(crate) async fn fetch_archive(client: &Client, output: &Output, item: &Artif
 async fn print_whole(client: &Client, item: &ArtifactView) -> Result<(), CliError> {
     match receive(client, item, &ProgressBar::hidden(), print).await {
         // Another custodian would print the beginning again.
-        Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => Err(CliError::failed(Exit::Unavailable, &error)),
+        Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => {
+            Err(CliError::failed(Exit::Unavailable, &error))
+        }
         printed => ignore_closed_pipe(printed),
     }
 }
