@@ -150,7 +150,7 @@ tables! {
     /// The current and previous program of each plugin that was swapped.
     PLUGIN_VERSIONS = b'V';
     /// Plain machines that have joined this region's pools.
-    WORKERS = b'+';
+    WORKERS = b'~';
 
     // node-tasks
     /// Task documents, as submitted.
