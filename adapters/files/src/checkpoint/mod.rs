@@ -13,7 +13,7 @@ mod tree;
 
 pub use schedule::{Attempt, Schedule};
 
-use adapter_contract::contract::{CheckpointFound, RunCheckpoint};
+use adapter_contract::job::{CheckpointFound, RunCheckpoint};
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::io;
