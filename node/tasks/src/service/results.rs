@@ -35,7 +35,7 @@ impl TaskService {
 
     /// Fails if a task ended longer ago than its results are kept. They may be stored a while longer.
     pub(crate) fn check_retention(&self, id: TaskId) -> Result<(), TaskError> {
-        match self.find(id)?.custody.end {
+        match &self.find(id)?.custody.end {
             Some(end) if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms => {
                 Err(TaskError::Expired { kept: cpi::units::DurationText { ms: self.parts.results_ms } })
             }
