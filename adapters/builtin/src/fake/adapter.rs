@@ -6,6 +6,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, OutputFound, RunEnd, RunEvent,
     RunKey, RunRequest, RunState, RunStatus, Usage,
 };
+use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceState,
     ResourceTag,
@@ -14,9 +15,10 @@ use async_trait::async_trait;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, Quantity, VolumePlace};
+use cpi::task::job::JobFeatures;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
@@ -30,6 +32,9 @@ struct FakeRun {
     lease_until: Instant,
     cancelled: bool,
     changed: Arc<Notify>,
+    options: RunOptions,
+    checkpoint: Option<CheckpointFound>,
+    progress: Option<String>,
 }
 
 struct Inner {
@@ -40,6 +45,7 @@ struct Inner {
     stalled: watch::Sender<bool>,
     full: AtomicBool,
     submitted: AtomicU64,
+    job_features: AtomicU32,
     events: broadcast::Sender<RunEvent>,
     /// Folder for scripts' output files. Without it, collecting such a file fails.
     files_dir: Option<PathBuf>,
@@ -74,6 +80,7 @@ impl FakeAdapter {
                 stalled: watch::Sender::new(false),
                 full: AtomicBool::new(false),
                 submitted: AtomicU64::new(0),
+                job_features: AtomicU32::new(0),
                 events,
                 files_dir,
             }),
@@ -114,6 +121,33 @@ impl FakeAdapter {
     /// While its quota is used up, new runs are refused.
     pub fn set_full(&self, full: bool) {
         self.inner.full.store(full, Ordering::Relaxed);
+    }
+
+    /// Sets the job features that the backend claims; at first none. It only records a run's options.
+    pub fn set_job_features(&self, features: JobFeatures) {
+        self.inner.job_features.store(features.0, Ordering::Relaxed);
+    }
+
+    /// The options that a run was submitted with.
+    pub fn options_of(&self, key: RunKey) -> Option<RunOptions> {
+        lock(&self.inner.runs).get(&key).map(|run| run.options.clone())
+    }
+
+    /// Makes `content` the run's next checkpoint. Needs a folder for files.
+    pub fn save_checkpoint(&self, key: RunKey, content: &str) -> std::io::Result<()> {
+        let OutputFound { source, digest, size_bytes, .. } = self.inner.keep(&key, "", content)?;
+        let mut runs = lock(&self.inner.runs);
+        let run = runs.get_mut(&key).ok_or(std::io::ErrorKind::NotFound)?;
+        let sequence = run.checkpoint.as_ref().map_or(1, |last| last.sequence + 1);
+        run.checkpoint = Some(CheckpointFound { sequence, source, digest, size_bytes });
+        Ok(())
+    }
+
+    /// Sets the progress that a run reports.
+    pub fn set_progress(&self, key: RunKey, progress: Option<String>) {
+        if let Some(run) = lock(&self.inner.runs).get_mut(&key) {
+            run.progress = progress;
+        }
     }
 
     /// Forgets a run in any state, as a platform that lost it would.
@@ -306,7 +340,28 @@ impl Adapter for FakeAdapter {
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+        self.submit_job(request, RunOptions::default()).await
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        JobFeatures(self.inner.job_features.load(Ordering::Relaxed))
+    }
+
+    async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         self.up().await?;
+        Ok(lock(&self.inner.runs).get(&key).and_then(|run| run.checkpoint.clone()).filter(|last| last.sequence > after))
+    }
+
+    async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        self.up().await?;
+        Ok(lock(&self.inner.runs).get(&key).and_then(|run| run.progress.clone()))
+    }
+
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+        self.up().await?;
+        if !options.is_empty() && self.job_features() == JobFeatures::NONE {
+            return Err(AdapterError::unsupported("run a task with these options"));
+        }
         if request.command.first().is_none_or(String::is_empty) && request.image.is_none() {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
@@ -337,6 +392,9 @@ impl Adapter for FakeAdapter {
                 lease_until: Instant::now() + Duration::from_millis(request.lease_ttl_ms),
                 cancelled: false,
                 changed: Arc::clone(&changed),
+                options,
+                checkpoint: None,
+                progress: None,
             };
             runs.insert(key, run);
         }

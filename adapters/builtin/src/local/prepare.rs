@@ -50,13 +50,14 @@ pub(super) fn fill(
     for volume in &request.volumes {
         inputs::make_folder(&work, &volume.path, uid)?;
     }
+    let has_secrets = options.secrets.values().next().is_some();
     let record = RunRecord {
         version: 1,
         request,
         uid,
         boot_id: clock::boot_id().to_owned(),
         submitted_ms: clock::boot_ms(),
-        has_secrets: options.secrets.values().next().is_some(),
+        has_secrets,
         options,
         unpacked_bytes,
     };
