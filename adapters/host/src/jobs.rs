@@ -111,6 +111,9 @@ impl PluginAdapter {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return gateway.log_index(&key, offset, bytes_max.min(LOG_CHUNK_BYTES_MAX));
+        }
         if !self.has_jobs_service().await? {
             return Ok(LogChunk { offset, bytes: Vec::new(), end: true });
         }

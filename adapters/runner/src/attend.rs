@@ -7,6 +7,7 @@ use crate::{PIECE_BYTES_MAX, RUN_PROTOCOL, is_token, proto};
 use adapter_contract::contract::{OutputFound, RunEnd, RunKey, RunRequest, RunState, Usage, chips, without_program};
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
+use adapter_files::log::{self, Part};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use futures::stream::BoxStream;
@@ -28,8 +29,6 @@ const HELLO_WITHIN: Duration = Duration::from_secs(10);
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the outgoing message queue.
 const QUEUE: usize = 8;
-/// Allowance beyond the log limit for the truncation notice.
-const CUT_LINE_BYTES: u64 = 256;
 /// The longest name of a runner's instance.
 const INSTANCE_BYTES_MAX: usize = 64;
 
@@ -149,10 +148,12 @@ impl Connection {
         }
         let folder = self.folder();
         let outputs_kept = (0..record.request.outputs.len()).map(|index| length(&folder.output(index))).collect();
+        let [stdout_kept, stderr_kept, index_kept] = Part::ALL.map(|part| log::length(&folder.log(part)).unwrap_or(0));
         self.send(ToRunner::Welcome(proto::Welcome {
             order: Some(self.order(&record)),
-            stdout_kept: length(&folder.log(0)),
-            stderr_kept: length(&folder.log(1)),
+            stdout_kept,
+            stderr_kept,
+            index_kept: Some(index_kept),
             outputs_kept,
             lease_ttl_ms: attendance.lease_ttl_ms,
         }))
@@ -318,12 +319,8 @@ impl Connection {
     }
 
     fn keep_log(&self, piece: &proto::LogPiece) -> Result<(), Status> {
-        let which = match piece.stream {
-            1 => 0,
-            2 => 1,
-            _ => return Err(Status::invalid_argument("log.stream: expected 1 or 2")),
-        };
-        let bytes_max = self.gateway.config.log_bytes_max + CUT_LINE_BYTES;
+        let part = piece.stream.checked_sub(1).and_then(|number| Part::ALL.get(number as usize).copied());
+        let part = part.ok_or_else(|| Status::invalid_argument("log.stream: expected 1, 2 or 3"))?;
         // An ended gang's logs are read as one concatenated stream, so none may grow after the end.
         let gang = lock(&self.gateway.runs)
             .get(&self.key)
@@ -333,7 +330,8 @@ impl Connection {
         if gang.is_some() && self.gateway.gathering(&self.key).is_none() {
             return Err(Status::cancelled("the run has ended"));
         }
-        self.keep(&self.folder().log(which), piece.offset, &piece.bytes, bytes_max).map(drop)
+        let bytes_max = part.bytes_max(self.gateway.config.log_bytes_max);
+        self.keep(&piece.bytes, || crate::logs::append(&self.folder().log(part), piece.offset, &piece.bytes, bytes_max))
     }
 
     fn keep_output(&self, record: &GatewayRecord, piece: &proto::OutputPiece) -> Result<(), Status> {
@@ -347,14 +345,14 @@ impl Connection {
             .map(|other| length(&folder.output(other)))
             .sum();
         let remaining = self.gateway.config.output_bytes_max.saturating_sub(others);
-        self.keep(&folder.output(index), piece.offset, &piece.bytes, remaining).map(drop)
+        self.keep(&piece.bytes, || append(&folder.output(index), piece.offset, &piece.bytes, remaining).map(drop))
     }
 
-    fn keep(&self, path: &Path, offset: u64, bytes: &[u8], bytes_max: u64) -> Result<u64, Status> {
+    fn keep(&self, bytes: &[u8], write: impl FnOnce() -> io::Result<()>) -> Result<(), Status> {
         if bytes.len() > PIECE_BYTES_MAX {
             return Err(Status::invalid_argument("a piece has at most 256 KiB"));
         }
-        append(path, offset, bytes, bytes_max).map_err(|error| match error.kind() {
+        write().map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => Status::out_of_range(error.to_string()),
             io::ErrorKind::FileTooLarge => Status::resource_exhausted(error.to_string()),
             _ => self.disk(&error),

@@ -22,9 +22,10 @@ use adapter_contract::contract::{
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
+use adapter_files::log::{self, Part};
 use cpi::reason::{Reason, ReasonCode};
 use futures::future::BoxFuture;
-use std::io::{self, Read as _, Seek as _};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -307,26 +308,22 @@ impl RunnerGateway {
             Some(run) => (matches!(run.state, RunState::Ended(_)), run.gang.ranks.len()),
             None => return Err(AdapterError::fatal(ReasonCode::RunLost, "no run has this key")),
         };
-        let which = usize::from(stream == LogStream::Stderr);
-        if ended && ranks > 0 {
-            let read = read_logs(&self.folder(key), which, ranks as u32, offset, bytes_max);
-            return read.map_err(|error| disk(&error));
-        }
-        let path = self.folder(key).log(which);
-        let mut bytes = Vec::new();
-        let read = std::fs::File::open(path).and_then(|mut file| {
-            let length = file.metadata()?.len();
-            file.seek(io::SeekFrom::Start(offset))?;
-            file.take(bytes_max as u64).read_to_end(&mut bytes)?;
-            Ok(length)
-        });
-        let length = match read {
-            Ok(length) => length,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-            Err(error) => return Err(disk(&error)),
+        let read = if ended && ranks > 0 {
+            read_logs(&self.folder(key), stream, ranks as u32, offset, bytes_max)
+        } else {
+            log::read(&self.folder(key).log(Part::Stream(stream)), offset, bytes_max, ended)
         };
-        let end = ended && offset.saturating_add(bytes.len() as u64) >= length;
-        Ok(LogChunk { offset, bytes, end })
+        read.map_err(|error| disk(&error))
+    }
+
+    /// Reads a chunk of the time index of a run's logs. That of a gang covers rank 0.
+    ///
+    /// # Errors
+    /// An unknown run.
+    pub fn log_index(&self, key: &RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
+        let ended = lock(&self.inner.runs).get(key).map(|run| matches!(run.state, RunState::Ended(_)));
+        let ended = ended.ok_or_else(|| AdapterError::fatal(ReasonCode::RunLost, "no run has this key"))?;
+        log::read_index(&self.folder(key).0, offset, bytes_max, ended).map_err(|error| disk(&error))
     }
 
     /// Removes a run and disconnects its runners. Files are deleted in the background. Blocks on the disk.

@@ -5,8 +5,8 @@
 //!   request.json    the request and its adapter; synced before the job is submitted
 //!   submitted       empty marker: the platform accepted the job
 //!   runner          the runner instance that owns the run
-//!   stdout stderr   the bytes received so far
-//!   output-N        likewise
+//!   stdout stderr   the bytes received so far, with `log-index` and the tails of long logs (`adapter_files::log`)
+//!   output-N        the bytes received so far
 //!   end.json        the result; written after logs and outputs are synced; ignored if truncated
 //!   begun           gangs only: all ranks have connected; holds rank 0's address
 //!   rank-end.json   gangs only: the result of rank 0
@@ -16,6 +16,7 @@
 use crate::gang::Gang;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
 use adapter_contract::run_key::{key_of, name_of};
+use adapter_files::log::{self, Part};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -27,8 +28,6 @@ const RUNNER: &str = "runner";
 const END: &str = "end.json";
 const BEGUN: &str = "begun";
 const RANK_END: &str = "rank-end.json";
-/// The two logs.
-pub(super) const LOGS: [&str; 2] = ["stdout", "stderr"];
 /// The longest name of a runner's instance.
 const INSTANCE_BYTES_MAX: usize = 64;
 
@@ -144,8 +143,8 @@ impl GatewayFolder {
         self.0.join(format!("output-{index}"))
     }
 
-    pub fn log(&self, which: usize) -> PathBuf {
-        self.0.join(LOGS[which.min(1)])
+    pub fn log(&self, part: Part) -> PathBuf {
+        self.0.join(part.name())
     }
 
     pub fn write_end(&self, end: &RunEnd) -> io::Result<()> {
@@ -157,12 +156,8 @@ impl GatewayFolder {
     }
 
     fn write_end_as(&self, name: &str, end: &RunEnd) -> io::Result<()> {
-        for which in 0..LOGS.len() {
-            match File::open(self.log(which)) {
-                Ok(file) => file.sync_data()?,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
+        for part in Part::ALL {
+            log::sync(&self.log(part))?;
         }
         for output in &end.outputs {
             File::open(&output.source)?.sync_data()?;

@@ -281,18 +281,20 @@ async fn a_run_queued_at_a_killed_launcher_still_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn huge_logs_are_truncated_with_a_marker() {
+async fn huge_logs_keep_their_beginning_and_their_end() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = common::config(&dir.path().join("runs"));
     config.log_bytes_max = 100_000;
     let adapter = LocalAdapter::new(config).await.unwrap();
-    let wanted = shell("head -c 50000000 /dev/zero; echo end >&2");
+    let wanted = shell("echo first; head -c 50000000 /dev/zero; echo last; echo end >&2");
     let key = wanted.key;
     let ended = run(&adapter, wanted).await;
     assert_eq!(code(&ended), None, "{ended:?}");
-    let size = std::fs::metadata(adapter.folder(key).join("stdout")).unwrap().len();
-    assert!(size > 100_000 && size < 100_200, "{size}");
-    assert!(log(&adapter, key).await.ends_with("[causeway: the log is cut here, after 100000 bytes]\n"));
+    let head = adapter.logs(key, LogStream::Stdout, 0, 1 << 20).await.unwrap();
+    assert!(head.bytes.len() == 50_000 && head.bytes.starts_with(b"first\n") && !head.end);
+    let tail = adapter.logs(key, LogStream::Stdout, 50_000, 1 << 20).await.unwrap();
+    assert!(tail.bytes.starts_with(b"\n[causeway: ") && tail.bytes.ends_with(b"last\n") && tail.end);
+    assert!(tail.bytes.len() < 50_200 && tail.offset + tail.bytes.len() as u64 == 50_000_011);
     let err = adapter.logs(key, LogStream::Stderr, 0, 100).await.unwrap();
     assert_eq!(err.bytes, b"end\n");
 }

@@ -15,13 +15,14 @@ use adapter_contract::contract::{
 };
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::resources::Capabilities;
+use adapter_files::log;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::BoxFuture;
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -183,6 +184,23 @@ fn unknown(key: RunKey) -> AdapterError {
     AdapterError::fatal(ReasonCode::RunLost, format!("unknown run {} {}", key.task, key.fence))
 }
 
+impl LocalAdapter {
+    /// Calls `read` with a run's folder and with whether the run had ended before, so that its logs are complete.
+    async fn read_log(
+        &self,
+        key: RunKey,
+        read: impl FnOnce(&std::path::Path, bool) -> io::Result<LogChunk> + Send + 'static,
+    ) -> Result<LogChunk, AdapterError> {
+        let name = folder::name_of(&key);
+        let ended = matches!(self.inner.state_of(&name).ok_or_else(|| unknown(key))?, RunState::Ended(_));
+        let folder = self.inner.folder(&name);
+        tokio::task::spawn_blocking(move || read(&folder.0, ended))
+            .await
+            .map_err(|error| AdapterError::fatal(ReasonCode::Internal, error.to_string()))?
+            .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the log: {error}")))
+    }
+}
+
 #[async_trait]
 impl Adapter for LocalAdapter {
     fn describe(&self) -> AdapterDescription {
@@ -310,31 +328,13 @@ impl Adapter for LocalAdapter {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
-        let name = folder::name_of(&key);
-        // Check the state before reading: if the run had ended by then, the log is complete.
-        let ended = matches!(self.inner.state_of(&name).ok_or_else(|| unknown(key))?, RunState::Ended(_));
-        let file = match stream {
-            LogStream::Stdout => folder::STDOUT,
-            LogStream::Stderr => folder::STDERR,
-        };
-        let path = self.inner.folder(&name).path(file);
-        let read = tokio::task::spawn_blocking(move || -> io::Result<(Vec<u8>, u64)> {
-            let mut file = match File::open(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Vec::new(), 0)),
-                other => other?,
-            };
-            let size = file.metadata()?.len();
-            file.seek(SeekFrom::Start(offset))?;
-            let mut bytes = Vec::new();
-            file.take(bytes_max.min(LOG_CHUNK_BYTES_MAX) as u64).read_to_end(&mut bytes)?;
-            Ok((bytes, size))
-        });
-        let (bytes, size) =
-            read.await
-                .map_err(|error| AdapterError::fatal(ReasonCode::Internal, error.to_string()))?
-                .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the log: {error}")))?;
-        let end = ended && offset + bytes.len() as u64 >= size;
-        Ok(LogChunk { offset, bytes, end })
+        let bytes_max = bytes_max.min(LOG_CHUNK_BYTES_MAX);
+        self.read_log(key, move |folder, ended| log::read(&folder.join(log::name(stream)), offset, bytes_max, ended)).await
+    }
+
+    async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
+        let bytes_max = bytes_max.min(LOG_CHUNK_BYTES_MAX);
+        self.read_log(key, move |folder, ended| log::read_index(folder, offset, bytes_max, ended)).await
     }
 
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {

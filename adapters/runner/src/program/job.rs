@@ -5,6 +5,7 @@ use crate::proto;
 use adapter_builtin::local::outputs;
 use adapter_builtin::local::pids::{Descent, RunPids};
 use adapter_contract::contract::RunOutput;
+use adapter_files::log::LogWriter;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::Signal;
@@ -51,7 +52,8 @@ pub(super) enum JobState {
 pub(super) struct Job {
     control_tx: mpsc::UnboundedSender<JobControl>,
     pub order: proto::Order,
-    pub logs: Vec<Spool>,
+    /// `None` if the command did not start.
+    pub logs: Option<Spool>,
     pub work: PathBuf,
     /// Incremented whenever there is something new to report to the gateway.
     pub changed: watch::Receiver<u64>,
@@ -80,10 +82,10 @@ impl Job {
         let end = Arc::new(Mutex::new(None));
         let work = folder.join("work");
         let started = Instant::now();
-        let mut logs = Vec::new();
+        let mut logs = None;
         let watching = match launch(folder, &order, &changes) {
-            Ok((child, spools, pumps)) => {
-                logs = spools;
+            Ok((child, spool, pump)) => {
+                logs = Some(spool);
                 let lease = lease.unwrap_or(Duration::from_millis(order.lease_ttl_ms));
                 let watcher = Watcher {
                     held: super::memory::MemoryMonitor::new(child.id()),
@@ -100,7 +102,7 @@ impl Job {
                     cause: None,
                     by_platform: false,
                 };
-                tokio::spawn(watcher.watch(pumps))
+                tokio::spawn(watcher.watch(pump))
             }
             Err(error) => {
                 let program = order.command.first().cloned().unwrap_or_default();
@@ -122,7 +124,7 @@ impl Job {
         Self {
             control_tx,
             order,
-            logs: Vec::new(),
+            logs: None,
             work: PathBuf::new(),
             changed,
             state_rx,
@@ -169,13 +171,14 @@ impl Job {
     }
 }
 
-type Launched = (Child, Vec<Spool>, Vec<JoinHandle<()>>);
+type Launched = (Child, Spool, JoinHandle<()>);
 
 fn launch(folder: &Path, order: &proto::Order, changes: &Arc<watch::Sender<u64>>) -> std::io::Result<Launched> {
     let (work, tmp) = (folder.join("work"), folder.join("tmp"));
     std::fs::create_dir_all(&tmp)?;
     let program = order.command.first().filter(|program| !program.is_empty());
     let program = program.ok_or_else(|| std::io::Error::other("the command is empty"))?;
+    let writer = LogWriter::open(folder, order.log_bytes_max, [""; 0])?;
     let mut command = Command::new(program);
     for name in [
         super::URL_VARIABLE,
@@ -206,9 +209,8 @@ fn launch(folder: &Path, order: &proto::Order, changes: &Arc<watch::Sender<u64>>
         .spawn()?;
     let missing = || std::io::Error::other("no pipe");
     let (out, err) = (child.stdout.take().ok_or_else(missing)?, child.stderr.take().ok_or_else(missing)?);
-    let (out, out_pump) = Spool::start(folder.join("stdout"), order.log_bytes_max, out, Arc::clone(changes));
-    let (err, err_pump) = Spool::start(folder.join("stderr"), order.log_bytes_max, err, Arc::clone(changes));
-    Ok((child, vec![out, err], vec![out_pump, err_pump]))
+    let (spool, pump) = Spool::start(folder, writer, (out, err), Arc::clone(changes));
+    Ok((child, spool, pump))
 }
 
 struct Watcher {
@@ -245,7 +247,7 @@ fn has_children() -> bool {
 }
 
 impl Watcher {
-    async fn watch(mut self, pumps: Vec<JoinHandle<()>>) {
+    async fn watch(mut self, pump: JoinHandle<()>) {
         // A platform sends SIGTERM before it kills a job.
         let mut terminate = signal(SignalKind::terminate()).ok();
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
@@ -271,7 +273,7 @@ impl Watcher {
             let _ = tokio::task::spawn_blocking(|| pids().kill_all()).await;
             has_children();
         }
-        let _ = tokio::time::timeout(DRAIN_WITHIN, futures::future::join_all(pumps)).await;
+        let _ = tokio::time::timeout(DRAIN_WITHIN, pump).await;
         let (found, missing) = collect(self.work.clone(), self.order.outputs.clone()).await;
         // A shell reports an OOM-killed child only through its exit code, so check the cgroup's counter.
         let starved = status.is_none_or(|status| !status.success()) && super::memory::oom_kills() > kills_before;

@@ -2,9 +2,10 @@
 
 use super::Setting;
 use super::job::{Job, JobControl, JobState};
-use super::spool::read_piece;
+use super::spool::{Spool, read_piece};
 use crate::{MESSAGE_BYTES_MAX, PIECE_BYTES_MAX, RUN_PROTOCOL, proto};
 use adapter_builtin::local::folder::is_inside;
+use adapter_files::log::Part;
 use cpi::reason::{Reason, ReasonCode};
 use proto::desk_says::Says as FromGateway;
 use proto::runner_says::Says as ToGateway;
@@ -64,8 +65,9 @@ pub(super) async fn attend(setting: &Setting, job: &mut Option<Job>) -> Result<S
             _ => return Err(not_yet("expected Welcome".to_owned())),
         }
     };
+    let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(u64::MAX)];
     let mut session =
-        Session { setting, sender, inbound, sent: [welcome.stdout_kept, welcome.stderr_kept], reported: None };
+        Session { setting, sender, inbound, sent, keeps_tail: welcome.index_kept.is_some(), reported: None };
     session.resume(welcome, job).await.map_err(|why| Lost { why, spoke: true })
 }
 
@@ -158,8 +160,10 @@ struct Session<'a> {
     setting: &'a Setting,
     sender: mpsc::Sender<proto::RunnerSays>,
     inbound: Streaming<proto::DeskSays>,
-    /// Bytes of the two logs that were sent.
-    sent: [u64; 2],
+    /// The next offset to send of each part of the logs; `u64::MAX` if the gateway takes no more of it.
+    sent: [u64; 3],
+    /// Whether the gateway takes the end of a long log. That of release 0.1.0 does not.
+    keeps_tail: bool,
     reported: Option<JobState>,
 }
 
@@ -196,7 +200,7 @@ impl Session<'_> {
             self.send_logs(job).await?;
             let ended = job.end();
             if let Some(ended) = &ended
-                && job.logs.iter().zip(self.sent).all(|(log, sent)| log.length() <= sent)
+                && job.logs.iter().flat_map(Spool::lengths).zip(self.sent).all(|(length, sent)| length <= sent)
             {
                 if ended.by_platform {
                     return Ok(SessionEnd::ByPlatform);
@@ -233,17 +237,25 @@ impl Session<'_> {
     }
 
     async fn send_logs(&mut self, job: &Job) -> Result<(), String> {
-        for (which, log) in job.logs.iter().enumerate() {
-            while self.sent[which] < log.length() {
-                let bytes = log
-                    .read(self.sent[which], PIECE_BYTES_MAX)
-                    .map_err(|error| format!("failed to read a log: {error}"))?;
+        let Some(logs) = &job.logs else { return Ok(()) };
+        let lengths = logs.lengths();
+        // The index goes first, so that the gateway never has bytes without their mark.
+        for part in Part::ALL.into_iter().rev() {
+            let number = part.number();
+            while self.sent[number] < lengths[number] {
+                let from = self.sent[number];
+                let count = (lengths[number] - from).min(PIECE_BYTES_MAX as u64) as usize;
+                let read = logs.read(part, from, count).map_err(|error| format!("failed to read a log: {error}"));
+                let (mut offset, mut bytes) = read?;
                 if bytes.is_empty() {
                     break;
                 }
-                let (offset, stream) = (self.sent[which], if which == 0 { 1 } else { 2 });
-                self.sent[which] += bytes.len() as u64;
-                self.send(ToGateway::Log(proto::LogPiece { stream, offset, bytes })).await?;
+                self.sent[number] = offset + bytes.len() as u64;
+                if !self.keeps_tail && (offset > from || self.sent[number] > job.order.log_bytes_max) {
+                    let notice = if from <= job.order.log_bytes_max { "\n[causeway: the log is cut here]\n" } else { "" };
+                    (offset, bytes, self.sent[number]) = (from, notice.into(), u64::MAX);
+                }
+                self.send(ToGateway::Log(proto::LogPiece { stream: number as u32 + 1, offset, bytes })).await?;
             }
         }
         Ok(())

@@ -1,68 +1,58 @@
-//! Spools one output stream of the command to a size-limited file, from which it can be sent and resent.
+//! Spools the command's output to size-limited logs, from which it can be sent and resent.
 
+use adapter_contract::contract::LogStream;
+use adapter_files::log::{self, LogWriter, Part};
 use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-/// A log as it grows.
+/// The logs as they grow.
 pub(super) struct Spool {
-    pub path: PathBuf,
-    pub length: watch::Receiver<u64>,
+    folder: PathBuf,
+    lengths: watch::Receiver<[u64; 3]>,
 }
 
 impl Spool {
-    /// Spawns a task that copies `pipe` to the file at `path` until end of file. An empty stream creates no file.
+    /// Spawns a task that copies both pipes to `writer`, which writes in `folder`, until end of file.
     pub fn start(
-        path: PathBuf,
-        bytes_max: u64,
-        mut pipe: impl AsyncRead + Unpin + Send + 'static,
+        folder: &Path,
+        mut writer: LogWriter,
+        (mut stdout, mut stderr): (ChildStdout, ChildStderr),
         changed: Arc<watch::Sender<u64>>,
-    ) -> (Self, tokio::task::JoinHandle<()>) {
-        use std::io::Write as _;
-        let (length_tx, length) = watch::channel(0_u64);
-        let place = path.clone();
+    ) -> (Self, JoinHandle<()>) {
+        let (lengths_tx, lengths) = watch::channel(writer.lengths());
         let pumping = tokio::spawn(async move {
-            let mut file = None;
-            let mut chunk = vec![0; 64 << 10];
-            let (mut written, mut cut) = (0_u64, false);
-            // Output beyond the limit is read and discarded, so the command never blocks.
-            while let Ok(count @ 1..) = pipe.read(&mut chunk).await {
-                if cut {
-                    continue;
+            let (mut out, mut err, mut is_open) = (vec![0; 64 << 10], vec![0; 64 << 10], [true; 2]);
+            while is_open.contains(&true) {
+                let (stream, bytes) = tokio::select! {
+                    read = stdout.read(&mut out), if is_open[0] => (LogStream::Stdout, &out[..read.unwrap_or(0)]),
+                    read = stderr.read(&mut err), if is_open[1] => (LogStream::Stderr, &err[..read.unwrap_or(0)]),
+                };
+                writer.write(stream, bytes);
+                is_open[stream as usize] = !bytes.is_empty();
+                if !is_open.contains(&true) {
+                    writer.finish();
                 }
-                let remaining = usize::try_from(bytes_max.saturating_sub(written)).unwrap_or(usize::MAX);
-                let mut kept = chunk[..count.min(remaining)].to_vec();
-                if kept.len() < count {
-                    cut = true;
-                    let at = written + kept.len() as u64;
-                    kept.extend_from_slice(format!("\n[causeway: the log is cut here, after {at} bytes]\n").as_bytes());
-                }
-                if file.is_none() {
-                    file = File::options().create_new(true).append(true).open(&place).ok();
-                }
-                if file.as_mut().is_none_or(|file| file.write_all(&kept).is_err()) {
-                    // The disk is full. Closing the pipe would kill the command, so discard the rest.
-                    cut = true;
-                    continue;
-                }
-                written += kept.len() as u64;
-                length_tx.send_replace(written);
+                lengths_tx.send_replace(writer.lengths());
                 changed.send_modify(|count| *count += 1);
             }
         });
-        (Self { path, length }, pumping)
+        (Self { folder: folder.to_owned(), lengths }, pumping)
     }
 
-    pub fn length(&self) -> u64 {
-        *self.length.borrow()
+    /// How much was written to each [`Part`], at one moment.
+    pub fn lengths(&self) -> [u64; 3] {
+        *self.lengths.borrow()
     }
 
-    /// At most `bytes_max` bytes from `offset`.
-    pub fn read(&self, offset: u64, bytes_max: usize) -> std::io::Result<Vec<u8>> {
-        read_piece(&self.path, offset, bytes_max)
+    /// At most `bytes_max` bytes from `offset` or, if those were left out, from the returned offset.
+    pub fn read(&self, part: Part, offset: u64, bytes_max: usize) -> io::Result<(u64, Vec<u8>)> {
+        log::read_kept(&self.folder.join(part.name()), offset, bytes_max)
     }
 }
 
