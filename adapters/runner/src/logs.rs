@@ -66,6 +66,9 @@ mod tests {
             }
             assert_eq!(String::from_utf8(read).unwrap(), whole);
         }
-        assert!(read_logs(&run, LogStream::Stderr, 3, 0, 9).unwrap().end && read_logs(&run, LogStream::Stdout, 3, 99, 9).unwrap().end);
+        assert!(
+            read_logs(&run, LogStream::Stderr, 3, 0, 9).unwrap().end
+                && read_logs(&run, LogStream::Stdout, 3, 99, 9).unwrap().end
+        );
     }
 }

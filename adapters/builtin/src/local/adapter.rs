@@ -329,7 +329,8 @@ impl Adapter for LocalAdapter {
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
         let bytes_max = bytes_max.min(LOG_CHUNK_BYTES_MAX);
-        self.read_log(key, move |folder, ended| log::read(&folder.join(log::name(stream)), offset, bytes_max, ended)).await
+        self.read_log(key, move |folder, ended| log::read(&folder.join(log::name(stream)), offset, bytes_max, ended))
+            .await
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

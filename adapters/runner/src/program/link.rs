@@ -252,7 +252,8 @@ impl Session<'_> {
                 }
                 self.sent[number] = offset + bytes.len() as u64;
                 if !self.keeps_tail && (offset > from || self.sent[number] > job.order.log_bytes_max) {
-                    let notice = if from <= job.order.log_bytes_max { "\n[causeway: the log is cut here]\n" } else { "" };
+                    let notice =
+                        if from <= job.order.log_bytes_max { "\n[causeway: the log is cut here]\n" } else { "" };
                     (offset, bytes, self.sent[number]) = (from, notice.into(), u64::MAX);
                 }
                 self.send(ToGateway::Log(proto::LogPiece { stream: number as u32 + 1, offset, bytes })).await?;
