@@ -5,6 +5,8 @@
 //! (`tree`). All calls block.
 
 mod pack;
+#[cfg(test)]
+pub(crate) mod tests;
 pub(crate) mod tree;
 mod unpack;
 

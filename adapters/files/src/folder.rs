@@ -6,6 +6,8 @@ mod manifest;
 mod parts;
 mod pattern;
 mod scan;
+#[cfg(test)]
+mod tests;
 
 pub use hashing::{Hashing, digest_of};
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};

@@ -2,6 +2,8 @@
 //! could link to a file that it may not read.
 
 mod names;
+#[cfg(test)]
+mod tests;
 
 pub use names::{archive_folder, archive_name, archived_output, executable_marker, executable_outputs, is_result_of};
 

@@ -7,7 +7,7 @@ use crate::proof::is_proved;
 use crate::protocol::{Answer, Ask, Check, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ const FETCHES_MAX: usize = 7;
 pub(super) const STALL: Duration = Duration::from_secs(20);
 /// Maximum consecutive attempts without progress.
 const TRIES: u32 = 6;
-/// Maximum bytes per read from a stream.
+/// The bytes that are passed to the disk writer at once.
 const CHUNK_BYTES: usize = 128 << 10;
 /// Chunks queued for the disk writer. The bound applies backpressure to the sender.
 const CHUNKS_WAITING: usize = 8;
@@ -371,15 +371,11 @@ impl ArtifactFetcher {
         let mut came_bytes = 0;
         let mut broken: Option<io::Error> = None;
         while offset + came_bytes < size_bytes {
-            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-            match tokio::time::timeout(STALL, stream.read_buf(&mut chunk)).await {
-                Ok(Ok(0)) => broken = Some(io::ErrorKind::UnexpectedEof.into()),
-                Ok(Ok(count)) => came_bytes += count as u64,
-                Ok(Err(error)) => broken = Some(error),
-                Err(_) => broken = Some(io::ErrorKind::TimedOut.into()),
-            }
+            let (chunk, failure) = read_chunk(&mut stream, size_bytes - offset - came_bytes).await;
+            came_bytes += chunk.len() as u64;
+            broken = failure;
             // A send fails if the writer has failed; its error is returned below.
-            if broken.is_some() || chunks.send(chunk.freeze()).await.is_err() {
+            if chunks.send(chunk).await.is_err() || broken.is_some() {
                 break;
             }
         }
@@ -407,6 +403,23 @@ impl ArtifactFetcher {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Reads a whole chunk, or the `left` bytes that remain. A single read often returns only a few packets, which are not
+/// worth waking the writer for. After a failure, returns what had arrived.
+async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64) -> (Bytes, Option<io::Error>) {
+    let mut chunk = vec![0; left.min(CHUNK_BYTES as u64) as usize];
+    let (mut filled, mut failure) = (0, None);
+    while filled < chunk.len() && failure.is_none() {
+        match tokio::time::timeout(STALL, stream.read(&mut chunk[filled..])).await {
+            Ok(Ok(0)) => failure = Some(io::ErrorKind::UnexpectedEof.into()),
+            Ok(Ok(count)) => filled += count,
+            Ok(Err(error)) => failure = Some(error),
+            Err(_) => failure = Some(io::ErrorKind::TimedOut.into()),
+        }
+    }
+    chunk.truncate(filled);
+    (chunk.into(), failure)
 }
 
 fn broken_task(error: tokio::task::JoinError) -> PutError {

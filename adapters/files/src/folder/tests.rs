@@ -1,0 +1,159 @@
+//! Tests of patterns, ignore files, parts and manifests.
+
+use super::*;
+use crate::archive::tests::{random_tree, snapshot};
+use crate::archive::{ArchiveError, UnpackOptions, unpack};
+use cpi::ids::ContentDigest;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+fn whole(folder: &Path) -> Selection<'_> {
+    Selection { folder, pattern: None, base: folder, replaced: &[], is_named: false }
+}
+
+fn write(root: &Path, path: &str, content: impl AsRef<[u8]>) {
+    fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
+    fs::write(root.join(path), content).unwrap();
+}
+
+fn files(selection: &Selection<'_>) -> Vec<String> {
+    let entries = scan(selection).unwrap().entries.into_iter();
+    entries.filter(|entry| !matches!(entry.kind, EntryKind::Folder)).map(|entry| entry.path.display().to_string()).collect()
+}
+
+fn bytes_of(part: &Part) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    part.content.write_to(&mut bytes).unwrap();
+    assert_eq!((ContentDigest::of(&bytes), bytes.len() as u64), (part.digest, part.size_bytes));
+    bytes
+}
+
+fn parts_of(folder: &Path) -> (Part, Vec<Part>) {
+    split(&scan(&whole(folder)).unwrap().entries, &|_| ()).unwrap()
+}
+
+#[test]
+fn patterns_match_as_in_a_shell() {
+    let dir = tempfile::tempdir().unwrap();
+    for path in [".h.py", "a.py", "a1.txt", "b[.txt", "d/b.py", "d/e/c.py", "数.py"] {
+        write(dir.path(), path, "");
+    }
+    let cases: [(&str, &[&str]); 8] = [
+        ("*.py", &["a.py", "数.py"]),
+        ("?.py", &["a.py", "数.py"]),
+        (".*", &[".h.py"]),
+        ("**/*.py", &["a.py", "d/b.py", "d/e/c.py", "数.py"]),
+        ("*/**/c.*", &["d/e/c.py"]),
+        ("*/", &["d/b.py", "d/e/c.py"]),
+        ("[!b-z][0-9]*", &["a1.txt"]),
+        ("*[.txt", &["b[.txt"]),
+    ];
+    for (pattern, expected) in cases {
+        assert_eq!(files(&Selection { pattern: Some(pattern), ..whole(dir.path()) }), expected, "{pattern}");
+    }
+    assert_eq!(["a/b/*/c", "/*", "*"].map(split_pattern), [("a/b", "*/c"), ("/", "*"), ("", "*")]);
+}
+
+#[test]
+fn ignore_files_apply_however_they_were_saved_but_not_to_a_named_input() {
+    let dir = tempfile::tempdir().unwrap();
+    for path in [".git/HEAD", "a.log", "keep.log", "data/x.csv", "src/key", "src/main.log", "src/main.py"] {
+        write(dir.path(), path, "");
+    }
+    write(dir.path(), ".gitignore", "\u{feff}*.log\r\n.*ignore\r\n");
+    let utf16 = "\u{feff}!keep.log\r\nkey\r\ndata/*".encode_utf16().flat_map(u16::to_le_bytes);
+    write(dir.path(), IGNORE_FILE, utf16.collect::<Vec<u8>>());
+    assert_eq!(files(&whole(dir.path())), ["keep.log", "src/main.py"]);
+    let named = |name| files(&Selection { base: dir.path(), is_named: true, ..whole(&dir.path().join(name)) });
+    assert_eq!(named("src"), ["main.log", "main.py"]);
+    assert_eq!(named("data"), ["x.csv"]);
+}
+
+#[test]
+fn a_link_that_leaves_the_folder_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), "secret", "");
+    let folder = dir.path().join("src");
+    for target in [Path::new("../secret"), Path::new("../absent"), &dir.path().join("secret")] {
+        write(&folder, "a", "");
+        std::os::unix::fs::symlink(target, folder.join("link")).unwrap();
+        assert!(matches!(scan(&whole(&folder)), Err(ArchiveError::Unsafe { .. })), "{target:?}");
+        fs::remove_dir_all(&folder).unwrap();
+    }
+}
+
+#[test]
+fn the_parts_of_a_random_tree_rebuild_it() {
+    for seed in 0..40 {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        random_tree(from.path(), seed);
+        write(from.path(), "large", vec![seed as u8; 300_000]);
+        let (manifest, parts) = parts_of(from.path());
+        let manifest = bytes_of(&manifest);
+        assert!(Manifest::is_manifest(&manifest));
+        let manifest = Manifest::parse(&manifest).unwrap();
+        let content = |digest| bytes_of(parts.iter().find(|part| part.digest == digest).unwrap());
+        assert_eq!(manifest.files.len(), 1);
+        write(to.path(), &manifest.files[0].path, content(manifest.files[0].digest));
+        for archive in &manifest.archives {
+            assert!(!Manifest::is_manifest(&content(archive.digest)[..512]));
+            unpack(&content(archive.digest)[..], to.path(), ".", &UnpackOptions::default()).unwrap();
+        }
+        assert_eq!(snapshot(to.path()), snapshot(from.path()), "seed {seed}");
+    }
+}
+
+#[test]
+fn one_change_alters_at_most_two_parts() {
+    let dir = tempfile::tempdir().unwrap();
+    (0..1500).for_each(|number| write(dir.path(), &number.to_string(), number.to_string()));
+    let digests = || parts_of(dir.path()).1.iter().map(|part| part.digest).collect::<BTreeSet<_>>();
+    let (mut random, mut before) = (StdRng::seed_from_u64(1), digests());
+    assert!(before.len() > 3, "{}", before.len());
+    for round in 0..6 {
+        let name = random.random_range(0..3000).to_string();
+        write(dir.path(), &name, vec![1; round * 40_000]);
+        let after = digests();
+        assert!((1..=2).contains(&after.difference(&before).count()), "{name}");
+        before = after;
+    }
+}
+
+#[test]
+fn a_file_that_shrinks_is_named_and_one_that_grows_is_sent_as_it_was() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), "log", "one");
+    let part = parts_of(dir.path()).1.remove(0);
+    write(dir.path(), "log", "one, two");
+    bytes_of(&part);
+    assert_eq!(part.content.changed_files().count(), 1);
+    write(dir.path(), "log", "");
+    assert!(part.content.write_to(&mut Vec::new()).unwrap_err().to_string().contains("log\": changed"));
+}
+
+#[test]
+fn a_manifest_is_accepted_only_if_its_files_stay_inside_and_apart() {
+    let (mut random, mut accepted) = (StdRng::seed_from_u64(2), 0);
+    for _ in 0..2000 {
+        let paths = [(); 2].map(|()| {
+            let names = (0..random.random_range(1..4)).map(|_| ["a", "b", "数", "..", ".", ""][random.random_range(0..6)]);
+            names.collect::<Vec<_>>().join("/")
+        });
+        let digest = ContentDigest::of(b"");
+        let file = |path: &String| FilePart { path: path.clone(), digest, size_bytes: u64::MAX, executable: false };
+        let manifest = Manifest::new(Vec::new(), paths.iter().map(file).collect());
+        let is_plain = |path: &String| path.split('/').all(|name| ["a", "b", "数"].contains(&name));
+        let overlap = Path::new(&paths[0]).starts_with(&paths[1]) || Path::new(&paths[1]).starts_with(&paths[0]);
+        let expected = (paths.iter().all(is_plain) && !overlap).then_some(manifest.clone());
+        assert_eq!(manifest.parts_bytes(), u64::MAX);
+        accepted += usize::from(expected.is_some());
+        assert_eq!(Manifest::parse(&manifest.to_bytes()).ok(), expected, "{paths:?}");
+    }
+    assert!(accepted > 50);
+    let part = ArchivePart { digest: ContentDigest::of(b""), size_bytes: 0 };
+    assert!(Manifest::parse(&Manifest::new(vec![part; PARTS_MAX + 1], Vec::new()).to_bytes()).is_err());
+    assert!(Manifest::parse(br#"{"causeway_folder": 2}"#).is_err());
+}
