@@ -8,6 +8,7 @@ pub mod billing;
 pub mod cities;
 pub mod etcd;
 pub mod fifty;
+pub mod files;
 pub mod flood;
 pub mod gossip;
 pub mod h2;

@@ -3,7 +3,7 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, available, billing, etcd, fifty, flood, gossip, idle, inventory, lists, place, plugins, predict, resolve,
+    access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, place, plugins, predict, resolve,
     thirty, writes,
 };
 use std::process::ExitCode;
@@ -17,6 +17,8 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
        bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
        bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
+       bench input [MIB]                      staging of one input in another region, compared with curl plus sha256sum
+       bench folder [FILES]                   staging of a folder of small files in another region
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -86,6 +88,8 @@ fn main() -> ExitCode {
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
+            Some("input") => files::large(or(1, 2048)).await.map(Some),
+            Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),
