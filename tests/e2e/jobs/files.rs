@@ -97,7 +97,8 @@ fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
         head -c 600000 /dev/urandom > large; chmod +x large
         for n in $(seq 1100); do echo $n > many/$n.txt; done; echo > many/other",
     );
-    let script = "[ $(./run.sh) = ran ]; [ $(./single) = ran ]; [ $(stat -c %a run.sh) = 750 ]; [ -d empty ]; [ -L link ]
+    let script =
+        "[ $(./run.sh) = ran ]; [ $(./single) = ran ]; [ $(stat -c %a run.sh) = 750 ]; [ -d empty ]; [ -L link ]
         [ -x large ]; [ ! -e .git ]; [ ! -e a.log ]; [ ! -e many ]; [ $(ls texts | wc -l) = 1100 ]
         cat link keep.log data/set.csv config piped > out; sha256sum < large >> out";
     let fields = json!({ "workdir": ".", "inputs": [

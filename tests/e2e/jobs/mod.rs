@@ -1,5 +1,5 @@
 //! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
 
 mod checkpoints;
-mod secrets;
 mod files;
+mod secrets;

@@ -26,7 +26,8 @@ pub async fn large(mib: u64) -> anyhow::Result<Value> {
     let (curl_s, sha256sum_s) = curl_and_sha256sum(&source, &ring.folder().join("copy"))?;
     let mut result = stage(&ring, mib, "stat -c %s input", mib << 20).await?;
     let ratio = (curl_s + sha256sum_s) / result["seconds"].as_f64().context("seconds")?;
-    for (name, value) in [("mib", mib as f64), ("curl_s", curl_s), ("sha256sum_s", sha256sum_s), ("speed_ratio", ratio)] {
+    for (name, value) in [("mib", mib as f64), ("curl_s", curl_s), ("sha256sum_s", sha256sum_s), ("speed_ratio", ratio)]
+    {
         result[name] = json!(value);
     }
     Ok(result)

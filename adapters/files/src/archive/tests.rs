@@ -106,7 +106,8 @@ fn no_sequence_of_random_archives_touches_or_points_to_the_outside() {
         let before: Vec<_> = outside().collect();
         for _ in 0..30 {
             let [name, target] = [1..3, 1..4].map(|length| {
-                let parts = (0..random.random_range(length)).map(|_| *["a", "b", "..", "."].choose(&mut random).unwrap());
+                let parts =
+                    (0..random.random_range(length)).map(|_| *["a", "b", "..", "."].choose(&mut random).unwrap());
                 parts.collect::<Vec<_>>().join("/")
             });
             let kind = *[Regular, Directory, Symlink, Symlink, Link].choose(&mut random).unwrap();
@@ -192,6 +193,7 @@ fn packing_keeps_copies_or_refuses_each_link() {
     let packed = pack(&root, "d", &mut archive, Limits::default()).unwrap();
     assert_eq!(packed.skipped.iter().map(|entry| entry.is_unsafe).collect::<Vec<_>>(), [false, true, true]);
     extract(&archive, to.path()).unwrap();
-    let contents: Vec<_> = snapshot(to.path()).into_values().map(|(_, bytes)| String::from_utf8(bytes).unwrap()).collect();
+    let contents: Vec<_> =
+        snapshot(to.path()).into_values().map(|(_, bytes)| String::from_utf8(bytes).unwrap()).collect();
     assert_eq!(contents, ["root/near", "", "../file", "root/d/file"]);
 }

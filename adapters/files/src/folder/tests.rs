@@ -21,7 +21,10 @@ fn write(root: &Path, path: &str, content: impl AsRef<[u8]>) {
 
 fn files(selection: &Selection<'_>) -> Vec<String> {
     let entries = scan(selection).unwrap().entries.into_iter();
-    entries.filter(|entry| !matches!(entry.kind, EntryKind::Folder)).map(|entry| entry.path.display().to_string()).collect()
+    entries
+        .filter(|entry| !matches!(entry.kind, EntryKind::Folder))
+        .map(|entry| entry.path.display().to_string())
+        .collect()
 }
 
 fn bytes_of(part: &Part) -> Vec<u8> {
@@ -139,7 +142,8 @@ fn a_manifest_is_accepted_only_if_its_files_stay_inside_and_apart() {
     let (mut random, mut accepted) = (StdRng::seed_from_u64(2), 0);
     for _ in 0..2000 {
         let paths = [(); 2].map(|()| {
-            let names = (0..random.random_range(1..4)).map(|_| ["a", "b", "数", "..", ".", ""][random.random_range(0..6)]);
+            let names =
+                (0..random.random_range(1..4)).map(|_| ["a", "b", "数", "..", ".", ""][random.random_range(0..6)]);
             names.collect::<Vec<_>>().join("/")
         });
         let digest = ContentDigest::of(b"");
