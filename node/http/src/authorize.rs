@@ -65,6 +65,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/tasks/{id}/logs:merged", Task(Logs)),
     ("GET", "/v1/tasks/{id}/document", Task(View)),
     ("POST", "/v1/tasks/{id}/cancel", Task(Cancel)),
+    ("POST", "/v1/tasks/{id}/retry", Task(Submit)),
     ("POST", "/v1/tasks/{id}/ticket", Task(View)),
     ("GET", "/v1/artifacts/{digest}/places", AnyProject(View)),
     ("GET", "/v1/watch", Region(Catalog)),

@@ -2,6 +2,7 @@
 
 use crate::json_limits;
 use crate::state::AppState;
+use crate::task_names::NamedTask;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -122,6 +123,10 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        if let Some(NamedTask(id)) = parts.extensions.get() {
+            let value = T::deserialize(serde_json::Value::String(id.to_string()));
+            return value.map(Self).map_err(|error| ApiError::parameter("id", error.to_string()));
+        }
         match axum::extract::Path::<T>::from_request_parts(parts, state).await {
             Ok(axum::extract::Path(value)) => Ok(Self(value)),
             Err(PathRejection::FailedToDeserializePathParams(cause)) => {

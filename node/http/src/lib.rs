@@ -24,6 +24,7 @@ pub mod server;
 pub mod state;
 pub mod stream;
 pub mod system;
+mod task_names;
 pub mod ticket;
 pub mod ticket_listener;
 pub mod watch;

@@ -9,6 +9,7 @@ use crate::authorize::{Need, authorize, need_of};
 use crate::caller::{CURRENT, Caller};
 use crate::guard::Screening;
 use crate::state::AppState;
+use crate::task_names;
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, header};
@@ -65,7 +66,14 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
                 };
                 // An unknown path gets its 404 from the router.
                 if route.is_some() {
-                    authorize(&state, caller, need, &path).await?;
+                    let named = task_names::resolve(&state, caller, need, &path, request.headers()).await?;
+match named {
+                        Some(named) => {
+                            authorize(&state, caller, need, &format!("/v1/tasks/{}", named.0)).await?;
+                            request.extensions_mut().insert(named);
+                        }
+                        None => authorize(&state, caller, need, &path).await?,
+                    }
                 }
                 limit_writes(&state, &method, template)?;
                 audited.before_change().await?;

@@ -267,6 +267,16 @@ pub trait TaskPort: Send + Sync {
     async fn plan_document(&self, principal: &str, document: TaskDocument) -> Result<PlanView, ApiError> {
         self.plan(principal, without_options(document)?).await
     }
+    /// Returns the task that a short id or a name stands for, among those that `viewer` has rights to. `project` narrows
+    /// the search.
+    async fn resolve(
+        &self,
+        text: &str,
+        _viewer: &node_api::access::Rights,
+        _project: Option<&str>,
+    ) -> Result<TaskId, ApiError> {
+        text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))
+    }
     /// Returns one task.
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError>;
     /// Waits a few seconds for results that are being transferred to this node. Fails with `Busy` if they are still in

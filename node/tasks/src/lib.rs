@@ -4,6 +4,7 @@
 //! negotiator, persists its `records`, and passes run orders to `node-runs`.
 
 pub mod checkpoints;
+mod deferred;
 pub mod metrics;
 pub mod negotiation;
 pub mod observer;

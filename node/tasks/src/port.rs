@@ -8,7 +8,7 @@ use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskSpec;
 use cpi::task::job::TaskDocument;
-use node_api::access::{Owner, Rights};
+use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
 use node_api::tasks::{EventView, ExplainView, LogPiece, PlanView, Submitted, TaskPage, TaskQuery, TaskView};
@@ -35,6 +35,9 @@ impl From<TaskError> for ApiError {
         let detail = error.to_string();
         match error {
             TaskError::NotFound { .. } | TaskError::NoLog { .. } => Self::new(Code::NotFound, detail),
+            TaskError::Unnamed(_) => Self::new(Code::NotFound, detail),
+            TaskError::Ambiguous(_) => Self::parameter("id", detail),
+            TaskError::NoRetry(_) => Self::new(Code::Conflict, detail),
             TaskError::Run { .. } => Self::parameter("run", detail),
             TaskError::Invalid(errors) => errors.into(),
             TaskError::TooLong { .. } => Self::new(Code::TooLarge, detail).reason(ReasonCode::InvalidTask),
@@ -78,6 +81,7 @@ impl Tasks {
         let events = broadcast::channel(EVENTS_LAG_MAX).0;
         let (sender, loading) = (events.clone(), stop.clone());
         let mut watch = service.watch();
+        tokio::spawn(crate::service::deferred::driver::run(Arc::clone(&service), stop.clone()));
         let shown = Arc::clone(&service);
         tokio::spawn(async move {
             loop {
@@ -140,6 +144,14 @@ impl TaskPort for Tasks {
 
     async fn plan_document(&self, principal: &str, document: TaskDocument) -> Result<PlanView, ApiError> {
         Ok(self.service.plan_in(Owner::parse(principal).project, document, &[]).await?)
+    }
+
+    async fn resolve(&self, text: &str, viewer: &Rights, project: Option<&str>) -> Result<TaskId, ApiError> {
+        let (viewer, only) = (viewer.clone(), project.map(str::to_owned));
+        let may_see = move |project: &str| {
+            only.as_ref().is_none_or(|only| only == project) && viewer.in_project(project).has(Permission::View)
+        };
+        Ok(self.service.resolve(text, may_see).await?)
     }
 
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError> {

@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/tasks`.
 
+pub mod array;
 pub mod checkpoint;
 mod document;
 mod explain;
@@ -167,6 +168,9 @@ pub struct RunView {
 pub struct TaskView {
     /// Its id: 26 characters.
     pub id: String,
+    /// The last 8 characters of the id. Routes accept it, and the name, in place of the id.
+    #[serde(default)]
+    pub short_id: String,
     /// The name from the task document.
     pub name: String,
     /// `pending`, `placing`, `staging`, `running`, `finishing`, `succeeded`, `failed`, `cancelled`.
@@ -225,6 +229,12 @@ pub struct TaskView {
     /// Optional outputs that were not returned. Empty unless the task succeeded.
     #[serde(default)]
     pub missing_outputs: Vec<MissingOutputView>,
+    /// The progress of its elements, if the task is an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub array: Option<Box<array::ArrayView>>,
+    /// Its array and index, if the task is an element of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element: Option<array::ArrayElementView>,
     /// The latest checkpoint that this node knows of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<checkpoint::TaskCheckpointView>>,
@@ -294,7 +304,8 @@ pub struct EventView {
     /// it.
     #[serde(default)]
     pub actor_region: Option<String>,
-    /// Event type, for example `declined`. `gap` means that events before the next one never reached this region.
+    /// Event type, for example `declined`. `progress` describes a transfer, or an array's
+    /// elements. `gap` means that events before the next one never reached this region.
     pub kind: String,
     /// The task's state after the event.
     pub state: String,

@@ -1,5 +1,6 @@
 //! `task`: validates, plans, submits and inspects tasks, and retrieves their results.
 
+mod arrays;
 pub(crate) mod checkpoint;
 mod diff;
 mod document;
@@ -58,12 +59,20 @@ pub(crate) const COLUMNS: &[Column] = &[
     wide("CPU", "usage.cpu_ms", Kind::Millis),
     wide("MEMORY PEAK", "usage.memory_peak_bytes", Kind::Bytes),
     column("AGE", "submitted_at", Kind::Age),
+    column("SHORT ID", "short_id", Kind::Text),
+    wide("INDEX", "element.index", Kind::Text),
+    wide("ELEMENTS", "array.summary", Kind::Text),
 ];
 
 pub(crate) const STATUS: &[Column] = &[
     column("ID", "id", Kind::Text),
     column("NAME", "name", Kind::Text),
     column("STATE", "state", Kind::Text),
+    column("INDICES", "array.indices", Kind::Text),
+    column("ELEMENTS", "array.summary", Kind::Text),
+    column("FAILED", "array.failed_indices", Kind::Text),
+    column("ARRAY", "element.array", Kind::Text),
+    column("INDEX", "element.index", Kind::Text),
     column("REASON", "reason.code", Kind::Text),
     column("WHY", "reason.sentence", Kind::Text),
     column("DETAIL", "reason.detail", Kind::Text),
@@ -136,21 +145,39 @@ pub enum TaskCommand {
         /// Only tasks that this user submitted.
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
+        /// The elements of this array, which are otherwise left out.
+        #[arg(long, value_name = "ID")]
+        array: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
     /// Shows a task's status.
     #[command(visible_alias = "get")]
     Status {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         /// Wait for the task to end; exit code 7 if it failed.
         #[arg(long)]
         wait: bool,
     },
+    /// Waits for a task or an array to end; exit code 7 if it failed.
+    #[command(after_help = "Example:\n  causeway task wait ID --timeout 1h")]
+    Wait {
+        /// The task's id, short id or name.
+        id: String,
+    },
+    /// Runs the failed and cancelled elements of an array again, or a task whose dependency failed.
+    #[command(after_help = "Example:\n  causeway task retry ID --wait")]
+    Retry {
+        /// The task's id, short id or name.
+        id: String,
+        /// Wait for the end; exit code 7 if an element fails.
+        #[arg(long)]
+        wait: bool,
+    },
     /// Shows a task's event history.
     Events {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         /// Keep streaming until the task ends.
         #[arg(short, long)]
@@ -158,13 +185,13 @@ pub enum TaskCommand {
     },
     /// Explains a task's placement: every region that was asked, and its response.
     Explain {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
     },
     /// Shows the signed residency record of a task: which regions held its data, in which country and when.
     #[command(after_help = "Example:\n  causeway task places ID -o json > proof.json")]
     Places {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
     },
     /// Verifies a saved `task places` record against the member keys that this node knows.
@@ -188,7 +215,7 @@ pub enum TaskCommand {
         after_help = "Examples:\n  causeway task logs -f ID\n  causeway task logs ID --merge --tail 20 --timestamps\n  causeway task logs ID --run 1"
     )]
     Logs {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         #[command(flatten)]
         options: logs::LogOptions,
@@ -196,7 +223,7 @@ pub enum TaskCommand {
     /// Cancels a task and stops its run.
     #[command(visible_alias = "stop")]
     Cancel {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         /// Wait for the task to end.
         #[arg(long)]
@@ -208,13 +235,13 @@ pub enum TaskCommand {
     /// Gets, saves and prints a new ticket: a credential for this one task that its custodians accept.
     #[command(after_help = "Example:\n  causeway task ticket ID -o json")]
     Ticket {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
     },
     /// Shows a task's latest checkpoint, or downloads it.
     #[command(after_help = "Example:\n  causeway task checkpoint ID --output state")]
     Checkpoint {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         /// Unpack it into this folder; `-` prints the tar archive.
         #[arg(long, value_name = "DIR")]
@@ -225,7 +252,7 @@ pub enum TaskCommand {
         after_help = "Examples:\n  causeway task artifacts ID --output results\n  causeway task artifacts ID metrics.json --output -"
     )]
     Artifacts {
-        /// The task's id.
+        /// The task's id, short id or name.
         id: String,
         /// Only this output, or this file or folder inside one.
         #[arg(requires = "output")]
@@ -270,7 +297,8 @@ pub struct RunArgs {
 }
 
 /// Runs a subcommand.
-pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliError> {
+pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, CliError> {
+    arrays::resolve_id(&mut command, context).await?;
     let output = &context.output;
     match command {
         TaskCommand::Validate { file } => {
@@ -284,21 +312,23 @@ pub async fn run(command: TaskCommand, context: &Context) -> Result<Exit, CliErr
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
         TaskCommand::Plan(PlanArgs { file }) => return plan(context, &file).await,
         TaskCommand::Run(arguments) => return submit(context, *arguments).await,
-        TaskCommand::List { state, name, placed_in, user, list } => {
+        TaskCommand::List { state, name, placed_in, user, array, list } => {
             let mut query = list.query();
             query.extend([("state", state), ("name", name), ("region", placed_in), ("project", context.project())]);
-            query.push(("principal", user));
+            query.extend([("principal", user), ("array", array)]);
             let page = context.client()?.list("/v1/tasks", query, list.all).await?;
             output.list(&page, &list_columns(&page), "id")?;
         }
-        TaskCommand::Status { id, wait } => {
+        TaskCommand::Wait { id } | TaskCommand::Status { id, wait: true } => {
             let client = TaskClient::open(context, &id)?;
-            if wait {
-                let mut task = wait_for_end(&client, context.limit(), false).await?;
-                add_cost(&client, &mut task).await;
-                show_status(output, &task)?;
-                return verdict(&task);
-            }
+            let mut task = wait_for_end(&client, context.limit(), false).await?;
+            add_cost(&client, &mut task).await;
+            show_status(output, &task)?;
+            return verdict(&task);
+        }
+        TaskCommand::Retry { id, wait } => return arrays::retry(context, &id, wait).await,
+        TaskCommand::Status { id, wait: false } => {
+            let client = TaskClient::open(context, &id)?;
             let mut task = client.status().await?;
             add_cost(&client, &mut task).await;
             show_status(output, &task)?;
@@ -356,7 +386,10 @@ fn list_columns(page: &serde_json::Value) -> Vec<Column> {
     let differs =
         |field: &str, usual| items(page).iter().any(|task| task[field].as_str().is_some_and(|one| one != usual));
     let has_owners = differs("project", DEFAULT_PROJECT) || differs("principal", OPERATOR);
-    let shown = |column: &Column| has_owners && matches!(column.path, "project" | "principal");
+    let shown = |column: &Column| match column.path.split_once('.') {
+        Some((field @ ("array" | "element"), _)) => items(page).iter().any(|task| task[field].is_object()),
+        _ => has_owners && matches!(column.path, "project" | "principal"),
+    };
     COLUMNS.iter().map(|column| Column { wide: column.wide && !shown(column), ..*column }).collect()
 }
 
@@ -453,13 +486,17 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
     if !arguments.wait {
         output.one(&task.json, STATUS, "id")?;
-        output.next(format!("causeway task logs -f {id}"));
+        let verb = if task.array.is_some() { "wait" } else { "logs -f" };
+        output.next(format!("causeway task {verb} {id}"));
         return Ok(Exit::Ok);
     }
     output.say(format!("task {id} accepted by {}", task.origin));
-    let task = wait_for_end(&client, context.limit(), arguments.logs).await?;
+    if arguments.logs && task.array.is_some() {
+        output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
+    }
+    let task = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await?;
     if let Some(folder) = &arguments.output
-        && (task.state == "succeeded" || !task.artifacts.is_empty())
+        && (task.state == "succeeded" || !task.artifacts.is_empty() || task.array.is_some())
     {
         match client.call(async |client| fetch_outputs(client, output, &id, None, folder).await).await {
             // The task's own failure decides the exit code.
@@ -470,7 +507,7 @@ async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError>
     warn_of_missing(output, &task);
     match output.format {
         _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
-        Format::Table => output.list(&task.json, COLUMNS, "id")?,
+        Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
         _ => output.one(&task.json, STATUS, "id")?,
     }
     verdict(&task)
@@ -572,6 +609,8 @@ fn next_for(output: &Output, task: &TaskView) {
     let id = &task.id;
     output.next(match task.state.as_str() {
         "succeeded" => format!("causeway task artifacts {id} --output DIR"),
+        "failed" if task.array.is_some() => format!("causeway task list --array {id} --state failed"),
+        "running" if task.array.is_some() => format!("causeway task list --array {id}"),
         "failed" => format!("causeway task logs {id}"),
         "running" => format!("causeway task logs -f {id}"),
         _ => format!("causeway task explain {id}"),

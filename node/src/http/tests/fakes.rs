@@ -182,6 +182,9 @@ pub struct FakeTasks {
 impl FakeTasks {
     pub fn new(id: &str) -> Self {
         let task = TaskView {
+            short_id: String::new(),
+            array: None,
+            element: None,
             ticket: None,
             id: id.to_owned(),
             name: "t".to_owned(),

@@ -100,6 +100,7 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
             tracing::error!(task_id = %task.record.task, %error, cause, "failed to read task document");
         }
     }
+    board.deferred().restore(&board)?;
     let seal = FrameSigner::new(Arc::clone(&parts.signing_key), parts.federation, incarnation);
     let (peers, store) = (Arc::clone(&parts.peers), Arc::clone(&parts.results));
     let answering = Responder { peers, seal: seal.clone(), store };

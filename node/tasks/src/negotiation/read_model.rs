@@ -5,6 +5,7 @@
 
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};
+use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_core::custody::{CustodyRecord, Durability};
 use consensus_core::negotiation::{
@@ -126,6 +127,7 @@ impl Inner {
 pub struct TaskReadModel {
     inner: RwLock<Inner>,
     records: TaskRecords,
+    deferred: DeferredTasks,
     watchers: broadcast::Sender<(u64, Arc<TaskEvent>)>,
 }
 
@@ -134,7 +136,8 @@ impl TaskReadModel {
     pub fn new(records: TaskRecords) -> Self {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64);
         let inner = Inner { next_index: started, ..Inner::default() };
-        Self { inner: RwLock::new(inner), records, watchers: broadcast::channel(WATCHERS_LAG_MAX).0 }
+        let deferred = DeferredTasks::default();
+        Self { inner: RwLock::new(inner), records, deferred, watchers: broadcast::channel(WATCHERS_LAG_MAX).0 }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
@@ -293,15 +296,7 @@ impl TaskReadModel {
                         let index = if kept.contains(&event.task) { kept_index } else { index };
                         index.place(event.task, Some(before), task.summary.state);
                     }
-                    let index = inner.next_index;
-                    inner.next_index += 1;
-                    let event = Arc::new(*event);
-                    inner.events.push_back((index, Arc::clone(&event)));
-                    if inner.events.len() > EVENTS_KEPT {
-                        inner.events.pop_front();
-                    }
-                    // Sending fails if there are no watchers.
-                    let _ = self.watchers.send((index, event));
+                    self.publish(&mut inner, *event);
                 }
                 Record::EndedRun(run) => {
                     if let Some(task) = inner.tasks.get_mut(&run.task) {
@@ -317,6 +312,35 @@ impl TaskReadModel {
                 Record::Decision(_) | Record::Stay(_) | Record::AllowedCustodians(..) => {}
             }
         }
+    }
+
+    fn publish(&self, inner: &mut Inner, event: TaskEvent) {
+        let (index, event) = (inner.next_index, Arc::new(event));
+        inner.next_index += 1;
+        inner.events.push_back((index, Arc::clone(&event)));
+        if inner.events.len() > EVENTS_KEPT {
+            inner.events.pop_front();
+        }
+        // Sending fails if there are no watchers.
+        let _ = self.watchers.send((index, event));
+    }
+
+    /// The arrays, and the tasks that wait for others.
+    pub(crate) fn deferred(&self) -> &DeferredTasks {
+        &self.deferred
+    }
+
+    /// Adds events of deferred tasks to the stream of all events.
+    pub(crate) fn announce(&self, events: Vec<TaskEvent>) {
+        events.into_iter().for_each(|event| self.publish(&mut self.write(), event));
+    }
+
+    /// Returns a task's state, without reading the rest of it.
+    pub(crate) fn state(&self, id: TaskId) -> Result<Option<TaskState>, TaskRecordsError> {
+        if let Some(task) = self.read().tasks.get(&id) {
+            return Ok(Some(task.summary.state));
+        }
+        Ok(self.records.summary(id)?.map(|summary| summary.state))
     }
 
     /// Whether this node stores the task as a custodian for another origin.

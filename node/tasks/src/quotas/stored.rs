@@ -46,6 +46,8 @@ impl Counter {
                 for id in store.tasks_pinned_before(u64::MAX) {
                     if let Some(project) = board.task(id)?.as_ref().and_then(|task| project_of(&board, task)) {
                         store.count_task(id, project);
+                    } else if let Some(principal) = board.deferred().read(id, |task| task.row.principal.clone()) {
+                        store.count_task(id, node_api::access::Owner::parse(&principal).project);
                     }
                 }
                 Ok::<_, TaskRecordsError>(())

@@ -223,7 +223,7 @@ impl TaskRecords {
         Ok(restored)
     }
 
-    fn each(
+    pub(crate) fn each(
         &self,
         table: Table,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), TaskRecordsError>,

@@ -1,11 +1,12 @@
 //! Removal of ended tasks, and later of the tombstones and idempotency keys that outlive them.
 
 use super::rows::{GONE_MS, behind, encode, idempotency_row, left_key};
-use super::{PAGE, TaskRecords, TaskRecordsError};
+use super::{PAGE, Repeated, TaskRecords, TaskRecordsError};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
 use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
+use cpi::ids::{ContentDigest, TaskId};
 use node_storage::tables;
 
 impl TaskRecords {
@@ -35,6 +36,19 @@ impl TaskRecords {
             }
         }
         Ok(())
+    }
+
+    /// Adds an idempotency key that no task's record refers to. [`Self::forget_keys`] removes it.
+    pub(crate) fn put_expiring_key(
+        batch: &mut RecordBatch,
+        (principal, key): (&str, &str),
+        task: TaskId,
+        document: ContentDigest,
+        at: Timestamp,
+    ) {
+        let row = idempotency_row(principal, key);
+        batch.put(tables::TASK_KEYS, &row, &encode(&Repeated { task, document, at }));
+        batch.put(tables::EXPIRING_TASK_KEYS, &left_key(at, &row), &[]);
     }
 
     pub(super) fn delete_rows(batch: &mut RecordBatch, id: [u8; 16]) {

@@ -145,8 +145,7 @@ pub async fn document(
     Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
 ) -> Result<Json<DocumentView>, ApiError> {
-    let task = service.find(task_id(&id)?)?;
-    let document = serde_json::from_slice(&task.record.document).map_err(|error| {
+    let document = serde_json::from_slice(&service.document(task_id(&id)?)?).map_err(|error| {
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
     Ok(Json(DocumentView { yaml: yaml_of(&document), document }))

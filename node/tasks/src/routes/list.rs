@@ -37,17 +37,24 @@ macro_rules! filters {
             submitted_after: Option<String>,
             /// Only tasks submitted before this time, in RFC 3339.
             submitted_before: Option<String>,
+            /// Only the elements of this array, by its id, short id or name. Without it, elements are left out.
+            array: Option<String>,
             $($more)*
         }
 
         impl $name {
-            fn filters(self, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
-                let Self { state, principal, project, name, region, q, submitted_after, submitted_before, .. } = self;
+            async fn filters(self, app: &AppState, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
+                let Self { state, principal, project, name, region, q, submitted_after, submitted_before, array, .. } = self;
+                let array = match array {
+                    Some(text) => Some(app.services().tasks()?.resolve(&text, caller.rights(), project.as_deref()).await?),
+                    None => None,
+                };
                 let viewer = (!caller.rights().everywhere(Permission::View)).then(|| caller.rights().clone());
                 let search = Search {
                     text: q.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()),
                     from_ms: unix_ms("submitted_after", submitted_after)?,
                     until_ms: unix_ms("submitted_before", submitted_before)?,
+                    array,
                 };
                 Ok((TaskQuery { state, principal, project, name, region, viewer, ..TaskQuery::default() }, search))
             }
@@ -82,7 +89,7 @@ pub async fn list(
     if limit.is_some_and(|limit| !(1..=1000).contains(&limit)) {
         return Err(ApiError::parameter("limit", "expected 1 to 1000"));
     }
-    let (query, search) = query.filters(&caller)?;
+    let (query, search) = query.filters(&state, &caller).await?;
     let query = TaskQuery { limit, page_token, ..query };
     let page = match search == Search::default() {
         true => state.services().tasks()?.list(query).await?,
@@ -95,10 +102,11 @@ pub async fn list(
 #[utoipa::path(get, path = "/v1/tasks:counts", tag = "tasks", params(CountsQuery),
     responses((status = 200, description = "The counts", body = TaskCounts)))]
 pub async fn counts(
+    State(state): State<AppState>,
     Service(service): Service<Arc<TaskService>>,
     caller: Caller,
     Query(query): Query<CountsQuery>,
 ) -> Result<Json<TaskCounts>, ApiError> {
-    let (query, search) = query.filters(&caller)?;
+    let (query, search) = query.filters(&state, &caller).await?;
     service.read_blocking(move |service| service.counts(&query, &search)).await.map(Json)
 }

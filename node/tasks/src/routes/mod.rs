@@ -1,5 +1,6 @@
 //! HTTP routes of tasks and plans, with their events and logs, and of quotas.
 
+mod arrays;
 mod checkpoint;
 mod documents;
 mod events;
@@ -27,6 +28,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::places))
         .routes(routes!(tasks::datum_places))
         .routes(routes!(tasks::cancel))
+        .routes(routes!(arrays::retry))
         .routes(routes!(tasks::ticket))
         .routes(routes!(tasks::artifacts))
         .routes(routes!(checkpoint::checkpoint))

@@ -76,7 +76,11 @@ pub async fn submit(
             text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("plan", error.to_string()))
         })
         .transpose()?;
-    let owner = creator.owner(&state, Permission::Submit)?.to_string();
+    let owner = creator.owner(&state, Permission::Submit)?;
+    if !spec.job.task_inputs.is_empty() {
+        creator.caller.require(Permission::Outputs, Some(owner.project))?;
+    }
+    let owner = owner.to_string();
     if query.dry_run {
         return Ok((StatusCode::OK, Json(RepeatedOrValid::Valid { valid: true })).into_response());
     }
@@ -225,7 +229,7 @@ pub struct ArtifactsQuery {
     pub wait: bool,
 }
 
-/// Lists a task's outputs. Download each from `/v1/artifacts/{digest}`.
+/// Lists a task's outputs, or those of an array's elements in a folder for each index. Download each from `/v1/artifacts/{digest}`.
 #[utoipa::path(get, path = "/v1/tasks/{id}/artifacts", tag = "tasks",
     params(("id" = String, Path, description = "The task's id"), ArtifactsQuery),
     responses((status = 200, description = "The outputs", body = Page<ArtifactView>)))]
@@ -237,7 +241,9 @@ pub async fn artifacts(
 ) -> Result<Json<Page<ArtifactView>>, ApiError> {
     let id = task_id(&id)?;
     let mut task = state.services().tasks()?.get(id).await?;
-    if service.is_ok_and(|service| matches!(service.0.check_retention(id), Err(TaskError::Expired { .. }))) {
+    if task.array.is_some() {
+        task.artifacts = service?.0.array_artifacts(id, query.wait).await?;
+    } else if service.is_ok_and(|service| matches!(service.0.check_retention(id), Err(TaskError::Expired { .. }))) {
         let store = state.services().artifacts()?;
         for output in &mut task.artifacts {
             output.expired = output.digest.parse().is_ok_and(|digest| store.size(&digest).is_none());

@@ -24,6 +24,15 @@ pub enum TaskError {
         /// The origin region, if the id identifies one.
         origin: Option<String>,
     },
+    /// No task has this short id or name, or the task does not have what was asked for yet.
+    #[error("{0}")]
+    Unnamed(String),
+    /// The text stands for several tasks.
+    #[error("{0}")]
+    Ambiguous(String),
+    /// The task has nothing to retry.
+    #[error("{0}")]
+    NoRetry(String),
     /// The document has invalid fields.
     #[error("the task document is not valid: {}", .0.first().map_or_else(String::new, ToString::to_string))]
     Invalid(Vec<FieldError>),

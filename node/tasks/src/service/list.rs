@@ -8,7 +8,7 @@ use cpi::ids::{MemberId, TaskId};
 use node_api::access::{Owner, Permission};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::{TaskCounts, TaskPage, TaskQuery};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Shorter text is not looked for in ids, where it would match by chance.
@@ -23,6 +23,8 @@ pub(crate) struct Search {
     pub from_ms: Option<i64>,
     /// The submission time must be before this one.
     pub until_ms: Option<i64>,
+    /// List the elements of this array. Without it, arrays are listed and their elements are not.
+    pub array: Option<TaskId>,
 }
 
 impl TaskService {
@@ -42,22 +44,26 @@ impl TaskService {
         let wanted = states(query.state.as_deref())?;
         let wanted = |state: TaskState| wanted.contains(&state);
         let (mut ids, mut total) = (Vec::new(), 0);
-        if let Some(mut matches) = self.filter(query, search) {
-            self.board().search(wanted, |id, _, labels| {
-                if matches(id, labels) {
-                    total += 1;
-                    if ids.len() <= limit && before.is_none_or(|before| id < before) {
-                        ids.push(id);
-                    }
+        if let Some(matches) = self.filter(query, search) {
+            let mut page = BTreeSet::new();
+            self.scan(wanted, search, matches, |id, _| {
+                total += 1;
+                let is_newer = page.len() <= limit || page.first().is_some_and(|oldest| *oldest < id);
+                if is_newer && before.is_none_or(|before| id < before) && page.insert(id) && page.len() > limit + 1 {
+                    page.pop_first();
                 }
             })?;
+            ids.extend(page.into_iter().rev());
         } else {
             (ids, total) = (self.board().ids_before(wanted, before, limit + 1), self.board().count(wanted));
         }
         let next_page_token = (ids.len() > limit).then(|| ids[limit - 1].to_string());
         let mut tasks = Vec::new();
         for id in ids.into_iter().take(limit) {
-            tasks.extend(self.board().task(id)?.map(|task| self.view(&task)));
+            match self.deferred_view(id) {
+                Some(view) => tasks.push(view),
+                None => tasks.extend(self.board().task(id)?.map(|task| self.view(&task))),
+            }
         }
         Ok(TaskPage { tasks, total: Some(total as u64), next_page_token })
     }
@@ -66,14 +72,52 @@ impl TaskService {
     pub(crate) fn counts(&self, query: &TaskQuery, search: &Search) -> Result<TaskCounts, TaskError> {
         let wanted = states(query.state.as_deref())?;
         let mut counts: BTreeMap<TaskState, u64> = ALL.into_iter().map(|state| (state, 0)).collect();
-        if let Some(mut matches) = self.filter(query, search) {
-            let add = |id, state, labels: &Labels| *counts.entry(state).or_default() += u64::from(matches(id, labels));
-            self.board().search(|state| wanted.contains(&state), add)?;
+        if let Some(matches) = self.filter(query, search) {
+            let add = |_, state| *counts.entry(state).or_default() += 1;
+            self.scan(|state| wanted.contains(&state), search, matches, add)?;
         } else {
             counts.extend(wanted.iter().map(|one| (*one, self.board().count(|state| state == *one) as u64)));
         }
         let states = counts.iter().map(|(state, count)| (state.as_str().to_owned(), *count)).collect();
         Ok(TaskCounts { total: counts.values().sum(), states })
+    }
+
+    /// Calls `found` for each task that belongs in the list: first the deferred ones, then the others.
+    fn scan(
+        &self,
+        wanted: impl Fn(TaskState) -> bool,
+        search: &Search,
+        mut matches: impl FnMut(TaskId, &Labels) -> bool,
+        mut found: impl FnMut(TaskId, TaskState),
+    ) -> Result<(), TaskError> {
+        let mut visit = |id, state, labels: &Labels| {
+            if matches(id, labels) {
+                found(id, state);
+            }
+        };
+        if let Some(array) = search.array {
+            let elements = self.deferred().read(array, |task| task.array.is_some().then(|| task.created())).flatten();
+            let elements = elements.ok_or_else(|| TaskError::Unnamed(format!("task {array} is no array")))?;
+            let elements: BTreeSet<TaskId> = elements.into_iter().map(|(_, id)| id).collect();
+            return Ok(self.board().search(wanted, |id, state, labels| {
+                if elements.contains(&id) {
+                    visit(id, state, labels);
+                }
+            })?);
+        }
+        self.deferred().each(|task| {
+            let (row, state) = (&task.row, task.schedule.state());
+            if wanted(state) {
+                let (name, principal) = (row.name.as_str().into(), row.principal.as_str().into());
+                visit(row.id, state, &Labels { name, principal, submitted: row.submitted, provider: None });
+            }
+        });
+        let elements = self.deferred().elements();
+        Ok(self.board().search(wanted, |id, state, labels| {
+            if !elements.contains(id) {
+                visit(id, state, labels);
+            }
+        })?)
     }
 
     /// Runs a blocking read off the async threads.
@@ -86,7 +130,7 @@ impl TaskService {
         Ok(result.map_err(|error| ApiError::new(Code::Internal, format!("failed to read the tasks: {error}")))??)
     }
 
-    /// The test for everything but the state. `None` if every task passes it.
+    /// The test for everything but the state. `None` if the index of states alone yields the list.
     fn filter<'a>(
         &'a self,
         query: &'a TaskQuery,
@@ -94,7 +138,8 @@ impl TaskService {
     ) -> Option<impl FnMut(TaskId, &Labels) -> bool + 'a> {
         let viewer = query.viewer.as_ref().filter(|rights| !rights.region.has(Permission::View));
         let filters = [&query.principal, &query.project, &query.name, &query.region];
-        if viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default() {
+        let is_unfiltered = viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default();
+        if is_unfiltered && self.deferred().is_empty() {
             return None;
         }
         let name_part = search.text.as_deref().map(str::to_lowercase);
@@ -131,7 +176,7 @@ pub(super) fn boundary(mut last: TaskId, next: TaskId) -> TaskId {
     last
 }
 
-const ALL: [TaskState; 8] = [
+pub(crate) const ALL: [TaskState; 8] = [
     TaskState::Pending,
     TaskState::Placing,
     TaskState::Staging,

@@ -9,11 +9,13 @@ pub mod audit;
 mod carbon;
 mod classification;
 pub mod data;
+pub(crate) mod deferred;
 mod error;
 pub(crate) mod explain;
 pub(crate) mod inputs;
 pub(crate) mod list;
 pub(crate) mod logs;
+pub(crate) mod names;
 pub(crate) mod outputs;
 pub mod places;
 mod plan_owners;
@@ -191,8 +193,7 @@ impl TaskService {
         if taken.created && plan.is_some() {
             self.await_plan(taken.task).await?;
         }
-        let task = self.find(taken.task)?;
-        Ok(Submitted { task: self.view(&task), created: taken.created })
+        Ok(Submitted { task: self.get(taken.task)?, created: taken.created })
     }
 
     /// Submits a task that may run only at `pin`, and returns once it is on disk. The pin is lost at a restart or an
@@ -234,7 +235,7 @@ impl TaskService {
                 if ContentDigest::of(&document_of(&spec)?) != before.document {
                     return Err(TaskError::KeyReused { task: before.task });
                 }
-                if self.board().task(before.task)?.is_none() {
+                if !self.deferred().contains(before.task) && self.board().task(before.task)?.is_none() {
                     return Err(TaskError::KeyOutlives { task: before.task });
                 }
                 return Ok(AcceptedTask { task: before.task, created: false, _turns: turns });
@@ -246,6 +247,10 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let (document, need, wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
+        if deferred::is_deferred(&spec) {
+            let task = self.defer(principal, idempotency_key.as_deref(), spec, need, plan.is_some()).await?;
+            return Ok(AcceptedTask { task, created: true, _turns: turns });
+        }
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.
         if plan.is_some_and(|plan| !self.plan_owners.belongs_to(plan, project)) {
             let why = "the plan is unknown in this project at this node, already used, or older than ten minutes";
@@ -419,7 +424,8 @@ impl TaskService {
         let stored = (task.custody.runs > 0).then(|| self.board().records().checkpoints(task.record.task));
         let latest = stored.and_then(|stored| stored.ok()?.latest);
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
-        TaskView { carbon: self.carbon(task), checkpoint, ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
+        let element = self.element_view(task.record.task);
+        TaskView { carbon: self.carbon(task), checkpoint, element, ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
     }
 
     /// Whether a caller with `rights` may view `task`.
@@ -436,6 +442,10 @@ impl TaskService {
 
     /// Builds the not-found error, naming the task's origin if that is another known member.
     fn absent(&self, id: TaskId) -> TaskError {
+        if let Some(is_array) = self.deferred().read(id, |task| task.array.is_some()) {
+            let what = if is_array { "is an array: name one of its elements" } else { "has not been placed" };
+            return TaskError::Unnamed(format!("task {id} {what}"));
+        }
         let origin = taken_in_by(id);
         let known = origin != self.parts.mesh.me() && self.parts.members.load().contains_key(&origin);
         TaskError::NotFound { id, origin: known.then(|| self.parts.members.region(origin)) }
@@ -446,7 +456,7 @@ impl TaskService {
     /// # Errors
     /// [`TaskError::NotFound`].
     pub fn get(&self, id: TaskId) -> Result<TaskView, TaskError> {
-        Ok(self.view(&self.find(id)?))
+        self.deferred_view(id).map_or_else(|| Ok(self.view(&self.find(id)?)), Ok)
     }
 
     /// Returns a task's events after `after_seq`, oldest first, with a marker for each gap.
@@ -454,6 +464,9 @@ impl TaskService {
     /// # Errors
     /// [`TaskError::NotFound`].
     pub fn events(&self, id: TaskId, after_seq: u32, limit: usize) -> Result<Vec<EventView>, TaskError> {
+        if let Some(events) = self.deferred_events(id, after_seq, limit.max(1)) {
+            return Ok(events);
+        }
         self.find(id)?;
         let events = self.board().events(id, after_seq, limit.clamp(1, 10_000))?;
         Ok(history(after_seq, &events, self.parts.mesh.me(), &self.parts.members))
@@ -488,6 +501,9 @@ impl TaskService {
     /// # Errors
     /// [`TaskError::NotFound`].
     pub async fn explain(&self, id: TaskId) -> Result<ExplainView, TaskError> {
+        if let Some(view) = self.explain_deferred(id) {
+            return Ok(view);
+        }
         let task = self.find(id)?;
         let decisions = self.board().decisions(id, ATTEMPTS_SHOWN)?;
         let queue = if task.summary.state.is_ended() { None } else { self.parts.negotiation.queue(id).await? };
@@ -497,10 +513,12 @@ impl TaskService {
         let candidates = decisions.first().into_iter().flat_map(|newest| &newest.candidates);
         let learned = self.parts.negotiation.learned(candidates.map(|one| one.member).collect()).await?;
         let view = self.with_current_reason(id, self.view(&task)).await;
-        Ok(ExplainView {
-            weights,
-            ..explain_view(&view, &decisions, queue, filter.as_ref(), &learned, &self.parts.members)
-        })
+        let mut explained = explain_view(&view, &decisions, queue, filter.as_ref(), &learned, &self.parts.members);
+        let latest = self.board().events(id, task.summary.events.saturating_sub(1), 1)?.pop();
+        if let Some(event) = latest.filter(|event| event.is_progress()) {
+            explained.summary.push_str(&format!(" Its latest report: {}", event.detail));
+        }
+        Ok(ExplainView { weights, ..explained })
     }
 
     /// Cancels a task and stops its run, if any. Cancelling an ended task changes nothing.
@@ -508,6 +526,9 @@ impl TaskService {
     /// # Errors
     /// [`TaskError::NotFound`], or `not_permitted` if this region is neither the task's origin nor has adopted it.
     pub async fn cancel(&self, principal: &str, id: TaskId) -> Result<TaskView, TaskError> {
+        if let Some(view) = self.cancel_deferred(principal, id).await? {
+            return Ok(view);
+        }
         let mut watch = self.board().watch();
         let task = self.find(id)?;
         if task.custody.end.is_some() || task.custody.cancel.is_some() {

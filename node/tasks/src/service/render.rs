@@ -50,6 +50,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
     };
     TaskView {
         id: record.task.to_string(),
+        short_id: super::names::short_id(record.task),
         name,
         state: summary.state.as_str().to_owned(),
         reason: shown_reason(summary.state, summary.reason.as_ref()),
@@ -79,6 +80,8 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
         carbon: None,
         artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, o)),
         missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(&declared, &o.outputs)),
+        array: None,
+        element: None,
         checkpoint: None,
         ticket: None,
     }
@@ -153,6 +156,7 @@ pub fn event_view(index: Option<u64>, event: &TaskEvent, members: &KnownMembers)
         }),
     };
     let kind = serde_json::to_value(event.kind).ok().and_then(|v| v.as_str().map(str::to_owned)).unwrap_or_default();
+    let kind = if event.is_progress() { "progress".to_owned() } else { kind };
     let kind = if event.is_checkpoint() { "checkpoint".to_owned() } else { kind };
     EventView {
         index,

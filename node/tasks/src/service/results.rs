@@ -28,6 +28,9 @@ impl TaskService {
     /// # Errors
     /// A retryable [`TaskError`] while the transfer is in flight.
     pub async fn await_results(&self, id: TaskId) -> Result<(), TaskError> {
+        if self.deferred().contains(id) {
+            return Ok(());
+        }
         let custody = self.find(id)?.custody;
         let outcome = custody.end.as_ref().and_then(|end| end.outcome.as_ref());
         self.bring(&custody, outcome.map_or(&[], |outcome| &outcome.outputs)).await
@@ -65,6 +68,9 @@ impl TaskService {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogPiece, TaskError> {
+        if self.deferred().contains(id) {
+            return self.logs_as_written(id, run, stream, offset, bytes_max).await;
+        }
         let task = self.find(id)?;
         let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? else {
             return self.logs_as_written(id, run, stream, offset, bytes_max).await;
@@ -78,6 +84,9 @@ impl TaskService {
 
     /// Returns the sizes of a run's logs. `run` is as in [`Self::logs`].
     pub(crate) async fn log_sizes(&self, id: TaskId, run: Option<u32>) -> Result<LogSizes, TaskError> {
+        if let Some(complete) = self.deferred_log_end(id)? {
+            return Ok(LogSizes { stdout_bytes: 0, stderr_bytes: 0, complete, fence: None });
+        }
         let task = self.find(id)?;
         if let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? {
             let size = |name| files.iter().find(|file| file.path == name).map_or(0, |file| file.size_bytes);

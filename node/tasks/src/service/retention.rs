@@ -84,7 +84,9 @@ pub fn sweep(
 ) -> Result<Swept, SweepError> {
     let mut swept = Swept::default();
     let results_before = now_ms.saturating_sub(retention.results_ms);
-    for id in store.tasks_pinned_before(results_before) {
+    // The results of an array's elements are kept as long as if they had ended with it.
+    let needed = board.deferred().needed(results_before);
+    for id in store.tasks_pinned_before(results_before).into_iter().filter(|id| !needed.contains(*id)) {
         let over = match board.task(id)? {
             // The task was refused after its inputs were pinned, or has been removed.
             None => true,
@@ -100,6 +102,11 @@ pub fn sweep(
     board.records().forget_keys(keys_before)?;
     board.records().forget_gone(now_ms)?;
     let tasks_before = now_ms.saturating_sub(retention.tasks_ms);
+    for id in board.deferred().forget(board.records(), tasks_before, retention.tasks_max) {
+        store.unpin(PinOwner::Task(id))?;
+        swept.removed += 1;
+    }
+    let needed = board.deferred().needed(u64::MAX);
     let mut excess_own = board.count(TaskState::is_ended).saturating_sub(retention.tasks_max);
     let mut excess_copies = board.count_ended_copies().saturating_sub(retention.tasks_max);
     let mut after = None;
@@ -107,7 +114,7 @@ pub fn sweep(
         let ids = board.oldest_ended(after, REMOVED_AT_ONCE);
         let Some(last) = ids.last().copied() else { return Ok(swept) };
         let mut over = Vec::new();
-        for id in ids {
+        for id in ids.into_iter().filter(|id| !needed.contains(*id)) {
             let excess = if board.is_kept(id) { &mut excess_copies } else { &mut excess_own };
             if *excess == 0 && submitted_ms(id) > tasks_before {
                 continue;

@@ -74,7 +74,7 @@ fn a_task_that_no_pool_supports_fails_and_names_the_feature() {
         let mut net = regions(&[features], true);
         assert_eq!(submit_with_secret(&mut net), None);
         let end = net.nodes[0].disk.custody[&task_id(1)].end.clone().expect("the task has ended");
-        let reason = end.reason.unwrap();
+        let reason = end.reason.clone().unwrap();
         assert_eq!(reason.code, ReasonCode::BackendUnsupported);
         assert!(reason.detail.contains("does not support secrets"), "{reason}");
     }

@@ -16,6 +16,7 @@ use consensus_core::negotiation::FileRef;
 use cpi::ids::{MemberId, TaskId};
 use node_api::tasks::LogPiece;
 use node_runs::logs::{ReadLogError, size};
+use std::sync::Arc;
 
 /// The longest list of gaps that is read.
 const GAPS_BYTES_MAX: usize = 16 << 10;
@@ -23,7 +24,7 @@ const GAPS_BYTES_MAX: usize = 16 << 10;
 /// The logs of a run, where they are now. Open them again to see whether the run has ended or was replaced.
 pub(crate) struct RunLog<'a> {
     service: &'a TaskService,
-    custody: CustodyRecord,
+    custody: Arc<CustodyRecord>,
     source: Source,
     /// The run, as `epoch.member.attempt`; `None` if none has begun.
     pub fence: Option<String>,
@@ -53,8 +54,13 @@ impl Chunk {
 impl TaskService {
     /// Finds the logs of a run. `run` is as in [`Self::logs`].
     pub(crate) async fn open_log(&self, id: TaskId, run: Option<u32>) -> Result<RunLog<'_>, TaskError> {
-        let task = self.find(id)?;
         let me = self.parts.mesh.me();
+        if let Some(has_ended) = self.deferred_log_end(id)? {
+            let source = if has_ended { Source::Store(Vec::new(), Default::default()) } else { Source::Unplaced };
+            let (custody, region) = (Arc::new(CustodyRecord::submitted(id, vec![me], me)), self.parts.members.region(me));
+            return Ok(RunLog { service: self, custody, source, fence: None, region });
+        }
+        let task = self.find(id)?;
         let (source, fence, member) = match (self.stored_logs(&task, run)?, &task.custody.binding) {
             (Some(StoredLogs { files, fence }), _) => {
                 let gaps = self.read_stored(&task.custody, &files, GAPS, 0, GAPS_BYTES_MAX).await?;

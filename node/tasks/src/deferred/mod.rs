@@ -1,0 +1,293 @@
+//! The table of deferred tasks: arrays, and single tasks that wait for other tasks. They exist only at their origin, and
+//! the negotiator does not know them. `service::deferred` accepts them and submits their elements as ordinary tasks.
+//!
+//! A change and the write of its row happen under one lock. The record store syncs writes in order, so a row is durable
+//! before any task that is submitted because of it. Never take this lock while holding the read model's.
+
+mod task;
+
+pub(crate) use task::{DeferredTask, Row};
+
+use crate::negotiation::TaskReadModel;
+use crate::records::{TaskRecords, TaskRecordsError};
+use consensus_core::negotiation::{TaskEvent, TaskState};
+use consensus_core::schedule::Action;
+use consensus_store::{RecordBatch, StoreError};
+use cpi::ids::TaskId;
+use node_api::access::Owner;
+use node_storage::tables::DEFERRED_TASKS;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, oneshot};
+
+/// Resolves once a change is on disk.
+pub(crate) struct Written(oneshot::Receiver<Result<(), StoreError>>);
+
+impl Written {
+    pub async fn wait(self) -> Result<(), TaskRecordsError> {
+        Ok(self.0.await.unwrap_or(Err(StoreError::Stopped))?)
+    }
+}
+
+#[derive(Default)]
+struct Inner {
+    tasks: BTreeMap<TaskId, DeferredTask>,
+    open: BTreeSet<TaskId>,
+    /// For each unmet dependency, the tasks that wait for it.
+    waiters: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    /// Tasks whose schedule may have actions.
+    changed: BTreeSet<TaskId>,
+    /// Events that watchers have not received.
+    events: Vec<TaskEvent>,
+}
+
+/// A set of task ids, as sorted inclusive ranges that do not overlap.
+#[derive(Debug, Default)]
+pub(crate) struct IdRanges(Vec<(TaskId, TaskId)>);
+
+impl IdRanges {
+    pub fn contains(&self, id: TaskId) -> bool {
+        let after = self.0.partition_point(|(first, _)| *first <= id);
+        after > 0 && id <= self.0[after - 1].1
+    }
+}
+
+/// All deferred tasks of this node.
+#[derive(Default)]
+pub(crate) struct DeferredTasks {
+    inner: Mutex<Inner>,
+    /// Wakes the driver.
+    pub has_work: Notify,
+}
+
+impl DeferredTasks {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Loads the stored rows. Call once, before any task is submitted. Blocking.
+    pub fn restore(&self, board: &TaskReadModel) -> Result<(), TaskRecordsError> {
+        let records = board.records();
+        records.each(DEFERRED_TASKS, |_, bytes| {
+            // An unreadable task must not pass for one that was never created.
+            let mut failure = None;
+            let state_of = |id| Some(records.summary(id).map_err(|error| failure = Some(error)).ok()??.state);
+            let damaged = |source| TaskRecordsError::Row { table: char::from(DEFERRED_TASKS.0), source };
+            let task = DeferredTask::decode(bytes, state_of).map_err(damaged)?;
+            if let Some(error) = failure {
+                return Err(error);
+            }
+            let (id, inner) = (task.row.id, &mut *self.lock());
+            inner.tasks.insert(id, task);
+            inner.watch_dependencies(id);
+            self.settle(inner, board, id, None, |_| ());
+            Ok(())
+        })
+    }
+
+    /// Adds a task, and writes it together with `batch`.
+    pub fn insert(&self, records: &TaskRecords, task: DeferredTask, mut batch: RecordBatch) -> Written {
+        let (id, inner) = (task.row.id, &mut *self.lock());
+        batch.put(DEFERRED_TASKS, &id.0, &task.encode());
+        inner.events.extend(task.row.events.iter().cloned());
+        inner.tasks.insert(id, task);
+        inner.watch_dependencies(id);
+        inner.open.insert(id);
+        inner.changed.insert(id);
+        self.has_work.notify_one();
+        Written(records.records().write(batch))
+    }
+
+    /// Applies a change that a restart would find again. The row is written only if the history grows.
+    pub fn update(&self, board: &TaskReadModel, id: TaskId, change: impl FnOnce(&mut DeferredTask)) {
+        self.settle(&mut self.lock(), board, id, None, change);
+    }
+
+    /// Applies a change and writes the row. Returns `None` if there is no such task.
+    pub fn write<T>(
+        &self,
+        board: &TaskReadModel,
+        id: TaskId,
+        change: impl FnOnce(&mut DeferredTask) -> T,
+    ) -> Option<(T, Written)> {
+        let (done, written) = oneshot::channel();
+        let inner = &mut *self.lock();
+        let result = self.settle(inner, board, id, Some(done), change)?;
+        inner.watch_dependencies(id);
+        Some((result, Written(written)))
+    }
+
+    fn settle<T>(
+        &self,
+        inner: &mut Inner,
+        board: &TaskReadModel,
+        id: TaskId,
+        done: Option<oneshot::Sender<Result<(), StoreError>>>,
+        change: impl FnOnce(&mut DeferredTask) -> T,
+    ) -> Option<T> {
+        let task = inner.tasks.get_mut(&id)?;
+        let seq = task.last_seq();
+        let result = change(task);
+        task.record_progress(board);
+        inner.events.extend(task.row.events.iter().filter(|event| event.seq > seq).cloned());
+        // A released task needs its row only until a pending cancellation has reached it.
+        let is_over = task.is_released() && (!task.schedule.is_cancelled() || task.schedule.state().is_ended());
+        let mut batch = RecordBatch::default();
+        if is_over {
+            batch.delete(DEFERRED_TASKS, &id.0);
+        } else if done.is_some() || task.last_seq() != seq {
+            batch.put(DEFERRED_TASKS, &id.0, &task.encode());
+        }
+        if is_over || task.row.ended.is_some() {
+            inner.open.remove(&id);
+        } else {
+            inner.open.insert(id);
+            inner.changed.insert(id);
+        }
+        if is_over {
+            inner.tasks.remove(&id);
+        }
+        if !batch.is_empty() {
+            board.records().records().write_then(batch, move |result| match (done, result) {
+                (Some(done), result) => drop(done.send(result)),
+                (None, Err(error)) => tracing::error!(task_id = %id, %error, "failed to write a deferred task"),
+                (None, Ok(())) => {}
+            });
+        }
+        self.has_work.notify_one();
+        Some(result)
+    }
+
+    /// Reads a task, unless it has become an ordinary one.
+    pub fn read<T>(&self, id: TaskId, read: impl FnOnce(&DeferredTask) -> T) -> Option<T> {
+        self.lock().tasks.get(&id).filter(|task| !task.is_released()).map(read)
+    }
+
+    /// Whether `id` is a deferred task.
+    pub fn contains(&self, id: TaskId) -> bool {
+        self.read(id, |_| ()).is_some()
+    }
+
+    /// Reads the task of which `id` is an element, with the element's position.
+    pub fn read_parent<T>(&self, id: TaskId, read: impl FnOnce(&DeferredTask, u32) -> T) -> Option<T> {
+        let inner = self.lock();
+        let (_, task) = inner.tasks.range(..=id).next_back()?;
+        task.position_of(id).map(|position| read(task, position))
+    }
+
+    /// Visits the tasks that have not become ordinary ones, newest first. `visit` runs under the lock.
+    pub fn each(&self, visit: impl FnMut(&DeferredTask)) {
+        self.lock().tasks.values().rev().filter(|task| !task.is_released()).for_each(visit);
+    }
+
+    /// Whether there are no deferred tasks.
+    pub fn is_empty(&self) -> bool {
+        self.lock().tasks.is_empty()
+    }
+
+    /// Whether any has not ended.
+    pub fn has_open(&self) -> bool {
+        !self.lock().open.is_empty()
+    }
+
+    /// The number of tasks that have not ended: in all, and in `project`.
+    pub fn count_open(&self, project: &str) -> (usize, usize) {
+        let inner = self.lock();
+        let open = inner.open.iter().filter_map(|id| inner.tasks.get(id));
+        (inner.open.len(), open.filter(|task| Owner::parse(&task.row.principal).project == project).count())
+    }
+
+    /// The ids of all arrays' elements.
+    pub fn elements(&self) -> IdRanges {
+        let inner = self.lock();
+        let arrays = inner.tasks.values().filter(|task| task.array.is_some());
+        let first = |id: TaskId| TaskId((u128::from_be_bytes(id.0) + 1).to_be_bytes());
+        IdRanges(arrays.map(|task| (first(task.row.id), task.last_element_id())).collect())
+    }
+
+    /// Takes the new events, and the actions of all schedules.
+    pub fn take_work(&self) -> (Vec<TaskEvent>, Vec<(TaskId, Action)>) {
+        let (inner, mut actions) = (&mut *self.lock(), Vec::new());
+        for id in std::mem::take(&mut inner.changed) {
+            let Some(task) = inner.tasks.get_mut(&id) else { continue };
+            actions.extend(std::iter::from_fn(|| task.schedule.poll_action()).map(|action| (id, action)));
+        }
+        (std::mem::take(&mut inner.events), actions)
+    }
+
+    /// Whether a task waits for `dependency`.
+    pub fn is_awaited(&self, dependency: TaskId) -> bool {
+        self.lock().waiters.contains_key(&dependency)
+    }
+
+    /// Takes the tasks that wait for `dependency`.
+    pub fn take_waiters(&self, dependency: TaskId) -> BTreeSet<TaskId> {
+        self.lock().waiters.remove(&dependency).unwrap_or_default()
+    }
+
+    /// Lets every schedule repeat what failed, and returns the tasks that they depend on: unmet dependencies, and
+    /// elements in progress.
+    pub fn resume(&self) -> Vec<TaskId> {
+        let Inner { tasks, open, waiters, changed, .. } = &mut *self.lock();
+        let mut watched: Vec<TaskId> = waiters.keys().copied().collect();
+        for id in open.iter() {
+            let Some(task) = tasks.get_mut(id) else { continue };
+            task.schedule.resume();
+            changed.insert(*id);
+            watched.extend(task.schedule.live().map(|position| task.element_id(position)));
+        }
+        watched
+    }
+
+    /// The tasks that retention must keep because of the deferred tasks that are open, or that ended after `since_ms`:
+    /// those tasks, their elements, and the dependencies whose outputs they may still need.
+    pub fn needed(&self, since_ms: u64) -> IdRanges {
+        let inner = self.lock();
+        let mut ranges = BTreeSet::new();
+        let range = |id: TaskId| (id, inner.tasks.get(&id).map_or(id, DeferredTask::last_element_id));
+        for task in inner.tasks.values().filter(|task| task.row.ended.is_none_or(|at| at.0 > since_ms)) {
+            ranges.insert(range(task.row.id));
+            if task.row.ended.is_none() && !task.schedule.snapshot().is_prepared {
+                ranges.extend(task.row.after.iter().copied().map(range));
+            }
+        }
+        // A dependency may be an element of a listed array.
+        let mut end = None;
+        ranges.retain(|(_, last)| end < Some(*last) && end.replace(*last) < Some(*last));
+        IdRanges(ranges.into_iter().collect())
+    }
+
+    /// Removes the tasks that ended at or before `before_ms`, and the oldest ended ones beyond `ended_max`. Returns their
+    /// ids. A removal that a crash undoes is repeated by the next call.
+    pub fn forget(&self, records: &TaskRecords, before_ms: u64, ended_max: usize) -> Vec<TaskId> {
+        let needed = self.needed(u64::MAX);
+        let inner = &mut *self.lock();
+        let excess = (inner.tasks.len() - inner.open.len()).saturating_sub(ended_max);
+        let ended = inner.tasks.values().filter_map(|task| Some((task.row.id, task.row.ended?)));
+        let expired = ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
+        let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).collect();
+        let mut batch = RecordBatch::default();
+        for id in &expired {
+            inner.tasks.remove(id);
+            batch.delete(DEFERRED_TASKS, &id.0);
+        }
+        if !batch.is_empty() {
+            records.records().write_then(batch, drop);
+        }
+        expired
+    }
+
+    /// The state of a deferred task.
+    pub fn state(&self, id: TaskId) -> Option<TaskState> {
+        self.read(id, |task| task.schedule.state())
+    }
+}
+
+impl Inner {
+    fn watch_dependencies(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get(&id).filter(|task| task.row.ended.is_none()) else { return };
+        for dependency in &task.schedule.snapshot().after {
+            self.waiters.entry(*dependency).or_default().insert(id);
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Drives the schedules of deferred tasks: reports the states of elements and dependencies to them, and performs their
+//! actions. It follows the events of all tasks while any schedule is open, and polls for what it may have missed.
+
+use crate::negotiation::{SubmitError, TaskEntry};
+use crate::service::{TaskError, TaskService, document_of};
+use consensus_core::negotiation::{Scores, Submission, TaskState, read_document};
+use consensus_core::schedule::{Action, Failure};
+use cpi::ids::TaskId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::TaskDocument;
+use node_api::access::Owner;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+/// Interval for repeating refused actions, and for finding ends that came without an event.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const INDEX_VARIABLE: &str = "CAUSEWAY_ARRAY_INDEX";
+const ID_VARIABLE: &str = "CAUSEWAY_ARRAY_ID";
+
+/// Runs until `stop` is cancelled.
+pub(crate) async fn run(service: Arc<TaskService>, stop: CancellationToken) {
+    let drive = async {
+        loop {
+            service.perform();
+            if service.deferred().has_open() {
+                follow(&service).await;
+            } else {
+                service.deferred().has_work.notified().await;
+            }
+        }
+    };
+    stop.run_until_cancelled(drive).await;
+}
+
+/// Returns once no schedule is open.
+async fn follow(service: &Arc<TaskService>) {
+    // The first tick is immediate, and covers the events before the subscription.
+    let (mut events, mut timer) = (service.watch(), tokio::time::interval(POLL_INTERVAL));
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while service.deferred().has_open() {
+        tokio::select! {
+            () = service.deferred().has_work.notified() => {}
+            event = events.recv() => match event {
+                Ok((_, event)) => service.observe(event.task),
+                // The read model owns the sender, so the channel stays open.
+                Err(RecvError::Lagged(_) | RecvError::Closed) => timer.reset_immediately(),
+            },
+            _ = timer.tick() => service.deferred().resume().into_iter().for_each(|id| service.observe(id)),
+        }
+        service.perform();
+    }
+}
+
+/// Decides whether an action is repeated after `error`.
+fn failure_of(error: TaskError) -> Failure {
+    let reason = |code| Reason::new(code, error.to_string());
+    match &error {
+        TaskError::Refused(reason) if reason.code.is_retryable() => Failure::Temporary(reason.clone()),
+        // An operator can lift these.
+        TaskError::Refused(reason) if matches!(reason.code, ReasonCode::BudgetExceeded | ReasonCode::PolicyRefused) => {
+            Failure::Temporary(reason.clone())
+        }
+        TaskError::Refused(reason) => Failure::Permanent(reason.clone()),
+        TaskError::InputMissing { .. } | TaskError::NotFound { .. } => Failure::Permanent(reason(ReasonCode::InputLost)),
+        TaskError::Invalid(_) | TaskError::TooLong { .. } | TaskError::Filter(_) => {
+            Failure::Permanent(reason(ReasonCode::InvalidTask))
+        }
+        TaskError::Space(_) | TaskError::Disk(_) => Failure::Temporary(reason(ReasonCode::DiskFull)),
+        _ => Failure::Temporary(reason(ReasonCode::Busy)),
+    }
+}
+
+/// Gives an element's document its index: in the environment, and in the URLs of inputs and outputs.
+fn set_index(spec: &mut TaskDocument, array: TaskId, index: u32) {
+    let variables = [(INDEX_VARIABLE, index.to_string()), (ID_VARIABLE, array.to_string())];
+    let downloads = spec.job.downloads.iter_mut().map(|download| &mut download.from);
+    for url in downloads.chain(spec.job.uploads.iter_mut().map(|upload| &mut upload.to)) {
+        for (name, value) in &variables {
+            *url = url.replace(&format!("${{{name}}}"), value).replace(&format!("${name}"), value);
+        }
+    }
+    spec.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// Parses a stored document.
+pub(super) fn stored_document(json: &[u8]) -> Result<TaskDocument, TaskError> {
+    read_document(json).map_err(|error| {
+        TaskError::Refused(Reason::new(ReasonCode::InvalidTask, format!("cannot parse a stored document: {error}")))
+    })
+}
+
+impl TaskService {
+    /// Publishes new events, and starts the actions of all schedules in the background.
+    fn perform(self: &Arc<Self>) {
+        let (events, actions) = self.deferred().take_work();
+        self.board().announce(events);
+        for (id, action) in actions {
+            let service = Arc::clone(self);
+            tokio::spawn(async move {
+                match action {
+                    Action::Prepare => service.prepare(id).await,
+                    Action::Create(position) => service.create(id, position).await,
+                    Action::Cancel(position) => service.cancel_element(id, position).await,
+                }
+            });
+        }
+    }
+
+    /// Reports the state of task `id` to the schedule that has it as an element, and to those that wait for it.
+    fn observe(&self, id: TaskId) {
+        let current = self.deferred().read_parent(id, |task, position| {
+            (task.row.id, position, task.schedule.snapshot().elements[position as usize].state)
+        });
+        if let Some((parent, position, known)) = current
+            && let Ok(Some(state)) = self.board().state(id)
+            && state != known
+        {
+            self.deferred().update(self.board(), parent, |task| {
+                // The element may have been retried since.
+                if task.element_id(position) == id {
+                    task.schedule.observe(position, state);
+                }
+            });
+        }
+        self.check_dependency(id);
+    }
+
+    /// If task `id` has ended or is gone, reports that to the schedules that wait for it.
+    pub(super) fn check_dependency(&self, id: TaskId) {
+        if !self.deferred().is_awaited(id) {
+            return;
+        }
+        let failure = match self.deferred().state(id).map_or_else(|| self.board().state(id), |state| Ok(Some(state))) {
+            Ok(Some(TaskState::Succeeded)) => None,
+            Ok(Some(state)) if state.is_ended() => {
+                let name = self.get(id).map(|task| task.name).unwrap_or_default();
+                Some(format!("task {name:?} ({id}) ended as {}", state.as_str()))
+            }
+            Ok(None) => Some(format!("task {id} is no longer kept")),
+            // The next poll tries again.
+            Ok(Some(_)) | Err(_) => return,
+        };
+        for waiter in self.deferred().take_waiters(id) {
+            self.deferred().update(self.board(), waiter, |task| task.schedule.dependency_ended(id, failure.clone()));
+        }
+    }
+
+    async fn prepare(&self, id: TaskId) {
+        let Some(row) = self.deferred().read(id, |task| task.row.clone()) else { return };
+        let result = self.take_inputs(&row).await.map_err(failure_of);
+        // The write precedes those of the elements, so nothing needs to wait for it.
+        self.deferred().write(self.board(), id, |task| {
+            task.schedule.prepared(result.map(|document| task.row.prepared = document));
+        });
+    }
+
+    async fn create(&self, id: TaskId, position: u32) {
+        let found = self.deferred().read(id, |task| {
+            let document = task.row.prepared.as_ref().unwrap_or(&task.row.document).clone();
+            let index = task.indices.get(position as usize).copied();
+            (task.element_id(position), task.row.principal.clone(), document, index)
+        });
+        let Some((element, principal, document, index)) = found else { return };
+        let result = self.submit_element(element, principal, &document, index.map(|index| (id, index))).await;
+        self.deferred().update(self.board(), id, |task| {
+            // Read under the lock, so that no event falls between the state and the end of the creation.
+            let state = || self.board().state(element).ok().flatten().unwrap_or(TaskState::Pending);
+            task.schedule.created(position, result.map(|()| state()).map_err(failure_of));
+        });
+    }
+
+    /// Submits an element as the ordinary task `task`, unless that exists. `place` is its array and index.
+    async fn submit_element(
+        &self,
+        task: TaskId,
+        principal: String,
+        document: &[u8],
+        place: Option<(TaskId, u32)>,
+    ) -> Result<(), TaskError> {
+        if self.board().state(task)?.is_some() {
+            return Ok(());
+        }
+        self.parts.store.check_space()?;
+        self.parts.store.project_bytes().check(Owner::parse(&principal).project).map_err(TaskError::Refused)?;
+        let mut spec = stored_document(document)?;
+        (spec.job.array, spec.job.after) = (None, Vec::new());
+        // Validate first: a document may not set the variables itself.
+        let (_, need, wishes) = self.read(&spec, true, &[])?;
+        if let Some((array, index)) = place {
+            set_index(&mut spec, array, index);
+        }
+        let document = document_of(&spec)?;
+        // If the submission fails, the pin stays for the next attempt, and retention removes it in the end.
+        self.keep_inputs(task, &spec).await?;
+        let submission = Submission {
+            task,
+            principal,
+            idempotency_key: None,
+            document,
+            need,
+            wishes,
+            deadline_ms: spec.deadline.map(|deadline| deadline.ms),
+            retry: spec.retry.clone(),
+            plan: None,
+            scores: Scores::NotAsked,
+        };
+        self.parts.negotiation.submit(submission).await.map(drop).map_err(|error| match error {
+            SubmitError::Handle(error) => error.into(),
+            SubmitError::Refused(reason) => TaskError::Refused(reason),
+        })
+    }
+
+    async fn cancel_element(&self, id: TaskId, position: u32) {
+        // A single task is its own element.
+        let element = self.deferred().read(id, |task| task.element_id(position)).unwrap_or(id);
+        let principal = self.deferred().read_parent(element, |task, _| task.row.cancelled_by.clone()).flatten();
+        let is_requested = |task: TaskEntry| task.custody.cancel.is_some();
+        if let Some(principal) = principal.filter(|_| !self.find(element).is_ok_and(is_requested))
+            && let Err(error) = self.parts.negotiation.cancel(element, principal).await
+        {
+            tracing::debug!(task_id = %element, %error, "failed to cancel an element; will retry");
+        }
+    }
+}

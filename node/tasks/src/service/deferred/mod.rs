@@ -1,0 +1,162 @@
+//! Accepts, cancels and retries arrays and tasks with dependencies. `driver` submits their elements, `inputs` and `gather`
+//! turn the outputs of dependencies into inputs, and `view` renders them.
+
+pub(crate) mod driver;
+mod gather;
+mod inputs;
+mod view;
+
+use super::{TaskError, TaskService, document_of, new_id, now_ms};
+use crate::deferred::{DeferredTask, DeferredTasks, Row};
+use crate::records::TaskRecords;
+use consensus_core::negotiation::Need;
+use consensus_core::time::Timestamp;
+use consensus_store::RecordBatch;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::{FieldError, TaskDocument};
+use node_api::access::Owner;
+use node_api::tasks::TaskView;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of arrays and waiting tasks that have not ended.
+const OPEN_MAX: usize = 20_000;
+/// Maximum number of different tasks that one document names.
+const DEPENDENCIES_MAX: usize = 200;
+
+/// Whether a document is an array or has dependencies.
+pub(super) fn is_deferred(spec: &TaskDocument) -> bool {
+    spec.job.array.is_some() || !spec.job.after.is_empty() || !spec.job.task_inputs.is_empty()
+}
+
+fn invalid(field: &str, message: impl Into<String>) -> TaskError {
+    TaskError::Invalid(vec![FieldError { field: field.to_owned(), message: message.into(), nearest: None }])
+}
+
+impl TaskService {
+    pub(crate) fn deferred(&self) -> &DeferredTasks {
+        self.board().deferred()
+    }
+
+    /// Stores a validated array or dependent task, and returns once it is on disk.
+    pub(super) async fn defer(
+        &self,
+        principal: &str,
+        idempotency_key: Option<&str>,
+        mut spec: TaskDocument,
+        need: Need,
+        has_plan: bool,
+    ) -> Result<TaskId, TaskError> {
+        if has_plan {
+            let field = if spec.job.array.is_some() { "array" } else { "after" };
+            return Err(invalid(field, "a plan holds capacity for one task that starts now; submit this one without it"));
+        }
+        let (submitted, project) = (Timestamp(now_ms()), Owner::parse(principal).project);
+        let as_submitted = ContentDigest::of(&document_of(&spec)?);
+        let after = self.resolve_dependencies(project, &mut spec).await?;
+        let document = document_of(&spec)?;
+        self.check_room(project, need).await?;
+        let origin = self.parts.mesh.me();
+        let mut id = TaskId(new_id(origin));
+        // Leave room for the elements' ids in the random part.
+        id.0[10] &= 0x7f;
+        self.keep_inputs(id, &spec).await?;
+        // Check again: an unpinned input may have been garbage-collected since the first check.
+        if let Err(error) = self.find_inputs(&spec) {
+            self.forget_inputs(id, &spec).await;
+            return Err(error);
+        }
+        self.parts.store.count_task(id, project);
+        let mut batch = RecordBatch::default();
+        if let Some(key) = idempotency_key {
+            TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
+        }
+        let row = Row {
+            id,
+            origin,
+            principal: principal.chars().take(128).collect(),
+            name: spec.name.clone(),
+            document,
+            prepared: None,
+            after: after.clone(),
+            submitted,
+            started: None,
+            ended: None,
+            failure: None,
+            cancelled_by: None,
+            events: Vec::new(),
+        };
+        let written = self.deferred().insert(self.board().records(), DeferredTask::new(row, spec.job.array), batch);
+        after.into_iter().for_each(|dependency| self.check_dependency(dependency));
+        written.wait().await?;
+        Ok(id)
+    }
+
+    /// Refuses a task that exceeds its project's quota or budget. Each deferred task counts as one open task.
+    async fn check_room(&self, project: &str, need: Need) -> Result<(), TaskError> {
+        let (all, own) = self.deferred().count_open(project);
+        if all >= OPEN_MAX {
+            let why = format!("this region already has {all} arrays and tasks that wait for others");
+            return Err(TaskError::Refused(Reason::new(ReasonCode::Busy, why)));
+        }
+        let project = project.to_owned();
+        let refusal = self.parts.negotiation.inspect(move |machine| machine.admission_refusal(&project, &need, own as u64));
+        refusal.await?.map_or(Ok(()), |reason| Err(TaskError::Refused(reason)))
+    }
+
+    /// Replaces the names of tasks in `spec` with ids, and returns those.
+    async fn resolve_dependencies(&self, project: &str, spec: &mut TaskDocument) -> Result<Vec<TaskId>, TaskError> {
+        let after = spec.job.after.iter_mut().map(|text| ("after", text));
+        let inputs = spec.job.task_inputs.iter_mut().map(|input| ("inputs", &mut input.task));
+        let references: Vec<(&str, &mut String)> = after.chain(inputs).collect();
+        let mut resolved: BTreeMap<String, TaskId> = BTreeMap::new();
+        for (field, text) in references {
+            if !resolved.contains_key(text) {
+                if resolved.len() == DEPENDENCIES_MAX {
+                    return Err(invalid(field, format!("a task may depend on at most {DEPENDENCIES_MAX} others")));
+                }
+                let project = project.to_owned();
+                let id = self.resolve(text, move |of| of == project).await.map_err(|error| match error {
+                    TaskError::Unnamed(why) | TaskError::Ambiguous(why) => invalid(field, why),
+                    other => other,
+                })?;
+                resolved.insert(text.clone(), id);
+            }
+            *text = resolved[text].to_string();
+        }
+        spec.job.task_inputs.iter().try_for_each(|input| self.check_declared(input))?;
+        Ok(resolved.into_values().collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// Cancels a deferred task. Returns `None` if `id` is an ordinary task.
+    pub(super) async fn cancel_deferred(&self, principal: &str, id: TaskId) -> Result<Option<TaskView>, TaskError> {
+        let Some(((), written)) = self.deferred().write(self.board(), id, |task| task.cancel(principal)) else {
+            return Ok(None);
+        };
+        written.wait().await?;
+        Ok(self.deferred_view(id))
+    }
+
+    /// Runs the failed and cancelled elements of an array again. Also restarts the wait of a task that ended before its
+    /// dependencies had succeeded.
+    pub(crate) async fn retry(&self, principal: &str, id: TaskId) -> Result<TaskView, TaskError> {
+        let retry = |task: &mut DeferredTask| {
+            (!task.is_released()).then(|| (task.retry(principal), task.schedule.is_cancelled(), task.row.after.clone()))
+        };
+        let Some((Some((retried, is_cancelled, after)), written)) = self.deferred().write(self.board(), id, retry) else {
+            self.find(id)?;
+            let why = match self.element_view(id) {
+                Some(element) => format!("task {id} is an element: retry its array, {}", element.array),
+                None => format!("task {id} is no array: submit its document again"),
+            };
+            return Err(TaskError::NoRetry(why));
+        };
+        after.into_iter().for_each(|dependency| self.check_dependency(dependency));
+        written.wait().await?;
+        match (retried, is_cancelled) {
+            (0, true) => Err(TaskError::NoRetry(format!("task {id} is being cancelled: wait for its end first"))),
+            (0, false) => Err(TaskError::NoRetry(format!("task {id} has no failed element that can be retried"))),
+            _ => self.get(id),
+        }
+    }
+}
