@@ -67,7 +67,7 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
                 // An unknown path gets its 404 from the router.
                 if route.is_some() {
                     let named = task_names::resolve(&state, caller, need, &path, request.headers()).await?;
-match named {
+                    match named {
                         Some(named) => {
                             authorize(&state, caller, need, &format!("/v1/tasks/{}", named.0)).await?;
                             request.extensions_mut().insert(named);

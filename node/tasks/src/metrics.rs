@@ -36,7 +36,8 @@ pub fn watch(metrics: &Arc<Metrics>, negotiation: &NegotiationHandle, tasks: &Ta
                 // Only the origin counts an event; otherwise a sum over the federation would count it three times.
                 Ok((_, event)) if negotiation.board().is_kept(event.task) => {}
                 // An array counts through its elements.
-                Ok((_, event)) if negotiation.board().deferred().read(event.task, |it| it.array.is_some()) == Some(true) => {}
+                Ok((_, event))
+                    if negotiation.board().deferred().read(event.task, |it| it.array.is_some()) == Some(true) => {}
                 Ok((_, event)) => count(&metrics, &mut awaited, &event),
                 Err(RecvError::Lagged(missed)) => tracing::debug!(missed, "task events were not counted"),
                 Err(RecvError::Closed) => return,

@@ -264,7 +264,8 @@ impl DeferredTasks {
         let inner = &mut *self.lock();
         let excess = (inner.tasks.len() - inner.open.len()).saturating_sub(ended_max);
         let ended = inner.tasks.values().filter_map(|task| Some((task.row.id, task.row.ended?)));
-        let expired = ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
+        let expired =
+            ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
         let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).collect();
         let mut batch = RecordBatch::default();
         for id in &expired {

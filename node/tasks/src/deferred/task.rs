@@ -140,7 +140,8 @@ impl DeferredTask {
     /// The number of elements in each state, in words.
     pub fn summary(&self) -> String {
         let counts = STATES.iter().map(|state| (self.schedule.count(*state), state.as_str()));
-        let parts: Vec<_> = counts.filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")).collect();
+        let parts: Vec<_> =
+            counts.filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")).collect();
         parts.join(", ")
     }
 
@@ -210,7 +211,8 @@ impl DeferredTask {
         let position = first(TaskState::Failed).or_else(|| first(TaskState::Cancelled)).unwrap_or(0);
         let task = board.task(self.element_id(position as u32)).ok().flatten();
         let Reason { code, detail } = task.and_then(|task| task.summary.reason).unwrap_or(ReasonCode::Internal.into());
-        let (count, index) = (elements.len() as u32 - self.schedule.count(TaskState::Succeeded), self.indices[position]);
+        let (count, index) =
+            (elements.len() as u32 - self.schedule.count(TaskState::Succeeded), self.indices[position]);
         let first = if detail.is_empty() { format!("index {index}") } else { format!("index {index}: {detail}") };
         Reason::new(code, format!("{count} of {} elements did not succeed, such as {first}", elements.len()))
     }

@@ -138,7 +138,8 @@ impl TaskService {
     ) -> Option<impl FnMut(TaskId, &Labels) -> bool + 'a> {
         let viewer = query.viewer.as_ref().filter(|rights| !rights.region.has(Permission::View));
         let filters = [&query.principal, &query.project, &query.name, &query.region];
-        let is_unfiltered = viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default();
+        let is_unfiltered =
+            viewer.is_none() && filters.into_iter().all(Option::is_none) && *search == Search::default();
         if is_unfiltered && self.deferred().is_empty() {
             return None;
         }

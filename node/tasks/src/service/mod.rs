@@ -425,7 +425,12 @@ impl TaskService {
         let latest = stored.and_then(|stored| stored.ok()?.latest);
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
-        TaskView { carbon: self.carbon(task), checkpoint, element, ..task_view(task, self.parts.mesh.me(), &self.parts.members) }
+        TaskView {
+            carbon: self.carbon(task),
+            checkpoint,
+            element,
+            ..task_view(task, self.parts.mesh.me(), &self.parts.members)
+        }
     }
 
     /// Whether a caller with `rights` may view `task`.

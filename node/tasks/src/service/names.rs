@@ -33,7 +33,8 @@ struct IdPart {
 impl IdPart {
     fn parse(text: &str) -> Option<Self> {
         let chars = Some(text.len()).filter(|chars| (ID_PART_CHARS_MIN..ID_CHARS).contains(chars))?;
-        let value = text.bytes().try_fold(0, |value: u128, byte| Some(value << 5 | u128::from(crockford::value(byte)?)))?;
+        let value =
+            text.bytes().try_fold(0, |value: u128, byte| Some(value << 5 | u128::from(crockford::value(byte)?)))?;
         Some(Self { value, chars })
     }
 
@@ -111,7 +112,9 @@ impl Search<'_> {
         if let Ok(id) = text.parse() {
             let principal = match self.board.deferred().read(id, |task| task.row.principal.clone()) {
                 Some(principal) => Some(principal),
-                None => self.board.task(id)?.filter(|_| !self.board.is_kept(id)).map(|task| task.record.principal.clone()),
+                None => {
+                    self.board.task(id)?.filter(|_| !self.board.is_kept(id)).map(|task| task.record.principal.clone())
+                }
             };
             return Ok(principal.is_some_and(|principal| (self.may_see)(&principal)).then_some(id));
         }
@@ -137,7 +140,9 @@ impl Search<'_> {
         let is_done = Cell::new(false);
         self.board.search(
             |_| !is_done.get(),
-            |id, _, labels| is_done.set(is_done.get() || Some(id) < named.get() || visit(id, &labels.name, &labels.principal)),
+            |id, _, labels| {
+                is_done.set(is_done.get() || Some(id) < named.get() || visit(id, &labels.name, &labels.principal))
+            },
         )?;
         if named.get().is_some() || candidates.len() <= 1 {
             return Ok(named.get().or(candidates.pop_first()));

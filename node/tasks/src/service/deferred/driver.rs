@@ -63,7 +63,9 @@ fn failure_of(error: TaskError) -> Failure {
             Failure::Temporary(reason.clone())
         }
         TaskError::Refused(reason) => Failure::Permanent(reason.clone()),
-        TaskError::InputMissing { .. } | TaskError::NotFound { .. } => Failure::Permanent(reason(ReasonCode::InputLost)),
+        TaskError::InputMissing { .. } | TaskError::NotFound { .. } => {
+            Failure::Permanent(reason(ReasonCode::InputLost))
+        }
         TaskError::Invalid(_) | TaskError::TooLong { .. } | TaskError::Filter(_) => {
             Failure::Permanent(reason(ReasonCode::InvalidTask))
         }

@@ -41,7 +41,12 @@ impl TaskService {
         for part in parts {
             match part.kind {
                 PartKind::File { executable } if part.size_bytes >= LARGE_BYTES && files.len() < LARGE_FILES_MAX => {
-                    files.push(FilePart { path: part.path, digest: part.digest, size_bytes: part.size_bytes, executable });
+                    files.push(FilePart {
+                        path: part.path,
+                        digest: part.digest,
+                        size_bytes: part.size_bytes,
+                        executable,
+                    });
                 }
                 _ => copied.push(part),
             }
@@ -56,7 +61,10 @@ impl TaskService {
         let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
         let archive = store.put(chunks, None, u64::MAX).await.map_err(|error| {
             let failed = |code, cause: &dyn std::fmt::Display| {
-                TaskError::Refused(Reason::new(code, format!("failed to combine the outputs of the other task: {cause}")))
+                TaskError::Refused(Reason::new(
+                    code,
+                    format!("failed to combine the outputs of the other task: {cause}"),
+                ))
             };
             match error {
                 PutError::Source(cause) => failed(ReasonCode::InputLost, &cause),
@@ -64,7 +72,8 @@ impl TaskService {
                 other => other.into(),
             }
         })?;
-        let manifest = Manifest::new(vec![ArchivePart { digest: archive.digest, size_bytes: archive.size_bytes }], files);
+        let manifest =
+            Manifest::new(vec![ArchivePart { digest: archive.digest, size_bytes: archive.size_bytes }], files);
         let stored = store.put_bytes(manifest.to_bytes().into()).await?;
         Ok((stored.digest, stored.size_bytes.saturating_add(manifest.parts_bytes())))
     }

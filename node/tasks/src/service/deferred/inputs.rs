@@ -113,7 +113,13 @@ fn add(spec: &mut TaskDocument, folder: &str, Part { path, digest, size_bytes, k
     match kind {
         PartKind::Archive => spec.job.folders.push(FolderInput { path, digest, size_bytes }),
         PartKind::File { executable } => {
-            spec.inputs.push(InputFile { path, from: None, digest: Some(digest), size_bytes: Some(size_bytes), executable });
+            spec.inputs.push(InputFile {
+                path,
+                from: None,
+                digest: Some(digest),
+                size_bytes: Some(size_bytes),
+                executable,
+            });
         }
     }
 }

@@ -49,7 +49,10 @@ impl TaskService {
     ) -> Result<TaskId, TaskError> {
         if has_plan {
             let field = if spec.job.array.is_some() { "array" } else { "after" };
-            return Err(invalid(field, "a plan holds capacity for one task that starts now; submit this one without it"));
+            return Err(invalid(
+                field,
+                "a plan holds capacity for one task that starts now; submit this one without it",
+            ));
         }
         let (submitted, project) = (Timestamp(now_ms()), Owner::parse(principal).project);
         let as_submitted = ContentDigest::of(&document_of(&spec)?);
@@ -100,7 +103,8 @@ impl TaskService {
             return Err(TaskError::Refused(Reason::new(ReasonCode::Busy, why)));
         }
         let project = project.to_owned();
-        let refusal = self.parts.negotiation.inspect(move |machine| machine.admission_refusal(&project, &need, own as u64));
+        let refusal =
+            self.parts.negotiation.inspect(move |machine| machine.admission_refusal(&project, &need, own as u64));
         refusal.await?.map_or(Ok(()), |reason| Err(TaskError::Refused(reason)))
     }
 
@@ -143,7 +147,8 @@ impl TaskService {
         let retry = |task: &mut DeferredTask| {
             (!task.is_released()).then(|| (task.retry(principal), task.schedule.is_cancelled(), task.row.after.clone()))
         };
-        let Some((Some((retried, is_cancelled, after)), written)) = self.deferred().write(self.board(), id, retry) else {
+        let Some((Some((retried, is_cancelled, after)), written)) = self.deferred().write(self.board(), id, retry)
+        else {
             self.find(id)?;
             let why = match self.element_view(id) {
                 Some(element) => format!("task {id} is an element: retry its array, {}", element.array),

@@ -2,8 +2,8 @@
 
 use super::inputs::join;
 use crate::deferred::DeferredTask;
-use crate::service::list::ALL as STATES;
 use crate::service::explain::explain_view;
+use crate::service::list::ALL as STATES;
 use crate::service::names::short_id;
 use crate::service::render::history;
 use crate::service::{TaskError, TaskService};
@@ -113,7 +113,8 @@ impl TaskService {
 
     pub(crate) fn deferred_events(&self, id: TaskId, after_seq: u32, limit: usize) -> Option<Vec<EventView>> {
         self.deferred().read(id, |task| {
-            let events: Vec<_> = task.row.events.iter().filter(|event| event.seq > after_seq).take(limit).cloned().collect();
+            let events: Vec<_> =
+                task.row.events.iter().filter(|event| event.seq > after_seq).take(limit).cloned().collect();
             history(after_seq, &events, task.row.origin, &self.parts.members)
         })
     }

@@ -57,7 +57,8 @@ impl TaskService {
         let me = self.parts.mesh.me();
         if let Some(has_ended) = self.deferred_log_end(id)? {
             let source = if has_ended { Source::Store(Vec::new(), Default::default()) } else { Source::Unplaced };
-            let (custody, region) = (Arc::new(CustodyRecord::submitted(id, vec![me], me)), self.parts.members.region(me));
+            let (custody, region) =
+                (Arc::new(CustodyRecord::submitted(id, vec![me], me)), self.parts.members.region(me));
             return Ok(RunLog { service: self, custody, source, fence: None, region });
         }
         let task = self.find(id)?;
