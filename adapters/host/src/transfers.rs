@@ -5,7 +5,7 @@
 
 use crate::client::send_job;
 use crate::remote::PluginAdapter;
-use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus};
+use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
@@ -15,7 +15,8 @@ use cpi::reason::{Reason, ReasonCode};
 use sha2::Digest as _;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use tokio::fs::{self, File};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
@@ -103,9 +104,9 @@ impl PluginAdapter {
 
     async fn fetch_outputs(self, key: RunKey, mut end: RunEnd) {
         let mut is_complete = true;
-        for mut output in std::mem::take(&mut end.outputs) {
-            output.source = self.unit.fetched.folder(&key).join(output.digest.hex());
-            match self.fetch(key, output.digest, output.size_bytes, &output.source).await {
+        for (index, mut output) in std::mem::take(&mut end.outputs).into_iter().enumerate() {
+            output.source = self.unit.fetched.folder(&key).join(format!("{index}-{}", output.digest.hex()));
+            match self.fetch(key, &output).await {
                 Ok(()) => end.outputs.push(output),
                 Err(error) if error.retryable => {
                     // The next status call resumes the transfer.
@@ -140,12 +141,13 @@ impl PluginAdapter {
             }
         }
         // A newer checkpoint may have replaced this one, so no failure is final.
-        let fetched = self.fetch(key, found.digest, found.size_bytes, &path).await;
-        fetched.map(|()| path).map_err(|error| AdapterError { retryable: true, ..error })
+        let file = OutputFound { path: String::new(), source: path, digest: found.digest, size_bytes: found.size_bytes };
+        self.fetch(key, &file).await.map(|()| file.source).map_err(|error| AdapterError { retryable: true, ..error })
     }
 
-    /// Copies a file of the run to `path`, which exists only once it is complete and verified.
-    async fn fetch(&self, key: RunKey, digest: ContentDigest, size: u64, path: &Path) -> Result<(), AdapterError> {
+    /// Copies a file of the run to its `source`, which exists only once it is complete and verified.
+    async fn fetch(&self, key: RunKey, wanted: &OutputFound) -> Result<(), AdapterError> {
+        let (path, digest) = (wanted.source.as_path(), wanted.digest);
         if path.exists() {
             return Ok(());
         }
@@ -154,15 +156,18 @@ impl PluginAdapter {
         fs::create_dir_all(path.parent().unwrap_or(path)).await.map_err(disk)?;
         let mut file = File::options().create(true).append(true).open(&part).await.map_err(disk)?;
         let mut offset = file.metadata().await.map_err(disk)?.len();
-        while offset < size {
-            let request = proto::ReadFileRequest { key: Some(key.into()), digest: digest.0.to_vec(), offset };
-            let bytes = self.call("read_file", request, send_job!(read_file)).await?.bytes;
-            if bytes.is_empty() {
-                break;
+        let executable = loop {
+            let (key, output) = (Some(key.into()), wanted.path.clone());
+            let request = proto::ReadFileRequest { key, digest: digest.0.to_vec(), offset, output };
+            let piece = self.call("read_file", request, send_job!(read_file)).await?;
+            file.write_all(&piece.bytes).await.map_err(disk)?;
+            offset += piece.bytes.len() as u64;
+            if piece.bytes.is_empty() || offset >= wanted.size_bytes {
+                break piece.executable;
             }
-            file.write_all(&bytes).await.map_err(disk)?;
-            offset += bytes.len() as u64;
-        }
+        };
+        let mode = std::fs::Permissions::from_mode(if executable { 0o700 } else { 0o600 });
+        file.set_permissions(mode).await.map_err(disk)?;
         file.flush().await.map_err(disk)?;
         if digest_of(part.clone()).await.map_err(disk)? != digest {
             let _ = fs::remove_file(&part).await;

@@ -1,6 +1,6 @@
 //! The plugin side of file transfers: a spool for inputs, and reads of outputs and checkpoints.
 
-use crate::wire::FILE_PIECE_BYTES_MAX;
+use crate::wire::{FILE_PIECE_BYTES_MAX, proto};
 use adapter_contract::contract::{Adapter, AdapterError, RunKey, RunState};
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
@@ -9,7 +9,7 @@ use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -91,42 +91,44 @@ impl Files {
         self.clear_inputs(key).await;
     }
 
-    /// Reads a piece of the run's output or latest checkpoint that has this digest.
+    /// Reads a piece of the run's `output`, or else of its latest checkpoint. The file must have this digest.
     pub(super) async fn read(
         &self,
         adapter: &dyn Adapter,
         key: RunKey,
         digest: ContentDigest,
+        output: &str,
         offset: u64,
-    ) -> Result<Vec<u8>, AdapterError> {
+    ) -> Result<proto::ReadFileReply, AdapterError> {
         let unreadable = |error| AdapterError::fatal(ReasonCode::OutputMissing, format!("reading {digest}: {error}"));
         let open = lock(&self.open).get(&key).filter(|(open, _)| *open == digest).map(|(_, file)| Arc::clone(file));
         let file = match open {
             Some(file) => file,
             None => {
-                let file = Arc::new(File::open(locate(adapter, key, digest).await?).map_err(unreadable)?);
+                let file = Arc::new(File::open(locate(adapter, key, digest, output).await?).map_err(unreadable)?);
                 lock(&self.open).insert(key, (digest, Arc::clone(&file)));
                 file
             }
         };
         let read = blocking(move || {
-            let left = file.metadata()?.len().saturating_sub(offset);
+            let meta = file.metadata()?;
+            let left = meta.len().saturating_sub(offset);
             let mut bytes = vec![0; left.min(FILE_PIECE_BYTES_MAX as u64) as usize];
             file.read_exact_at(&mut bytes, offset)?;
-            Ok((left == bytes.len() as u64, bytes))
+            Ok((left == bytes.len() as u64, proto::ReadFileReply { bytes, executable: meta.mode() & 0o100 != 0 }))
         });
-        let (is_last, bytes) = read.await.map_err(unreadable)?;
+        let (is_last, reply) = read.await.map_err(unreadable)?;
         if is_last {
             lock(&self.open).remove(&key);
         }
-        Ok(bytes)
+        Ok(reply)
     }
 }
 
 /// Asks the backend for the file's path, so that the node can read no other file of this machine.
-async fn locate(adapter: &dyn Adapter, key: RunKey, digest: ContentDigest) -> Result<PathBuf, AdapterError> {
+async fn locate(adapter: &dyn Adapter, key: RunKey, digest: ContentDigest, path: &str) -> Result<PathBuf, AdapterError> {
     if let Some(RunState::Ended(end)) = adapter.status(key).await?.map(|status| status.state)
-        && let Some(output) = end.outputs.into_iter().find(|output| output.digest == digest)
+        && let Some(output) = end.outputs.into_iter().find(|output| output.path == path && output.digest == digest)
     {
         return Ok(output.source);
     }

@@ -85,8 +85,8 @@ impl jobs_server::Jobs for Service {
         let (headers, _, asked) = request.into_parts();
         let (key, digest) = (key(asked.key)?, digest("digest", &asked.digest).map_err(wrong)?);
         credentials::with(&headers, async {
-            let bytes = files.read(adapter.as_ref(), key, digest, asked.offset).await.map_err(|e| status_of(&e))?;
-            Ok(Response::new(proto::ReadFileReply { bytes }))
+            let read = files.read(adapter.as_ref(), key, digest, &asked.output, asked.offset).await;
+            Ok(Response::new(read.map_err(|e| status_of(&e))?))
         })
         .await
     }
