@@ -5,7 +5,9 @@
 
 use crate::client::send_job;
 use crate::remote::PluginAdapter;
-use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus};
+use adapter_contract::contract::{
+    AdapterError, OutputFound, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus,
+};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
@@ -141,7 +143,8 @@ impl PluginAdapter {
             }
         }
         // A newer checkpoint may have replaced this one, so no failure is final.
-        let file = OutputFound { path: String::new(), source: path, digest: found.digest, size_bytes: found.size_bytes };
+        let file =
+            OutputFound { path: String::new(), source: path, digest: found.digest, size_bytes: found.size_bytes };
         self.fetch(key, &file).await.map(|()| file.source).map_err(|error| AdapterError { retryable: true, ..error })
     }
 

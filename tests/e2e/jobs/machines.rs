@@ -77,7 +77,8 @@ async fn expect(ring: &Ring, states: &str, servers: u64) {
         let workers = items(&client.get("/v1/workers", vec![]).await.ok()?);
         let state = |one: &Value| format!("{}:{}:{}", one["name"], one["state"], one["runs"]).replace('"', "");
         let pool = client.get("/v1/pools/workers/inventory", vec![]).await.ok()?;
-        let counts: Vec<u64> = pool["pool"]["classes"].as_array()?.iter().filter_map(|c| c["servers"].as_u64()).collect();
+        let counts: Vec<u64> =
+            pool["pool"]["classes"].as_array()?.iter().filter_map(|c| c["servers"].as_u64()).collect();
         Some((workers.iter().map(state).collect::<Vec<_>>().join(" "), counts))
     };
     let wanted = Some((states.to_owned(), vec![servers]));
@@ -127,7 +128,9 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     let mut other_node = adapters::host::enrolment::WorkerToken::decode(&token).unwrap();
     other_node.ca = cpi::ids::ContentDigest::of(b"another node");
     assert!(refusal(join(&ring, "b", &other_node.encode())).contains("is not the node that made the token"));
-    assert!(refusal(cli(&ring, &format!("worker join {token} --name a --dir c --foreground"))).contains("worker a exists"));
+    assert!(
+        refusal(cli(&ring, &format!("worker join {token} --name a --dir c --foreground"))).contains("worker a exists")
+    );
     let b = Machine::join(&ring, "b", &token);
     expect(&ring, "a:ready:0 b:ready:0", 2).await;
 

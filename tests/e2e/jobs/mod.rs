@@ -2,5 +2,5 @@
 
 mod checkpoints;
 mod files;
-mod secrets;
 mod machines;
+mod secrets;

@@ -126,7 +126,12 @@ impl Files {
 }
 
 /// Asks the backend for the file's path, so that the node can read no other file of this machine.
-async fn locate(adapter: &dyn Adapter, key: RunKey, digest: ContentDigest, path: &str) -> Result<PathBuf, AdapterError> {
+async fn locate(
+    adapter: &dyn Adapter,
+    key: RunKey,
+    digest: ContentDigest,
+    path: &str,
+) -> Result<PathBuf, AdapterError> {
     if let Some(RunState::Ended(end)) = adapter.status(key).await?.map(|status| status.state)
         && let Some(output) = end.outputs.into_iter().find(|output| output.path == path && output.digest == digest)
     {
