@@ -1,5 +1,6 @@
 //! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
 
+mod arrays;
 mod checkpoints;
 mod files;
 mod machines;

@@ -4,7 +4,7 @@ use super::net::Net;
 use super::{submission, task, task_id};
 use crate::codec::{FRAME_BYTES_MAX, decode, encode};
 use crate::custody::{Custodian, CustodyConfig};
-use crate::negotiation::{Input, NegotiationConfig, Restrictions, Submission, features_of};
+use crate::negotiation::{Digest, Input, JOBS_SEQUENCE, Message, Progress, RunNotice, NegotiationConfig, Restrictions, Submission, features_of};
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -99,6 +99,21 @@ fn an_older_member_is_no_custodian_of_a_task_with_features() {
     custodian.note_release(MemberId(6), 2, false);
     assert_eq!(choose(&custodian, JobFeatures::URLS), [MemberId(1)], "member 6 was downgraded");
     assert_eq!(choose(&custodian, JobFeatures::NONE).len(), 3);
+}
+
+#[test]
+fn activity_is_reported_only_to_an_origin_that_can_read_it() {
+    let mut net = regions(&[JobFeatures::SECRETS], true);
+    assert_eq!(submit_with_secret(&mut net), Some(1));
+    let attempt = *net.nodes[1].disk.leases.keys().next().unwrap();
+    let is_sent = |net: &mut Net| {
+        net.feed(1, Input::Run(attempt, RunNotice::Activity("pulling".to_owned())));
+        net.mail.iter().any(|(.., message)| matches!(message, Message::Progress(_, Progress::Activity(_))))
+    };
+    assert!(!is_sent(&mut net));
+    let upgraded = Digest { sequence: JOBS_SEQUENCE, ..net.provider(0).digest(0, 60_000) };
+    net.feed(1, Input::Digest(upgraded.into()));
+    assert!(is_sent(&mut net));
 }
 
 #[test]
