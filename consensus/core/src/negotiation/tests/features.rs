@@ -4,7 +4,10 @@ use super::net::Net;
 use super::{submission, task, task_id};
 use crate::codec::{FRAME_BYTES_MAX, decode, encode};
 use crate::custody::{Custodian, CustodyConfig};
-use crate::negotiation::{Digest, Input, JOBS_SEQUENCE, Message, Progress, RunNotice, NegotiationConfig, Restrictions, Submission, features_of};
+use crate::negotiation::{
+    Digest, Input, JOBS_SEQUENCE, Message, NegotiationConfig, Progress, Restrictions, RunNotice, Submission,
+    features_of,
+};
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
