@@ -52,6 +52,7 @@ case ${1:-} in
            want iproute2   "builds the networks of tests"         command -v ip
            want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
+           want openssh-client "a program of the sandbox's tests"  command -v ssh
            want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;
   package) want dpkg-dev   "builds the .deb"                      command -v dpkg-shlibdeps ;;

@@ -32,6 +32,9 @@ macro_rules! for_both_users {
     )*};
 }
 
+mod environment;
+mod jobs;
+
 for_both_users!(
     a_run_reaches_no_file_socket_or_process_of_the_node,
     readable_folders_are_read_only_and_never_show_the_data_folder,
@@ -207,7 +210,7 @@ async fn unlinked_files_count_as_storage(machine: Machine) {
     let map = "libc.mmap(None, 10 * MIB, mmap.PROT_READ, mmap.MAP_SHARED, fd, ctypes.c_long(0))";
     let (open, in_tmp, mapped, within) = tokio::join!(
         holding(3, ".", "pass", 1000),
-        holding(3, "/dev/shm", "pass", 1000),
+        holding(3, "/var/tmp", "pass", 1000),
         holding(3, ".", &format!("{map}; os.close(fd)"), 1000),
         holding(1, ".", &format!("{map}; os.dup(fd); os.fork()"), 3),
     );

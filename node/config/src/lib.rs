@@ -113,6 +113,9 @@ pub struct NodeConfig {
     /// The `network` key of the pools that set one, by pool name. [`ConfigLoader`] reads it from `[[pools]]`.
     #[serde(skip)]
     pub pool_networks: std::collections::BTreeMap<String, Network>,
+    /// The file that a running node read this from, which its runs must not see.
+    #[serde(skip)]
+    pub source_file: Option<PathBuf>,
 }
 
 impl NodeConfig {

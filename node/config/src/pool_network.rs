@@ -84,6 +84,11 @@ impl NodeConfig {
         let (vault, vault_key) = self.vault_files();
         options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
         let local = &self.adapters.local;
+        // These may lie in /etc and be world-readable.
+        let keys = [&self.http.tls_key, &self.adapters.desk.tls_key];
+        let passwords = [&self.mail.password_file, &self.oidc.client_secret_file, &local.image_auth_file];
+        let files = keys.into_iter().chain(passwords).chain(&self.source_file);
+        options.hidden_paths.extend(files.filter(|path| !path.as_os_str().is_empty()).cloned());
         options.accelerators.detect = local.detect_chips;
         options.accelerators.models.clone_from(&local.chip_models);
         options.accelerators.tools_dir.clone_from(&local.chip_tools_dir);

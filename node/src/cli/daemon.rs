@@ -109,7 +109,8 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
     let loaded = ConfigLoader::load(arguments.config.as_deref(), &arguments.set)?;
     let unchosen = unchosen_folder(&loaded);
     let mismatch = loaded.country_problem();
-    let config = loaded.config;
+    let mut config = loaded.config;
+    config.source_file = loaded.file;
     app::start_tracing(&config.log)?;
     if let Some(problem) = mismatch {
         tracing::warn!(%problem, "the region's country does not match its city");

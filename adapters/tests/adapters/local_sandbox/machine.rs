@@ -2,7 +2,7 @@
 //! any port and change its user. Its only neighbour is a second network namespace.
 
 use crate::common::{self, request};
-use adapters::contract::{Adapter as _, LogStream, RunRequest};
+use adapters::contract::{Adapter as _, LogStream, RunKey, RunRequest};
 use adapters::local::{LocalAdapter, LocalConfig, LocalOptions, Network};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
@@ -171,7 +171,10 @@ def attempt(name, action):
 pub async fn stdout(adapter: &LocalAdapter, request: RunRequest) -> String {
     let key = request.key;
     let ended = common::run(adapter, request).await;
-    let log = async |stream| String::from_utf8(adapter.logs(key, stream, 0, 1 << 16).await.unwrap().bytes).unwrap();
-    assert_eq!(ended.reason, None, "{}", log(LogStream::Stderr).await);
-    log(LogStream::Stdout).await
+    assert_eq!(ended.reason, None, "{}", log(adapter, key, LogStream::Stderr).await);
+    log(adapter, key, LogStream::Stdout).await
+}
+
+pub async fn log(adapter: &LocalAdapter, key: RunKey, stream: LogStream) -> String {
+    String::from_utf8(adapter.logs(key, stream, 0, 1 << 16).await.unwrap().bytes).unwrap()
 }
