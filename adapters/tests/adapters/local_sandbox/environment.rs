@@ -117,7 +117,8 @@ async fn children_may_finish(machine: Machine) {
     assert_eq!(machine::stdout(&adapter, request(&["bash", "-c", script])).await, "last line\n");
 
     // The outer shell dies of SIGTERM at once.
-    let wanted = shell(r#"sh -c 'trap "sleep 1.2; touch saved; exit" TERM; touch ready; while :; do sleep 0.05; done'; :"#);
+    let wanted =
+        shell(r#"sh -c 'trap "sleep 1.2; touch saved; exit" TERM; touch ready; while :; do sleep 0.05; done'; :"#);
     let (key, work) = (wanted.key, adapter.folder(wanted.key).join("work"));
     adapter.submit(wanted).await.unwrap();
     eventually("the handler is installed", || work.join("ready").exists()).await;

@@ -57,7 +57,8 @@ async fn secrets_and_transfers_stay_in_the_sandbox(machine: Machine) {
     };
     let adapter = machine.open(Network::Host, |_| {}).await;
     // The process that is left behind closes the cgroup when it is killed.
-    let wanted = shell(r#"sleep 1000 >&- 2>&- & echo "$TOKEN ${#TOKEN} $AWS_ACCESS_KEY_ID"; echo new >> in; mv in out"#);
+    let wanted =
+        shell(r#"sleep 1000 >&- 2>&- & echo "$TOKEN ${#TOKEN} $AWS_ACCESS_KEY_ID"; echo new >> in; mv in out"#);
     let key = wanted.key;
     assert_eq!(run(&adapter, wanted, options("in")).await.reason, None);
     assert_eq!(log(&adapter, key, LogStream::Stdout).await, "*** 12 \n");
@@ -101,7 +102,8 @@ async fn checkpoints_are_whole_and_can_be_restored(machine: Machine) {
     let adapter = machine.open(Network::Host, |config| config.time_limit_grace_ms = 0).await;
     let options = |every_ms| {
         let mut options = RunOptions::default();
-        (options.checkpoint, options.grace_ms) = (Some(RunCheckpoint { path: "ckpt".to_owned(), every_ms }), Some(60_000));
+        (options.checkpoint, options.grace_ms) =
+            (Some(RunCheckpoint { path: "ckpt".to_owned(), every_ms }), Some(60_000));
         options
     };
     let restless = "mkdir ckpt; until test -e go; do echo whole > new; mv new ckpt/state; sleep 0.01; done";
