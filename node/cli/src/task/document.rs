@@ -1,43 +1,104 @@
 //! Reads task documents from files and validates them against the newest available dictionary.
 
 use crate::exit::CliError;
+use crate::output::{self, print};
 use crate::{Context, read_text};
 use cpi::dictionary::Dictionary;
-use cpi::task::job::TaskDocument;
-use cpi::task::{DOCUMENT_BYTES_MAX, FieldError, Format, resolve_chips, validate_task};
+use cpi::task::{DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, resolve_chips, validate_task};
+use node_api::members::MemberView;
+use node_api::tasks::DocumentError;
+use node_api::tasks::regions::{check_regions, known_regions, named_regions};
+use serde_json::json;
 use std::sync::Arc;
 
 /// Reads a document.
 pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
-    let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    cpi::task::parse_task(text.as_bytes(), Format::of_file(file))
-        .map_err(|error| CliError::usage(format!("{file}: {error}")))
+    parse(file).map(|parsed| parsed.document)
 }
 
-/// Reads and validates a document, and returns the dictionary release used. If the first release rejects the
-/// document, retries with a newer one.
+fn parse(file: &str) -> Result<ParsedTask, CliError> {
+    let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
+    ParsedTask::parse(text.as_bytes(), Format::of_file(file)).map_err(|error| CliError::usage(format!("{file}: {error}")))
+}
+
+/// Reads and validates a document, and returns the dictionary release used.
 pub(crate) async fn read_task(file: &str, context: &Context) -> Result<(TaskDocument, u32), CliError> {
-    let written = parse_task(file)?;
-    let check = |dictionary: &Dictionary| {
-        let mut spec = written.clone();
-        resolve_chips(&mut spec, dictionary);
-        validate_task(&spec, dictionary).map(|()| spec)
+    check_task(file, parse(file)?, context).await
+}
+
+/// Validates a parsed document, and returns the dictionary release used. `source` names the document in messages.
+pub(crate) async fn check_task(
+    source: &str,
+    mut parsed: ParsedTask,
+    context: &Context,
+) -> Result<(TaskDocument, u32), CliError> {
+    let (errors, release) = field_errors(source, &mut parsed, context).await;
+    if errors.is_empty() { Ok((parsed.document, release)) } else { Err(wrong_document(source, &errors, &parsed.places)) }
+}
+
+/// `task validate`. With `-o json` or `-o yaml` it prints the result, also for an invalid document.
+pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliError> {
+    let output = &context.output;
+    let is_data = matches!(output.format, output::Format::Json | output::Format::Yaml);
+    let report = |errors: Vec<DocumentError>, parsed: Option<&ParsedTask>| {
+        let result = json!({
+            "valid": errors.is_empty(),
+            "errors": errors,
+            "warnings": parsed.map_or(&[][..], |parsed| &parsed.warnings[..]),
+            "document": parsed.map(|parsed| &parsed.document),
+        });
+        if is_data { print(&output.document(&result)?) } else { Ok(()) }
     };
+    let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
+    let mut parsed = match ParsedTask::parse(text.as_bytes(), Format::of_file(file)) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            report(vec![error.clone().into()], None)?;
+            return Err(CliError::usage(format!("{file}: {error}")));
+        }
+    };
+    let (mut errors, release) = field_errors(file, &mut parsed, context).await;
+    if named_regions(&parsed.document).next().is_some() {
+        let known = regions_of_members(context).await;
+        errors.extend(check_regions(&parsed.document, &known).err().unwrap_or_default());
+    }
+    report(errors.iter().map(|error| DocumentError::located(error.clone(), &parsed.places)).collect(), Some(&parsed))?;
+    if !errors.is_empty() {
+        return Err(wrong_document(file, &errors, &parsed.places));
+    }
+    output.say(format!("ok: task {:?} (dictionary release {release})", parsed.document.name));
+    Ok(())
+}
+
+/// Prints the document's warnings, validates it and resolves its chips. Returns the errors and the dictionary release
+/// used. If the first release rejects the document, retries with a newer one.
+async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) -> (Vec<FieldError>, u32) {
+    for warning in &parsed.warnings {
+        context.output.say(format!("warning: {source}: {warning}"));
+    }
     let mut dictionary = Dictionary::first();
-    let mut checked = check(&dictionary);
+    let mut checked = validate_task(&parsed.document, &dictionary);
     if checked.is_err()
         && let Some(newer) = newer_dictionary(context, dictionary.release()).await
     {
-        checked = check(&newer);
+        checked = validate_task(&parsed.document, &newer);
         dictionary = newer;
     }
-    let spec = checked.map_err(|errors| wrong_document(file, &errors))?;
-    Ok((spec, dictionary.release()))
+    let release = dictionary.release();
+    // A name that means one model in the first release may mean several in the node's.
+    let names = if release == Dictionary::first().release() { Dictionary::latest() } else { dictionary };
+    resolve_chips(&mut parsed.document, &names);
+    (checked.err().unwrap_or_default(), release)
 }
 
-/// Builds a usage error that lists every field error, with a hint on where to find valid values.
-pub(crate) fn wrong_document(file: &str, errors: &[FieldError]) -> CliError {
-    let lines: Vec<String> = errors.iter().map(|error| format!("{file}: {error}")).collect();
+/// Builds a usage error that lists every field error with its line, and a hint on where to find valid values.
+fn wrong_document(source: &str, errors: &[FieldError], places: &Places) -> CliError {
+    let line = |error: &FieldError| {
+        let (field, at) = places.locate(&error.field);
+        let line = at.map(|at| format!("line {}: ", at.line)).unwrap_or_default();
+        format!("{source}: {line}{}", FieldError { field, ..error.clone() })
+    };
+    let lines: Vec<String> = errors.iter().map(line).collect();
     let all = |part: &str| errors.iter().all(|error| error.field.contains(part));
     let hint = if all("chips.model") {
         "`causeway dict get chips` lists the chips"
@@ -49,6 +110,13 @@ pub(crate) fn wrong_document(file: &str, errors: &[FieldError]) -> CliError {
         "`causeway task schema` prints the schema of task documents"
     };
     CliError::Usage { message: lines.join("\n"), hint: Some(hint.to_owned()) }
+}
+
+/// The members' region names. Empty if no node can be reached.
+async fn regions_of_members(context: &Context) -> Vec<String> {
+    let Ok(client) = context.client() else { return Vec::new() };
+    let Ok(page) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await else { return Vec::new() };
+    known_regions(page.items.clone())
 }
 
 /// Returns the node's active dictionary or, without a node, the newest built-in one, if it is later than `known`.

@@ -8,6 +8,7 @@ pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
 pub(crate) mod logs;
+mod import;
 pub(crate) mod places;
 pub(crate) mod show;
 mod tickets;
@@ -22,7 +23,7 @@ use cpi::ids::ContentDigest;
 use cpi::task::TaskSpec;
 use cpi::task::job::TaskDocument;
 use diff::diff;
-use document::{read_task, wrong_document};
+use document::read_task;
 use failover::{TaskClient, awaits_adoption};
 use files::{ARTIFACTS, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
 use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
@@ -30,7 +31,6 @@ use node_api::access::DEFAULT_PROJECT;
 use node_api::auth::OPERATOR;
 use node_api::members::MemberView;
 use node_api::problem::Code;
-use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
 use node_api::tasks::{ExplainView, PlanView, TaskView, key_for_origin};
 use places::{audit, places, verify};
@@ -109,6 +109,10 @@ pub enum TaskCommand {
         /// The document, YAML or JSON, or `-`.
         file: String,
     },
+    /// Converts an sbatch script or a Kubernetes Job to a task document, and names what it cannot carry over. Works
+    /// without a node.
+    #[command(after_help = "Examples:\n  causeway task import train.sbatch --output task.yaml\n  causeway task import job.yaml")]
+    Import(import::ImportArgs),
     /// Prints the JSON Schema of task documents, for editors and other programs. Works without a node.
     #[command(after_help = "Example:\n  causeway task schema > task.schema.json")]
     Schema,
@@ -301,13 +305,8 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
     arrays::resolve_id(&mut command, context).await?;
     let output = &context.output;
     match command {
-        TaskCommand::Validate { file } => {
-            let (spec, release) = read_task(&file, context).await?;
-            let known =
-                if named_regions(&spec).next().is_some() { regions_of_members(context).await } else { Vec::new() };
-            check_regions(&spec, &known).map_err(|errors| wrong_document(&file, &errors))?;
-            output.say(format!("ok: task {:?} (dictionary release {release})", spec.name));
-        }
+        TaskCommand::Validate { file } => document::validate(&file, context).await?,
+        TaskCommand::Import(arguments) => return import::import(output, arguments),
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
         TaskCommand::Plan(PlanArgs { file }) => return plan(context, &file).await,
@@ -422,13 +421,6 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
         output.say(format!("custodian {}: {url}", custodian.region));
     }
     print(&format!("{}\n", ticket.ticket))
-}
-
-/// The members' region names. Empty if no node can be reached.
-async fn regions_of_members(context: &Context) -> Vec<String> {
-    let Ok(client) = context.client() else { return Vec::new() };
-    let Ok(page) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await else { return Vec::new() };
-    known_regions(page.items.clone())
 }
 
 async fn plan(context: &Context, file: &str) -> Result<Exit, CliError> {

@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use cpi::task::job::TaskDocument;
-use cpi::task::{FieldError, Format, parse_task, resolve_chips, validate_task};
+use cpi::task::{FieldError, Format, ParsedTask, parse_task, resolve_chips, validate_task};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
@@ -39,16 +39,17 @@ impl FromRequest<AppState> for DocumentBody {
                 413 => ApiError::new(Code::TooLarge, "the body is longer than `http.body_bytes_max`"),
                 _ => ApiError::new(Code::MalformedBody, rejection.body_text()),
             })?;
-        // Accept the encodings that the CLI does. The parser reports what is not text.
-        let bytes = node_config::decode_text(&bytes).map_or(bytes, Bytes::from);
-        if format == Format::Json
-            && let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
-        {
-            return Err(ApiError::new(Code::MalformedBody, format!("not JSON: {error}")));
-        }
-        let (mut spec, dictionary) = (parse_task(&bytes, format)?, state.services().current_dictionary());
+        let parsed = ParsedTask::parse(&bytes, format).map_err(|error| {
+            let is_json = |text: String| serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
+            if format == Format::Json && !cpi::text::decode(&bytes).is_ok_and(is_json) {
+                return ApiError::new(Code::MalformedBody, error.to_string());
+            }
+            ApiError::from(error)
+        })?;
+        let (mut spec, dictionary) = (parsed.document, state.services().current_dictionary());
         resolve_chips(&mut spec, &dictionary);
-        validate_task(&spec, &dictionary)?;
+        let as_written = |error: FieldError| FieldError { field: parsed.places.locate(&error.field).0, ..error };
+        validate_task(&spec, &dictionary).map_err(|errors| errors.into_iter().map(as_written).collect::<Vec<_>>())?;
         check_named_regions(state, &spec)?;
         if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
             return Err(ApiError::field(node_api::problem::FieldError::new(
@@ -117,10 +118,11 @@ pub async fn validate(
     let validation = service
         .read_blocking(move |service| {
             let (errors, document): (Vec<DocumentError>, _) =
-                match parse_task(text.trim_start_matches('\u{feff}').as_bytes(), Format::Yaml) {
-                    Ok(mut spec) => {
+                match ParsedTask::parse(text.as_bytes(), Format::Yaml) {
+                    Ok(ParsedTask { document: mut spec, places, .. }) => {
                         resolve_chips(&mut spec, &state.services().current_dictionary());
-                        (field_errors(&state, service, &spec).into_iter().map(Into::into).collect(), Some(spec))
+                        let errors = field_errors(&state, service, &spec).into_iter();
+                        (errors.map(|error| DocumentError::located(error, &places)).collect(), Some(spec))
                     }
                     Err(error) => (vec![error.into()], None),
                 };

@@ -1,0 +1,171 @@
+//! The task that an import builds, with its notes, and how both are written as YAML.
+
+use crate::terminal;
+use cpi::resource::ChipKind;
+use cpi::units::{ByteSize, CpuAmount, DurationText};
+use serde_json::Value;
+use std::fmt::Write as _;
+
+/// The longest `max_runtime`.
+const RUNTIME_MAX: DurationText = DurationText::from_secs(90 * 86_400);
+/// The memory per core of a job that states none. The default of tasks, 256 MiB, would end most such jobs.
+const MEMORY_PER_CORE: u64 = 1 << 30;
+
+/// A task in the short forms of the document.
+#[derive(Debug, Default)]
+pub(super) struct Draft {
+    pub name: String,
+    pub image: Option<String>,
+    pub image_pull_secret: Option<String>,
+    pub workdir: Option<String>,
+    pub script: Option<String>,
+    pub command: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub secrets: Vec<String>,
+    pub cpu: Option<CpuAmount>,
+    pub memory: Option<ByteSize>,
+    pub storage: Option<ByteSize>,
+    /// `gpus` or `chips`, and its value as YAML.
+    pub chips: Option<(&'static str, String)>,
+    pub ranks: u64,
+    pub array: Option<String>,
+    pub max_runtime: Option<DurationText>,
+    pub grace_period: Option<DurationText>,
+    /// The value of `retry`, as YAML.
+    pub retry: Option<String>,
+    /// Each with its line in the source, if it has one.
+    pub notes: Vec<(Option<u64>, String)>,
+}
+
+impl Draft {
+    /// Records that `what` is dropped or behaves differently.
+    pub fn note(&mut self, line: u64, what: &str, why: &str) {
+        let what: String = what.chars().take(80).collect();
+        self.notes.push((Some(line), format!("{what}: {why}")));
+    }
+
+    /// Records something about the job as a whole.
+    pub fn remark(&mut self, text: &str) {
+        self.notes.push((None, text.to_owned()));
+    }
+
+    /// The notes in the order of their lines, then the remarks.
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes: Vec<_> = self.notes.iter().collect();
+        notes.sort_by_key(|(line, _)| line.unwrap_or(u64::MAX));
+        let text = |(line, text): &(Option<u64>, String)| line.map_or(text.clone(), |line| format!("line {line}: {text}"));
+        notes.into_iter().map(text).collect()
+    }
+
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.env.retain(|(other, _)| other != name);
+        self.env.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Sets `max_runtime`. Zero means no limit.
+    pub fn limit_runtime(&mut self, line: u64, what: &str, time: DurationText) {
+        let is_too_long = time.ms == 0 || time > RUNTIME_MAX;
+        if is_too_long {
+            self.note(line, what, "shortened to 90 days, the longest max_runtime");
+        }
+        self.max_runtime = Some(if is_too_long { RUNTIME_MAX } else { time });
+    }
+
+    /// Fills in, and remarks on, what a cluster would have provided by default.
+    pub fn complete(&mut self) {
+        if self.memory.is_none() {
+            let cores = self.cpu.unwrap_or_default().milli.div_ceil(1000).max(1);
+            self.memory = Some(ByteSize(cores.saturating_mul(MEMORY_PER_CORE)));
+            self.remark("no amount of memory is given: assumed 1 GiB per core");
+        }
+        if self.max_runtime.is_none() {
+            self.max_runtime = Some(DurationText::from_secs(3600));
+            self.remark("no time limit is given: the run is stopped after 1h unless you raise max_runtime");
+        }
+        self.remark("files that the job writes are deleted with the run: list those to keep under outputs");
+    }
+
+    pub fn to_yaml(&self) -> String {
+        let mut yaml = "# Converted by `causeway task import`. Not carried over, or different here:\n".to_owned();
+        for note in self.notes() {
+            let _ = writeln!(yaml, "# - {}", terminal::line(&note).replace('\u{feff}', " "));
+        }
+        let mut field = |name: &str, value: Option<String>| {
+            if let Some(value) = value.filter(|value| !value.is_empty()) {
+                let _ = writeln!(yaml, "{name}:{}{value}", if value.starts_with('\n') { "" } else { " " });
+            }
+        };
+        let resources = [
+            self.cpu.map(|cpu| ("cpu", cpu.to_string())),
+            self.memory.map(|size| ("memory", size.to_string())),
+            self.storage.map(|size| ("storage", size.to_string())),
+            self.chips.as_ref().map(|(name, chips)| (*name, chips.clone())),
+        ];
+        field("name", Some(scalar(&self.name)));
+        field("image", self.image.as_deref().map(scalar));
+        field("image_pull_secret", self.image_pull_secret.as_deref().map(scalar));
+        field("workdir", self.workdir.as_deref().map(scalar));
+        field("resources", Some(resources.into_iter().flatten().map(|(name, value)| entry(name, &value)).collect()));
+        field("ranks", (self.ranks > 1).then(|| self.ranks.to_string()));
+        field("array", self.array.as_deref().map(array));
+        field("max_runtime", self.max_runtime.map(|time| time.to_string()));
+        field("grace_period", self.grace_period.map(|time| time.to_string()));
+        field("retry", self.retry.clone());
+        field("env", Some(self.env.iter().map(|(name, value)| entry(&scalar(name), &scalar(value))).collect()));
+        field("secrets", Some(list(&self.secrets)));
+        field("# outputs", Some("[results/, \"*.csv\"]".to_owned()));
+        field("command", Some(list(&self.command)));
+        field("run", self.script.as_deref().map(|script| block(script, "  ")));
+        yaml
+    }
+}
+
+fn entry(name: &str, value: &str) -> String {
+    format!("\n  {name}: {value}")
+}
+
+/// A bare number would be ambiguous.
+fn array(indices: &str) -> String {
+    if indices.parse::<u32>().is_ok() { format!("[{indices}]") } else { scalar(indices) }
+}
+
+/// Quotes text unless every YAML parser reads it as that text.
+fn scalar(text: &str) -> String {
+    let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
+        && !["null", "true", "false", "yes", "no", "on", "off", "y", "n"].contains(&text.to_lowercase().as_str());
+    if is_word || text == "." { text.to_owned() } else { terminal::json(&Value::from(text).to_string()).into_owned() }
+}
+
+fn list(items: &[String]) -> String {
+    if items.is_empty() || items.iter().any(|item| item.contains('\n')) {
+        items.iter().map(|item| format!("\n  - {}", block(item, "    "))).collect()
+    } else {
+        format!("[{}]", items.iter().map(|item| scalar(item)).collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// A literal block, if one can hold the text exactly.
+fn block(text: &str, indent: &str) -> String {
+    let body = text.strip_suffix('\n').unwrap_or(text);
+    let shown = text.replace('\t', " ");
+    let is_literal = text.contains('\n')
+        && body.starts_with(|c: char| !c.is_whitespace())
+        && !body.ends_with('\n')
+        && !text.contains(['\r', '\u{feff}'])
+        && terminal::lines(&shown) == shown.as_str();
+    if !is_literal {
+        return scalar(text);
+    }
+    let lines = body.split('\n').map(|line| format!("\n{}{line}", if line.is_empty() { "" } else { indent }));
+    format!("|{}{}", if body == text { "-" } else { "" }, lines.collect::<String>())
+}
+
+/// The field and value that request `count` chips.
+pub(super) fn chips(kind: ChipKind, model: Option<&str>, count: u64) -> (&'static str, String) {
+    match (kind, model) {
+        (ChipKind::Gpu, None) => ("gpus", count.to_string()),
+        (ChipKind::Gpu, Some(model)) => ("gpus", scalar(&format!("{model}:{count}"))),
+        _ => ("chips", scalar(&format!("{}:{count}", model.unwrap_or(kind.code())))),
+    }
+}

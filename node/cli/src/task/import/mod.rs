@@ -1,0 +1,88 @@
+//! `task import`: converts an sbatch script or a Kubernetes Job to a task document, and names what it cannot carry over.
+
+mod container;
+mod directives;
+mod draft;
+mod kubernetes;
+mod sbatch;
+mod script;
+#[cfg(test)]
+mod tests;
+
+use crate::exit::{CliError, Exit};
+use crate::output::{Output, print};
+use crate::{confirm_overwrite, read_text};
+use clap::Args;
+use cpi::dictionary::Dictionary;
+use cpi::task::{Format, TaskDocument, parse_task, validate_task};
+use draft::Draft;
+use std::path::{Path, PathBuf};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Arguments of `task import`.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// An sbatch script, a Kubernetes Job in YAML or JSON, or `-`.
+    file: String,
+    /// Write the task document to this file instead of standard output.
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Overwrite that file without asking.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) fn import(output: &Output, ImportArgs { file, output: target, yes }: ImportArgs) -> Result<Exit, CliError> {
+    let target = target.filter(|target| target != Path::new("-"));
+    let stem = Path::new(&file).file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
+    let mut draft = convert(&read_text(&file, FILE_BYTES_MAX)?, &stem)
+        .map_err(|message| CliError::usage(format!("{file}: {message}")))?;
+    // Slurm runs a script in the folder from which it was submitted, but `workdir` is relative to the document.
+    if let (Some(workdir), Some(folder)) = (&mut draft.workdir, target.as_deref().and_then(Path::parent))
+        && !matches!(folder.to_str(), Some("" | "."))
+    {
+        *workdir = std::env::current_dir()?.to_string_lossy().into_owned();
+    }
+    let yaml = draft.to_yaml();
+    match &target {
+        Some(target) => {
+            confirm_overwrite(target, yes)?;
+            std::fs::write(target, &yaml).map_err(|error| CliError::usage(format!("{}: {error}", target.display())))?;
+        }
+        None => print(&yaml)?,
+    }
+    for note in draft.notes() {
+        output.say(format!("{file}: {note}"));
+    }
+    check(&yaml).map_err(|errors| anyhow::anyhow!("the task document needs editing before it can run: {errors}"))?;
+    if let Some(target) = target {
+        output.next(format!("causeway task run {}", target.display()));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Chooses the converter by the content. `name` is the task's name if the file gives none.
+fn convert(text: &str, name: &str) -> Result<Draft, String> {
+    let text = text.replace("\r\n", "\n");
+    let is_field = |line: &str| line.starts_with("apiVersion") || line.starts_with("kind:");
+    let is_script = text.trim_start().starts_with("#!") || text.lines().any(|line| line.starts_with("#SBATCH"));
+    let mut draft = if is_script {
+        sbatch::convert(&text)?
+    } else if text.trim_start().starts_with('{') || text.lines().map(str::trim_start).any(is_field) {
+        kubernetes::convert(&text)?
+    } else {
+        return Err("neither an sbatch script (no #! or #SBATCH line) nor a Kubernetes Job (no apiVersion)".to_owned());
+    };
+    let name = if draft.name.is_empty() { name } else { &draft.name };
+    draft.name = name.chars().filter(|c| !c.is_control()).take(64).collect();
+    Ok(draft)
+}
+
+/// Reads the document back as `task run` would.
+fn check(yaml: &str) -> Result<TaskDocument, String> {
+    let task = parse_task(yaml.as_bytes(), Format::Yaml).map_err(|error| error.to_string())?;
+    validate_task(&task, &Dictionary::latest())
+        .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
+    Ok(task)
+}
