@@ -4,7 +4,9 @@ use crate::exit::CliError;
 use crate::output::{self, print};
 use crate::{Context, read_text};
 use cpi::dictionary::Dictionary;
-use cpi::task::{DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, resolve_chips, validate_task};
+use cpi::task::{
+    DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, resolve_chips, validate_task,
+};
 use node_api::members::MemberView;
 use node_api::tasks::DocumentError;
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
@@ -18,7 +20,8 @@ pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
 
 fn parse(file: &str) -> Result<ParsedTask, CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    ParsedTask::parse(text.as_bytes(), Format::of_file(file)).map_err(|error| CliError::usage(format!("{file}: {error}")))
+    ParsedTask::parse(text.as_bytes(), Format::of_file(file))
+        .map_err(|error| CliError::usage(format!("{file}: {error}")))
 }
 
 /// Reads and validates a document, and returns the dictionary release used.
@@ -33,7 +36,11 @@ pub(crate) async fn check_task(
     context: &Context,
 ) -> Result<(TaskDocument, u32), CliError> {
     let (errors, release) = field_errors(source, &mut parsed, context).await;
-    if errors.is_empty() { Ok((parsed.document, release)) } else { Err(wrong_document(source, &errors, &parsed.places)) }
+    if errors.is_empty() {
+        Ok((parsed.document, release))
+    } else {
+        Err(wrong_document(source, &errors, &parsed.places))
+    }
 }
 
 /// `task validate`. With `-o json` or `-o yaml` it prints the result, also for an invalid document.

@@ -7,8 +7,8 @@ mod document;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
-pub(crate) mod logs;
 mod import;
+pub(crate) mod logs;
 pub(crate) mod places;
 pub(crate) mod show;
 mod tickets;
@@ -111,7 +111,9 @@ pub enum TaskCommand {
     },
     /// Converts an sbatch script or a Kubernetes Job to a task document, and names what it cannot carry over. Works
     /// without a node.
-    #[command(after_help = "Examples:\n  causeway task import train.sbatch --output task.yaml\n  causeway task import job.yaml")]
+    #[command(
+        after_help = "Examples:\n  causeway task import train.sbatch --output task.yaml\n  causeway task import job.yaml"
+    )]
     Import(import::ImportArgs),
     /// Prints the JSON Schema of task documents, for editors and other programs. Works without a node.
     #[command(after_help = "Example:\n  causeway task schema > task.schema.json")]

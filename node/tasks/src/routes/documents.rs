@@ -117,15 +117,14 @@ pub async fn validate(
     let Service(service) = service?;
     let validation = service
         .read_blocking(move |service| {
-            let (errors, document): (Vec<DocumentError>, _) =
-                match ParsedTask::parse(text.as_bytes(), Format::Yaml) {
-                    Ok(ParsedTask { document: mut spec, places, .. }) => {
-                        resolve_chips(&mut spec, &state.services().current_dictionary());
-                        let errors = field_errors(&state, service, &spec).into_iter();
-                        (errors.map(|error| DocumentError::located(error, &places)).collect(), Some(spec))
-                    }
-                    Err(error) => (vec![error.into()], None),
-                };
+            let (errors, document): (Vec<DocumentError>, _) = match ParsedTask::parse(text.as_bytes(), Format::Yaml) {
+                Ok(ParsedTask { document: mut spec, places, .. }) => {
+                    resolve_chips(&mut spec, &state.services().current_dictionary());
+                    let errors = field_errors(&state, service, &spec).into_iter();
+                    (errors.map(|error| DocumentError::located(error, &places)).collect(), Some(spec))
+                }
+                Err(error) => (vec![error.into()], None),
+            };
             Ok(Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document })
         })
         .await;

@@ -83,7 +83,8 @@ impl Runtime {
 
     fn variable(&mut self, item: &Node, is_indexed: bool, draft: &mut Draft) -> Result<(), String> {
         let line = item.at.line;
-        let name = item.get("name").and_then(Node::text).ok_or_else(|| format!("line {line}: a variable needs a name"))?;
+        let name =
+            item.get("name").and_then(Node::text).ok_or_else(|| format!("line {line}: a variable needs a name"))?;
         let what = format!("env {name}");
         let source = item.get("valueFrom");
         let field = source.and_then(|source| source.get("fieldRef")?.get("fieldPath")?.text()).unwrap_or_default();
@@ -129,7 +130,8 @@ pub(super) fn convert(
     }
     let (command, args) = (container.list("command")?, container.list("args")?);
     if let ([], [first, ..]) = (command, args) {
-        let why = "a task's command replaces the image's entrypoint: if the image has one, put it before these arguments";
+        let why =
+            "a task's command replaces the image's entrypoint: if the image has one, put it before these arguments";
         draft.note(first.at.line, "args", why);
     }
     let (mut words, mut bytes) = (Vec::new(), 0);
@@ -147,7 +149,11 @@ pub(super) fn convert(
     match texts.collect::<Option<Vec<String>>>() {
         _ if words.is_empty() => {
             for step in prologue {
-                draft.note(line, step.trim_end(), "dropped: put it in a run script that then starts the image's entrypoint");
+                draft.note(
+                    line,
+                    step.trim_end(),
+                    "dropped: put it in a run script that then starts the image's entrypoint",
+                );
             }
         }
         Some(command) if prologue.is_empty() => {
@@ -179,20 +185,27 @@ fn resources(mut resources: Object<'_>, selector: &mut Object<'_>, draft: &mut D
         draft.cpu = draft.cpu.or(quantity(&mut amounts, "cpu")?);
         draft.memory = draft.memory.or(quantity(&mut amounts, "memory")?);
         draft.storage = draft.storage.or(quantity(&mut amounts, "ephemeral-storage")?);
-        let is_chip = |entry: &Entry| kind_of(&entry.key).is_some() && chips.is_none_or(|(chip, _)| chip.key == entry.key);
+        let is_chip =
+            |entry: &Entry| kind_of(&entry.key).is_some() && chips.is_none_or(|(chip, _)| chip.key == entry.key);
         if let Some(entry) = amounts.take_if(is_chip) {
             let count = entry.value.text().and_then(|text| text.parse().ok());
-            chips = chips.or(Some((entry, count.ok_or_else(|| amounts.invalid(&entry.value, &entry.key, "a whole number"))?)));
+            chips = chips
+                .or(Some((entry, count.ok_or_else(|| amounts.invalid(&entry.value, &entry.key, "a whole number"))?)));
         }
         amounts.finish(draft);
     }
     if let Some((Entry { key, at, .. }, count)) = chips.filter(|(_, count)| *count > 0) {
         let kind = kind_of(key).unwrap_or(ChipKind::Gpu);
-        let label = selector.take_if(|entry| entry.value.text().is_some_and(is_model)).and_then(|entry| entry.value.text());
+        let label =
+            selector.take_if(|entry| entry.value.text().is_some_and(is_model)).and_then(|entry| entry.value.text());
         // Huawei's device plugin publishes every generation as Ascend910.
         let model = label.or(key.rsplit('/').next().filter(|name| *name != "Ascend910" && is_model(name)));
         if model.is_none() {
-            draft.note(at.line, key, &format!("any maker's {} matches; name a model, as in MODEL:{count}", kind.code()));
+            draft.note(
+                at.line,
+                key,
+                &format!("any maker's {} matches; name a model, as in MODEL:{count}", kind.code()),
+            );
         }
         draft.chips = Some(draft::chips(kind, model, count));
     }

@@ -44,7 +44,11 @@ pub(super) fn split<'a>(text: &'a str, draft: &mut Draft) -> Result<Parts<'a>, S
                 if is_first_component {
                     parts.directives.extend(parse(options, number).map_err(|why| format!("line {number}: {why}"))?);
                 } else {
-                    draft.note(number, trimmed, "dropped: only the first component of a heterogeneous job is converted");
+                    draft.note(
+                        number,
+                        trimmed,
+                        "dropped: only the first component of a heterogeneous job is converted",
+                    );
                 }
             }
             _ if trimmed.is_empty() && parts.body.is_empty() => {}
@@ -67,7 +71,8 @@ fn parse(options: &str, line: u64) -> Result<Vec<Directive>, String> {
     let mut words = shlex::split(&options).ok_or("a quote is not closed")?.into_iter().peekable();
     let mut directives = Vec::new();
     while let Some(mut text) = words.next() {
-        let (name, value) = match (text.strip_prefix("--"), text.strip_prefix('-').and_then(|s| s.split_at_checked(1))) {
+        let (name, value) = match (text.strip_prefix("--"), text.strip_prefix('-').and_then(|s| s.split_at_checked(1)))
+        {
             (Some(long), _) => long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value))),
             (None, Some((short, value))) => (short, Some(value).filter(|value| !value.is_empty())),
             (None, None) => return Err(format!("{text:?} is not an option: options begin with - or --")),

@@ -53,7 +53,8 @@ impl Draft {
     pub fn notes(&self) -> Vec<String> {
         let mut notes: Vec<_> = self.notes.iter().collect();
         notes.sort_by_key(|(line, _)| line.unwrap_or(u64::MAX));
-        let text = |(line, text): &(Option<u64>, String)| line.map_or(text.clone(), |line| format!("line {line}: {text}"));
+        let text =
+            |(line, text): &(Option<u64>, String)| line.map_or(text.clone(), |line| format!("line {line}: {text}"));
         notes.into_iter().map(text).collect()
     }
 

@@ -107,7 +107,8 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
     let documents = cpi::text::parse_yaml(text).map_err(|error| error.to_string())?;
     let mut draft = Draft::default();
     documents.warnings.iter().for_each(|warning| draft.remark(warning));
-    let objects = documents.roots.iter().flat_map(|root| root.get("items").map_or(std::slice::from_ref(root), Node::items));
+    let objects =
+        documents.roots.iter().flat_map(|root| root.get("items").map_or(std::slice::from_ref(root), Node::items));
     let is_job = |node: &&Node| {
         matches!(kind(node), "Job" | "CronJob")
             && node.get("apiVersion").and_then(Node::text).is_none_or(|version| version.starts_with("batch/"))
@@ -119,7 +120,9 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
             let found = others.first().map_or("nothing", |other| kind(other));
             return Err(format!("expected a Job of the API batch/v1, but found: {found}"));
         }
-        [_, second, ..] => return Err(format!("line {}: a second Job begins here; import one at a time", second.at.line)),
+        [_, second, ..] => {
+            return Err(format!("line {}: a second Job begins here; import one at a time", second.at.line));
+        }
     };
     for other in others {
         draft.note(other.at.line, kind(other), "dropped: only the Job is converted");
@@ -165,7 +168,11 @@ fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
         return Err(format!("line {line}: a Job with no completions runs nothing"));
     }
     if let Some((_, line)) = parallelism.filter(|_| completions.is_none() && count > 1) {
-        draft.note(line, &spec.path_of("parallelism"), "becomes an array, which succeeds only if all of its elements do");
+        draft.note(
+            line,
+            &spec.path_of("parallelism"),
+            "becomes an array, which succeeds only if all of its elements do",
+        );
     }
     if count > 1 || is_indexed {
         let limit = if at_once < count { format!("%{at_once}") } else { String::new() };
@@ -179,9 +186,14 @@ fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
     for key in ["backoffLimit", "backoffLimitPerIndex"] {
         let Some((retries, line)) = spec.number(key)? else { continue };
         let attempts = (retries + 1).min(20);
-        draft.retry = Some(format!("{{ max_attempts: {attempts}{} }}", if retries > 0 { ", on_exit: [1]" } else { "" }));
+        draft.retry =
+            Some(format!("{{ max_attempts: {attempts}{} }}", if retries > 0 { ", on_exit: [1]" } else { "" }));
         if retries > 0 {
-            draft.note(line, &spec.path_of(key), "only the exit codes in retry.on_exit are retried, in at most 20 attempts");
+            draft.note(
+                line,
+                &spec.path_of(key),
+                "only the exit codes in retry.on_exit are retried, in at most 20 attempts",
+            );
         }
     }
     Ok(is_indexed)

@@ -35,7 +35,8 @@ pub struct ImportArgs {
 
 pub(super) fn import(output: &Output, ImportArgs { file, output: target, yes }: ImportArgs) -> Result<Exit, CliError> {
     let target = target.filter(|target| target != Path::new("-"));
-    let stem = Path::new(&file).file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
+    let stem =
+        Path::new(&file).file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
     let mut draft = convert(&read_text(&file, FILE_BYTES_MAX)?, &stem)
         .map_err(|message| CliError::usage(format!("{file}: {message}")))?;
     // Slurm runs a script in the folder from which it was submitted, but `workdir` is relative to the document.

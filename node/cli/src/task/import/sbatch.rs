@@ -104,7 +104,10 @@ impl Converter {
                 let item = item.trim_start_matches("gres/").trim_start_matches("gres:");
                 let resource = if name == "gres" { item.split(':').next().unwrap_or_default() } else { "gpu" };
                 let Some(kind) = ChipKind::from_code(&resource.to_uppercase()).filter(|_| total == 0) else {
-                    self.note(&directive, &format!("{item} is dropped: a task asks for one kind of chip and no other GRES"));
+                    self.note(
+                        &directive,
+                        &format!("{item} is dropped: a task asks for one kind of chip and no other GRES"),
+                    );
                     continue;
                 };
                 let request = ChipRequest::parse(item).map_err(|_| directive.invalid("expected [TYPE:]COUNT"))?;
@@ -118,7 +121,8 @@ impl Converter {
                 let model = match request.model {
                     Some(model) if is_known(&model) => Some(model),
                     Some(model) => {
-                        let why = format!("the dictionary has no chip {model}, so the task accepts any {}", kind.code());
+                        let why =
+                            format!("the dictionary has no chip {model}, so the task accepts any {}", kind.code());
                         self.note(&directive, &why);
                         None
                     }
@@ -148,7 +152,10 @@ impl Converter {
         if let Some(signal) = self.take("signal") {
             let seconds = signal.value.split_once('@').map_or(Ok(60), |(_, seconds)| signal.count_in(seconds))?;
             self.draft.grace_period = Some(DurationText { ms: (seconds * 1000).min(GRACE_PERIOD_MS_MAX) });
-            self.note(&signal, "the signal is always SIGTERM; it comes at max_runtime, and SIGKILL follows after grace_period");
+            self.note(
+                &signal,
+                "the signal is always SIGTERM; it comes at max_runtime, and SIGKILL follows after grace_period",
+            );
         }
         // A task whose region is lost runs again by default.
         self.take("requeue");

@@ -46,7 +46,8 @@ const SRUN: &str = r#"srun() (
 )"#;
 
 const MODULE: &str = r#"() { echo "skipped: module $*" >&2; }"#;
-const SCONTROL: &str = r#"scontrol() { case $2 in hostname*) echo "${CAUSEWAY_RANK0_ADDRESS:-localhost}" ;; *) return 1 ;; esac; }"#;
+const SCONTROL: &str =
+    r#"scontrol() { case $2 in hostname*) echo "${CAUSEWAY_RANK0_ADDRESS:-localhost}" ;; *) return 1 ;; esac; }"#;
 
 /// Commands that behave differently outside the cluster.
 #[rustfmt::skip]
@@ -59,7 +60,8 @@ const COMMANDS: &[(&[&str], &str)] = &[
 ];
 
 /// Folders that are shared within a cluster.
-const SHARED_FOLDERS: [&str; 9] = ["/home/", "/scratch", "/project", "/work/", "/lustre", "/gpfs", "~/", "$HOME/", "$SCRATCH"];
+const SHARED_FOLDERS: [&str; 9] =
+    ["/home/", "/scratch", "/project", "/work/", "/lustre", "/gpfs", "~/", "$HOME/", "$SCRATCH"];
 
 pub(super) fn convert(parts: &Parts<'_>, layout: &Layout, draft: &mut Draft) -> Result<String, String> {
     let code = || parts.body.iter().filter(|(_, line)| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
@@ -104,7 +106,8 @@ pub(super) fn convert(parts: &Parts<'_>, layout: &Layout, draft: &mut Draft) -> 
             }
         }
     }
-    let mentions = |line: &str| line.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| *word == "srun").count();
+    let mentions =
+        |line: &str| line.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| *word == "srun").count();
     let sruns: Vec<_> = code().filter(|(_, line)| mentions(line) > 0).collect();
     if layout.tasks == 1 && sruns.iter().all(|(_, line)| mentions(line) == 1 && without_srun(line).is_some()) {
         body = body.into_iter().map(|line| without_srun(&line).unwrap_or(line)).collect();
@@ -133,12 +136,18 @@ fn without_srun(line: &str) -> Option<String> {
 
 /// Exports the variables that the script names. The array's index and the cores per task are always exported, because
 /// programs read them too. The others are not: they make some frameworks expect to have been started by `srun`.
-fn exports<'a, 'b: 'a>(code: impl Iterator<Item = &'a (u64, &'b str)>, layout: &Layout, draft: &mut Draft) -> Vec<String> {
+fn exports<'a, 'b: 'a>(
+    code: impl Iterator<Item = &'a (u64, &'b str)>,
+    layout: &Layout,
+    draft: &mut Draft,
+) -> Vec<String> {
     let mut names = BTreeSet::new();
     names.extend((!layout.indices.is_empty()).then_some("SLURM_ARRAY_TASK_ID"));
     names.extend(layout.cpus_per_task.map(|_| "SLURM_CPUS_PER_TASK"));
     for (number, line) in code {
-        for name in line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("SLURM")) {
+        for name in
+            line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("SLURM"))
+        {
             if !names.insert(name) || line.contains(&format!("{name}=")) {
                 continue;
             }

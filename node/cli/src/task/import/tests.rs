@@ -118,7 +118,10 @@ fn an_indexed_job_becomes_an_array() {
     let (task, notes) = import(JOB);
     let fields = json!(task);
     let chips = json!({ "model": "NVIDIA-H100-80GB-HBM3", "count": 2 });
-    assert_eq!(fields["resources"], json!({ "cpu": "500m", "memory": 16_000_000_000u64, "storage": 1 << 30, "chips": chips }));
+    assert_eq!(
+        fields["resources"],
+        json!({ "cpu": "500m", "memory": 16_000_000_000u64, "storage": 1 << 30, "chips": chips })
+    );
     assert_eq!(fields["array"], json!({ "indices": "0-4", "concurrency": 2 }));
     assert_eq!(json!([task.name, task.image, task.job.secrets]), json!(["shards", "python:3.12", ["TOKEN"]]));
     assert_eq!((task.retry.max_attempts, task.max_runtime.ms), (1, 600_000));
