@@ -5,6 +5,7 @@
 //! know and whose runner is disconnected counts as lost after a timeout.
 
 use adapter_contract::contract::{AdapterError, RunEnd, RunKey, RunRequest, RunState, without_program};
+use adapter_contract::job::RunOptions;
 use adapter_runner::RunnerGateway;
 use adapter_runner::gateway::GatewayView;
 use cpi::reason::{Reason, ReasonCode};
@@ -105,9 +106,10 @@ pub(super) async fn accept(
     gateway: &Arc<RunnerGateway>,
     adapter: &str,
     request: &RunRequest,
+    options: RunOptions,
 ) -> Result<(), AdapterError> {
     let (adapter, request) = (adapter.to_owned(), request.clone());
-    blocking(gateway, move |gateway| gateway.accept(&adapter, &request)).await
+    blocking(gateway, move |gateway| gateway.accept_job(&adapter, &request, &options)).await
 }
 
 /// Marks a run as submitted, on a blocking thread.

@@ -7,6 +7,7 @@ use crate::remote::PluginAdapter;
 use crate::setting::Hint;
 use crate::unit::Unit;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunRequest, RunState, RunStatus};
+use adapter_contract::job::RunOptions;
 use adapter_protocol::wire::{WireError, proto};
 use adapter_runner::RunnerGateway;
 use adapter_runner::gateway::GatewayView;
@@ -73,18 +74,21 @@ impl PluginAdapter {
         self.call("cancel", request, send!(cancel)).await.map(drop)
     }
 
-    pub(super) async fn submit_via_gateway(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+    pub(super) async fn submit_via_gateway(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
         let key = request.key;
         let Some(gateway) = self.unit.setting.gateway.as_ref().map(|link| Arc::clone(&link.gateway)) else {
             let why = "this adapter needs a runner gateway, and the node has none: configure [adapters.desk]";
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
         };
-        by_runner::accept(&gateway, &self.unit.spec().name, &request).await?;
+        let extra_ms = options.grace_ms.unwrap_or(0).saturating_add(gateway.finishing_ms(&options));
+        by_runner::accept(&gateway, &self.unit.spec().name, &request, options).await?;
         let (_, view) =
             self.gateway_view(&key).ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))?;
         if matches!(view.state, RunState::Ended(_)) || view.known_runner {
             return Ok(RunStatus { key, state: view.state });
         }
+        // The runner enforces the task's time limit. The platform's must not cut short what follows it.
+        request.max_runtime_ms = request.max_runtime_ms.saturating_add(extra_ms);
         let mut wire = proto::SubmitRequest::from(request);
         wire.desk = Some(gateway.ticket(&key).into());
         let response = self.call("submit", wire, send!(submit)).await;
@@ -177,7 +181,8 @@ impl PluginAdapter {
         // The runner stops the command and reports the result. Fall back to the platform if it does not.
         let (this, gateway) = (self.clone(), Arc::clone(gateway));
         tokio::spawn(async move {
-            let within = Duration::from_millis(grace_ms).saturating_add(RUNNER_ENDS_WITHIN);
+            let finishing_ms = gateway.options(&key).map_or(0, |options| gateway.finishing_ms(&options));
+            let within = Duration::from_millis(grace_ms.saturating_add(finishing_ms)).saturating_add(RUNNER_ENDS_WITHIN);
             by_runner::until_ended(&gateway, &this.unit.spec().name, &key, within).await;
             let over = this.gateway_view(&key).is_none_or(|(_, view)| matches!(view.state, RunState::Ended(_)));
             if !over && let Err(error) = this.platform_cancel(key, 0).await {

@@ -1,4 +1,4 @@
-//! Adapter calls for job features. They go to the plugin's `Jobs` service, or to the runner gateway.
+//! Adapter calls for job features. They go to the plugin's `Jobs` service.
 
 use crate::client::{send, send_job, status_text};
 use crate::life::StartFailed;
@@ -40,7 +40,7 @@ impl JobSupport {
 }
 
 /// Refuses options that need more than the `supported` features.
-pub(super) fn check_options(options: &RunOptions, supported: JobFeatures) -> Result<(), AdapterError> {
+fn check_options(options: &RunOptions, supported: JobFeatures) -> Result<(), AdapterError> {
     let lacking = features_of(options).without(supported).names();
     if lacking.is_empty() { Ok(()) } else { Err(AdapterError::unsupported(&format!("use {}", lacking.join(", ")))) }
 }

@@ -127,7 +127,10 @@ impl Adapter for PluginAdapter {
     }
 
     fn job_features(&self) -> JobFeatures {
-        self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features)
+        match self.unit.runners() {
+            Some(link) => link.gateway.job_features(),
+            None => self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features),
+        }
     }
 
     async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
@@ -147,17 +150,22 @@ impl Adapter for PluginAdapter {
             on_one_server(&request)?;
         }
         if can.by_runner {
-            crate::jobs::check_options(&options, self.job_features())?;
-            return self.submit_via_gateway(request).await;
+            return self.submit_via_gateway(request, options).await;
         }
         self.submit_directly(request, options).await
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return Ok(gateway.checkpoint(&key, after));
+        }
         self.plugin_checkpoint(key, after).await
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return Ok(gateway.progress(&key));
+        }
         self.plugin_progress(key).await
     }
 
@@ -221,6 +229,9 @@ impl Adapter for PluginAdapter {
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return gateway.log_index(&key, offset, bytes_max.min(LOG_CHUNK_BYTES_MAX));
+        }
         self.plugin_log_index(key, offset, bytes_max).await
     }
 

@@ -4,7 +4,19 @@ pub mod plugin;
 pub mod wire;
 
 /// Types and stubs generated from `proto/causeway/run/v1/run.proto`.
-#[allow(missing_docs, clippy::all, reason = "generated; the proto file has the documentation")]
-pub mod run {
+pub use generated::run::v1 as run;
+
+/// The modules mirror the packages, because one imports the other.
+#[allow(missing_docs, clippy::all, reason = "generated; the proto files have the documentation")]
+mod generated {
+    pub mod adapter {
+        pub mod v1 {
+            tonic::include_proto!("causeway.adapter.v1");
+        }
+    }
+    pub mod run {
+        pub mod v1 {
     tonic::include_proto!("causeway.run.v1");
+}
+}
 }

@@ -1,21 +1,26 @@
 //! Handles one runner's connection to the gateway, from Hello to the end of the stream.
 
+use crate::checkpoints::{self, Draft};
 use crate::gang::Gathering;
 use crate::inner::{Attachment, Inner};
 use crate::record::{GatewayFolder, GatewayRecord, append, length};
 use crate::{PIECE_BYTES_MAX, RUN_PROTOCOL, is_token, proto};
 use adapter_contract::contract::{OutputFound, RunEnd, RunKey, RunRequest, RunState, Usage, chips, without_program};
+use adapter_contract::job::RunSecrets;
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
 use adapter_files::log::{self, Part};
+use adapter_files::outputs::{archive_name, is_result_of};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
 use futures::stream::BoxStream;
 use proto::desk_says::Says as ToRunner;
 use proto::runner_says::Says as FromRunner;
 use sha2::Digest as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +32,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// Interval between Wait messages to a rank that waits for others. The runner times out after 15 s.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a runner waits for a restarted node to supply the secrets again.
+const SECRETS_WITHIN: Duration = Duration::from_secs(300);
 /// Capacity of the outgoing message queue.
 const QUEUE: usize = 8;
 /// The longest name of a runner's instance.
@@ -134,7 +141,8 @@ impl Connection {
             ("volumes", !self.hello.volumes && !record.request.volumes.is_empty()),
             ("ranks", !self.hello.ranks && ranks > 1),
         ];
-        if let Some((what, _)) = lacks.iter().find(|(_, lacks)| *lacks) {
+        let features = record.features().without(JobFeatures(self.hello.job_features)).names();
+        if let Some(what) = lacks.iter().find(|(_, lacks)| *lacks).map(|(what, _)| what).or(features.first()) {
             let why = format!("the job's causeway-runner is a release without {what}: install the node's release");
             self.settle(Reason::new(ReasonCode::BackendUnsupported, why.clone())).await?;
             return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
@@ -146,6 +154,16 @@ impl Connection {
             };
             self.number(&mut record.request, address);
         }
+        if self.hello.rank > 0 {
+            (record.options.uploads, record.options.checkpoint) = (Vec::new(), None);
+        }
+        if record.has_secrets && !self.hello.has_order {
+            let Some(secrets) = self.secrets(&mut attendance).await? else {
+                let why = "the run ended before its secrets were available".to_owned();
+                return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
+            };
+            record.options.secrets = secrets;
+        }
         let folder = self.folder();
         let outputs_kept = (0..record.request.outputs.len()).map(|index| length(&folder.output(index))).collect();
         let [stdout_kept, stderr_kept, index_kept] = Part::ALL.map(|part| log::length(&folder.log(part)).unwrap_or(0));
@@ -155,12 +173,13 @@ impl Connection {
             stderr_kept,
             index_kept: Some(index_kept),
             outputs_kept,
+            checkpoint_kept: checkpoints::latest(&folder).map_or(0, |found| found.sequence),
             lease_ttl_ms: attendance.lease_ttl_ms,
         }))
         .await?;
         // Deliver any cancellation that arrived before this connection.
         attendance.control.mark_changed();
-        let mut forwarded = Forwarded::default();
+        let (mut forwarded, mut draft) = (Forwarded::default(), None);
         loop {
             tokio::select! {
                 changed = attendance.control.changed() => {
@@ -182,6 +201,9 @@ impl Connection {
                         Err(status) if status.code() == Code::ResourceExhausted => return self.refuse_outputs().await,
                         kept => kept?,
                     },
+                    Some(FromRunner::Checkpoint(piece)) => draft = Some(self.extend_checkpoint(draft.take(), &piece)?),
+                    Some(FromRunner::CheckpointEnd(end)) => self.keep_checkpoint(draft.take(), end).await?,
+                    Some(FromRunner::Progress(progress)) => self.keep_progress(&progress.text),
                     Some(FromRunner::End(end)) => {
                         self.keep_end(&record, end).await?;
                         return self.send(ToRunner::EndKept(proto::EndKept {})).await;
@@ -215,6 +237,50 @@ impl Connection {
                     let _ = tokio::time::timeout(left.min(WAIT_INTERVAL), attendance.control.changed()).await;
                 }
             }
+        }
+    }
+
+    /// Waits until the node has supplied the run's secrets. Returns `None` if the run has ended.
+    async fn secrets(&self, attendance: &mut Attachment) -> Result<Option<RunSecrets>, Status> {
+        let began = std::time::Instant::now();
+        loop {
+            attendance.control.mark_unchanged();
+            let (secrets, is_cancelled) = match lock(&self.gateway.runs).get(&self.key) {
+                Some(run) if !matches!(run.state, RunState::Ended(_)) => (run.secrets.clone(), run.cancel.is_some()),
+                _ => return Ok(None),
+            };
+            if secrets.is_some() {
+                return Ok(secrets);
+            } else if is_cancelled {
+                self.settle(Reason::new(ReasonCode::Cancelled, "before it began")).await?;
+            } else if began.elapsed() > SECRETS_WITHIN {
+                self.settle(Reason::new(ReasonCode::RunLost, "the node restarted and could not get the secrets again")).await?;
+            } else {
+                self.send(ToRunner::Wait(proto::Wait {})).await?;
+                let _ = tokio::time::timeout(WAIT_INTERVAL, attendance.control.changed()).await;
+            }
+        }
+    }
+
+    fn extend_checkpoint(&self, draft: Option<Draft>, piece: &proto::CheckpointPiece) -> Result<Draft, Status> {
+        let path = self.folder().0.join(format!("checkpoint-draft-{}", self.number));
+        // An archive is larger than the files in it, which the runner limits.
+        let bytes_max = self.gateway.config.output_bytes_max.saturating_mul(2);
+        Draft::extend(draft, piece, path, bytes_max).map_err(|error| self.disk(&error))
+    }
+
+    async fn keep_checkpoint(&self, draft: Option<Draft>, end: proto::CheckpointEnd) -> Result<(), Status> {
+        let draft = draft.ok_or_else(|| Status::invalid_argument("checkpoint_end: expected pieces first"))?;
+        let (folder, sequence) = (self.folder(), end.sequence);
+        let kept = tokio::task::spawn_blocking(move || draft.keep(&end, &folder)).await;
+        kept.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| self.disk(&error))?;
+        self.send(ToRunner::CheckpointKept(proto::CheckpointKept { sequence })).await
+    }
+
+    fn keep_progress(&self, text: &str) {
+        if let Some(run) = lock(&self.gateway.runs).get_mut(&self.key).filter(|_| self.hello.rank == 0) {
+            let line: String = text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
+            run.progress = Some(line).filter(|line| !line.is_empty());
         }
     }
 
@@ -284,6 +350,8 @@ impl Connection {
             memory_bytes: request.need.memory_bytes,
             log_bytes_max: config.log_bytes_max,
             linger_ms: config.linger_ms,
+            options: Some(record.options.clone().into()),
+            output_bytes_max: config.output_bytes_max,
             volumes: request
                 .volumes
                 .iter()
@@ -394,7 +462,12 @@ impl Connection {
                         output.path
                     )));
                 }
-                outputs.push(OutputFound { path: output.path.clone(), source, digest, size_bytes });
+                if reported.executable {
+                    let mode = std::fs::Permissions::from_mode(0o700);
+                    std::fs::set_permissions(&source, mode).map_err(|error| unwritable(&error))?;
+                }
+                let path = if reported.archive { archive_name(&output.path) } else { output.path.clone() };
+                outputs.push(OutputFound { path, source, digest, size_bytes });
             }
             let end = checked_end(&end, &record, outputs)?;
             gateway.end_rank(&key, rank, end).map_err(|error| unwritable(&error))
@@ -448,7 +521,7 @@ fn checked_end(end: &proto::End, record: &GatewayRecord, outputs: Vec<OutputFoun
         .request
         .outputs
         .iter()
-        .find(|output| !output.optional && !outputs.iter().any(|found| found.path == output.path));
+        .find(|output| !output.optional && !outputs.iter().any(|found| is_result_of(&output.path, &found.path)));
     // A missing required output fails the run, whatever the runner reports.
     let reason = reason.or_else(|| missing.map(|output| Reason::new(ReasonCode::OutputMissing, output.path.clone())));
     Ok(RunEnd {
@@ -466,7 +539,7 @@ mod tests {
 
     #[test]
     fn duplicate_outputs_count_once() {
-        let found = |index: u32| proto::OutputFound { index, digest: vec![0; 32], size_bytes: 1 };
+        let found = |index: u32| proto::OutputFound { index, size_bytes: 1, ..Default::default() };
         let mut outputs = vec![found(1), found(0), found(1), found(1)];
         name_once(&mut outputs);
         assert_eq!(outputs, [found(1), found(0)]);

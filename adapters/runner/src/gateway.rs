@@ -19,6 +19,7 @@ use crate::{MESSAGE_BYTES_MAX, proto, token};
 use adapter_contract::contract::{
     AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, without_program,
 };
+use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
@@ -58,7 +59,7 @@ pub struct GatewayView {
 
 /// A node's runner gateway. Dropping it stops the server; runners keep running and reconnect.
 pub struct RunnerGateway {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     address: SocketAddr,
 }
 
@@ -166,7 +167,12 @@ impl RunnerGateway {
     /// # Errors
     /// `busy` if there are too many runs, `disk_full` if the record cannot be written.
     pub fn accept(&self, adapter: &str, request: &RunRequest) -> Result<(), AdapterError> {
-        let run = Run::new(adapter.to_owned(), Gang::of(request.ranks));
+        self.accept_job(adapter, request, &RunOptions::default())
+    }
+
+    pub(crate) fn record(&self, record: &GatewayRecord) -> Result<(), AdapterError> {
+        let request = &record.request;
+        let run = Run::new(record.adapter.clone(), Gang::of(request.ranks));
         let this = Arc::clone(&run.writing);
         let _one = lock(&this);
         loop {
@@ -187,10 +193,9 @@ impl RunnerGateway {
             }
         }
         let folder = self.folder(&request.key);
-        let record = GatewayRecord { version: 1, adapter: adapter.to_owned(), request: request.clone() };
         let created = folder.create();
         let is_created = created.is_ok();
-        let written = created.and_then(|()| folder.write_record(&record));
+        let written = created.and_then(|()| folder.write_record(record));
         let mut runs = lock(&self.inner.runs);
         let stands = runs.get(&request.key).is_some_and(|run| Arc::ptr_eq(&run.writing, &this));
         if stands && written.is_ok() {

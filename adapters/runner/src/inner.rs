@@ -58,7 +58,7 @@ impl Inner {
         self.folder(key).write_end(&end)?;
         let mut runs = lock(&self.runs);
         let Some(run) = runs.get_mut(key) else { return Ok(()) };
-        run.state = RunState::Ended(end);
+        (run.state, run.secrets, run.progress) = (RunState::Ended(end), None, None);
         run.control.send_modify(|count| *count += 1);
         let state = run.state.clone();
         self.publish(run, *key, state);

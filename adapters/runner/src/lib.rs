@@ -14,11 +14,13 @@
 
 mod attend;
 mod certificate;
+mod checkpoints;
 mod config;
 mod files;
 mod gang;
 pub mod gateway;
 mod inner;
+mod jobs;
 mod logs;
 pub mod program;
 mod record;

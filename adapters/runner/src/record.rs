@@ -7,6 +7,7 @@
 //!   runner          the runner instance that owns the run
 //!   stdout stderr   the bytes received so far, with `log-index` and the tails of long logs (`adapter_files::log`)
 //!   output-N        the bytes received so far
+//!   checkpoint.json the latest complete checkpoint, which is `checkpoint-N.tar`
 //!   end.json        the result; written after logs and outputs are synced; ignored if truncated
 //!   begun           gangs only: all ranks have connected; holds rank 0's address
 //!   rank-end.json   gangs only: the result of rank 0
@@ -15,6 +16,7 @@
 
 use crate::gang::Gang;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
+use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::{key_of, name_of};
 use adapter_files::log::{self, Part};
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,11 @@ pub(super) struct GatewayRecord {
     /// The adapter that it belongs to.
     pub adapter: String,
     pub request: RunRequest,
+    /// Never holds secrets on disk.
+    #[serde(default)]
+    pub options: RunOptions,
+    #[serde(default)]
+    pub has_secrets: bool,
 }
 
 /// The folder of one run.
@@ -267,7 +274,8 @@ mod tests {
         let folder = GatewayFolder::of(dir.path(), &key);
         folder.create().unwrap();
         assert!(folder.read().is_err_and(|error| is_half(&error)));
-        folder.write_record(&GatewayRecord { version: 1, adapter: "a".to_owned(), request }).unwrap();
+        let (adapter, options) = ("a".to_owned(), RunOptions::default());
+        folder.write_record(&GatewayRecord { version: 1, adapter, request, options, has_secrets: false }).unwrap();
         let end =
             adapter_contract::contract::without_program(cpi::reason::Reason::new(cpi::reason::ReasonCode::Oom, "x"));
         folder.write_end(&end).unwrap();

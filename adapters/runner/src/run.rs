@@ -3,6 +3,7 @@
 use crate::gang::Gang;
 use crate::record::Found;
 use adapter_contract::contract::RunState;
+use adapter_contract::job::RunSecrets;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::watch;
@@ -27,6 +28,10 @@ pub(super) struct Run {
     pub cancel: Option<u64>,
     /// Time and TTL of the last renewal. The next Welcome carries the remainder.
     pub renewed: Option<(Instant, u64)>,
+    /// Not on disk, so absent after a restart until the node supplies them again.
+    pub secrets: Option<RunSecrets>,
+    /// The runner's last report on a transfer.
+    pub progress: Option<String>,
     /// Wakes the connection for cancellations and renewals.
     pub control: watch::Sender<u64>,
     /// Held while the run's files are written. A new run with the same key gets a new lock.
@@ -46,6 +51,8 @@ impl Run {
             seen: Instant::now(),
             cancel: None,
             renewed: None,
+            secrets: None,
+            progress: None,
             control: watch::channel(0).0,
             writing: Arc::default(),
         }

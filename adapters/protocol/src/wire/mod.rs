@@ -16,10 +16,7 @@ pub(crate) use tasks::digest;
 pub use tether::{Tether, TetherEnd};
 
 /// The protocol's types and stubs, generated from the files in `proto/causeway/adapter/v1`.
-#[allow(missing_docs, clippy::all, reason = "generated; the proto file has the documentation")]
-pub mod proto {
-    tonic::include_proto!("causeway.adapter.v1");
-}
+pub use crate::generated::adapter::v1 as proto;
 
 /// The highest supported protocol version.
 pub const PROTOCOL_MAX: u32 = 2;

@@ -1,10 +1,14 @@
 //! One connection to the gateway, from Hello until it is lost or the result is acknowledged.
 
 use super::Setting;
+use super::checkpoints::Outgoing;
 use super::job::{Job, JobControl, JobState};
 use super::spool::{Spool, read_piece};
+use super::transfers::{Progress, Transfer, input_path};
+use crate::jobs::RUNNER_FEATURES;
 use crate::{MESSAGE_BYTES_MAX, PIECE_BYTES_MAX, RUN_PROTOCOL, proto};
 use adapter_builtin::local::folder::is_inside;
+use adapter_contract::job::RunOptions;
 use adapter_files::log::Part;
 use cpi::reason::{Reason, ReasonCode};
 use proto::desk_says::Says as FromGateway;
@@ -14,7 +18,8 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Uri};
 use tonic::{Request, Status, Streaming};
@@ -45,11 +50,19 @@ pub(super) struct Lost {
     pub spoke: bool,
 }
 
+/// An order whose inputs have arrived, and whose folder is being filled. This continues across connections.
+pub(super) struct Preparation {
+    order: proto::Order,
+    options: RunOptions,
+    transfer: Transfer,
+    began: Instant,
+}
+
 /// Makes one connection to the gateway and serves it.
-pub(super) async fn attend(setting: &Setting, job: &mut Option<Job>) -> Result<SessionEnd, Lost> {
+pub(super) async fn attend(setting: &Setting, preparation: &mut Option<Preparation>, job: &mut Option<Job>) -> Result<SessionEnd, Lost> {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let not_yet = |why: String| Lost { why, spoke: false };
-    let opening = open(setting, &sender, receiver);
+    let opening = open(setting, preparation.is_some() || job.is_some(), &sender, receiver);
     let opened = tokio::time::timeout(CONNECT_WITHIN, opening).await;
     let mut inbound = match opened.map_err(|_| not_yet("timed out connecting to the gateway".to_owned()))? {
         Ok(inbound) => inbound,
@@ -60,19 +73,19 @@ pub(super) async fn attend(setting: &Setting, job: &mut Option<Job>) -> Result<S
         match received.map_err(|_| not_yet("timed out waiting for Welcome".to_owned()))?.map_err(not_yet)? {
             FromGateway::Welcome(welcome) => break welcome,
             FromGateway::NotWanted(refusal) => return Ok(SessionEnd::NotWanted(refusal.why)),
-            // Other ranks have not connected yet.
             FromGateway::Wait(_) => {}
             _ => return Err(not_yet("expected Welcome".to_owned())),
         }
     };
     let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(u64::MAX)];
     let mut session =
-        Session { setting, sender, inbound, sent, keeps_tail: welcome.index_kept.is_some(), reported: None };
-    session.resume(welcome, job).await.map_err(|why| Lost { why, spoke: true })
+        Session { setting, sender, inbound, sent, progress: &setting.progress, outgoing: None, checkpoint_sent: welcome.checkpoint_kept, checkpoint_kept: welcome.checkpoint_kept, keeps_tail: welcome.index_kept.is_some(), reported: None };
+    session.resume(welcome, preparation, job).await.map_err(|why| Lost { why, spoke: true })
 }
 
 async fn open(
     setting: &Setting,
+    has_order: bool,
     sender: &mpsc::Sender<proto::RunnerSays>,
     receiver: mpsc::Receiver<proto::RunnerSays>,
 ) -> Result<Streaming<proto::DeskSays>, String> {
@@ -104,6 +117,8 @@ async fn open(
         ranks: true,
         rank: setting.rank.unwrap_or(0),
         address,
+        job_features: RUNNER_FEATURES.0,
+        has_order,
     };
     let first = proto::RunnerSays { says: Some(ToGateway::Hello(hello)) };
     sender.send(first).await.map_err(|_| "the stream is closed".to_owned())?;
@@ -165,6 +180,12 @@ struct Session<'a> {
     /// Whether the gateway takes the end of a long log. That of release 0.1.0 does not.
     keeps_tail: bool,
     reported: Option<JobState>,
+    progress: &'a Progress,
+    /// The checkpoint that is being sent.
+    outgoing: Option<Outgoing>,
+    /// Sequence numbers of the last checkpoint that was sent in full, and of the last that the gateway confirmed.
+    checkpoint_sent: u64,
+    checkpoint_kept: u64,
 }
 
 impl Session<'_> {
@@ -173,7 +194,7 @@ impl Session<'_> {
         self.sender.send(message).await.map_err(|_| "the stream is closed".to_owned())
     }
 
-    async fn resume(&mut self, welcome: proto::Welcome, job: &mut Option<Job>) -> Result<SessionEnd, String> {
+    async fn resume(&mut self, welcome: proto::Welcome, preparation: &mut Option<Preparation>, job: &mut Option<Job>) -> Result<SessionEnd, String> {
         let lease = (welcome.lease_ttl_ms > 0).then(|| Duration::from_millis(welcome.lease_ttl_ms));
         let job = match job {
             Some(job) => {
@@ -182,32 +203,29 @@ impl Session<'_> {
                 }
                 job
             }
-            None => {
-                let order = welcome.order.ok_or("received Welcome without an order")?;
-                let begun = match self.fetch(&order).await? {
-                    Fetched::All => {
-                        let lease = lease.map(|left| left.max(Duration::from_millis(order.lease_ttl_ms)));
-                        Job::start(&self.setting.folder, order, lease)
-                    }
-                    Fetched::Never(reason) => Job::never(order, reason),
-                    Fetched::NotWanted(why) => return Ok(SessionEnd::NotWanted(why)),
-                };
-                job.insert(begun)
-            }
+            None => match self.begin(welcome.order, lease, preparation).await? {
+                Ok(begun) => job.insert(begun),
+                Err(why) => return Ok(SessionEnd::NotWanted(why)),
+            },
         };
+        let mut progress = self.progress.subscribe();
+        progress.mark_changed();
         loop {
             job.changed.mark_unchanged();
             self.send_logs(job).await?;
             let ended = job.end();
+            // Read after the result, which follows the last checkpoint.
+            let is_saved = self.start_checkpoint(job)?;
             if let Some(ended) = &ended
+                && is_saved
                 && job.logs.iter().flat_map(Spool::lengths).zip(self.sent).all(|(length, sent)| length <= sent)
             {
                 if ended.by_platform {
                     return Ok(SessionEnd::ByPlatform);
                 }
-                for found in &ended.end.outputs {
+                for (found, source) in ended.end.outputs.iter().zip(&ended.sources) {
                     let kept = welcome.outputs_kept.get(found.index as usize).copied().unwrap_or(0);
-                    self.send_output(job, found, kept).await?;
+                    self.send_output(source, found, kept).await?;
                 }
                 self.send(ToGateway::End(ended.end.clone())).await?;
                 return self.until_kept().await;
@@ -221,7 +239,10 @@ impl Session<'_> {
                 }
             }
             tokio::select! {
-                changed = job.changed.changed() => {
+                // One piece at a time, so that renewals and cancellations are not held up.
+                () = tokio::task::yield_now(), if self.outgoing.is_some() => self.send_checkpoint_piece().await?,
+                Ok(()) = progress.changed() => self.send_progress().await?,
+                changed = job.changed.changed(), if ended.is_none() || is_saved => {
                     if changed.is_err() && job.end().is_none() {
                         return Err("the command's watcher is gone".to_owned());
                     }
@@ -230,10 +251,80 @@ impl Session<'_> {
                     FromGateway::Renew(renew) => job.control(JobControl::Renew(Duration::from_millis(renew.ttl_ms))),
                     FromGateway::Cancel(cancel) => job.control(JobControl::Cancel(Duration::from_millis(cancel.grace_ms))),
                     FromGateway::NotWanted(received) => return Ok(SessionEnd::NotWanted(received.why)),
+                    FromGateway::CheckpointKept(kept) => self.checkpoint_kept = kept.sequence,
                     FromGateway::Welcome(_) | FromGateway::Input(_) | FromGateway::EndKept(_) | FromGateway::Wait(_) => {}
                 },
             }
         }
+    }
+
+    /// Fetches the inputs, fills the folder and starts the command. The inner error is the gateway's rejection.
+    async fn begin(
+        &mut self,
+        order: Option<proto::Order>,
+        mut lease: Option<Duration>,
+        preparation: &mut Option<Preparation>,
+    ) -> Result<Result<Job, String>, String> {
+        let (folder, reports) = (&self.setting.folder, self.progress);
+        if preparation.is_none() {
+            let order = order.ok_or("received Welcome without an order")?;
+            let options = RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
+            match self.fetch(&order).await? {
+                Fetched::All => {}
+                Fetched::Never(reason) => return Ok(Ok(Job::never(order, reason))),
+                Fetched::NotWanted(why) => return Ok(Err(why)),
+            }
+            let transfer = Transfer::prepare(folder, &order, &options, Arc::clone(reports));
+            *preparation = Some(Preparation { order, options, transfer, began: Instant::now() });
+        }
+        let transfer = &mut preparation.as_mut().ok_or("the preparation is gone")?.transfer;
+        let mut progress = reports.subscribe();
+        let prepared = loop {
+            tokio::select! {
+                prepared = transfer.finished() => break prepared,
+                Ok(()) = progress.changed() => self.send_progress().await?,
+                received = receive(&mut self.inbound) => match received? {
+                    FromGateway::Renew(renew) => lease = Some(Duration::from_millis(renew.ttl_ms)),
+                    FromGateway::Cancel(_) => transfer.stop(Reason::new(ReasonCode::Cancelled, "before it began")),
+                    FromGateway::NotWanted(refusal) => return Ok(Err(refusal.why)),
+                    _ => {}
+                },
+            }
+        };
+        let Preparation { mut order, options, began, .. } = preparation.take().ok_or("the preparation is gone")?;
+        if let Err(reason) = prepared {
+            return Ok(Ok(Job::never(order, reason)));
+        }
+        if !options.downloads.is_empty() {
+            // Downloads count towards the time limit, as they do for the platform.
+            order.max_runtime_ms = order.max_runtime_ms.saturating_sub(began.elapsed().as_millis() as u64);
+        }
+        let lease = lease.map(|left| left.max(Duration::from_millis(order.lease_ttl_ms)));
+        Ok(Ok(Job::start(folder, order, options, lease, Arc::clone(reports))))
+    }
+
+    async fn send_progress(&self) -> Result<(), String> {
+        let text = self.progress.borrow().clone();
+        self.send(ToGateway::Progress(proto::Progress { text })).await
+    }
+
+    /// Starts to send the latest checkpoint, unless one is in flight. Returns whether the gateway has confirmed it.
+    fn start_checkpoint(&mut self, job: &Job) -> Result<bool, String> {
+        let Some(latest) = job.checkpoint.borrow().clone() else { return Ok(true) };
+        if self.outgoing.is_none() && latest.sequence > self.checkpoint_sent {
+            self.outgoing = Some(Outgoing::open(&latest).map_err(|error| format!("the checkpoint: {error}"))?);
+        }
+        Ok(self.checkpoint_kept >= latest.sequence)
+    }
+
+    async fn send_checkpoint_piece(&mut self) -> Result<(), String> {
+        let Some(outgoing) = &mut self.outgoing else { return Ok(()) };
+        let message = outgoing.next_message().map_err(|error| format!("the checkpoint: {error}"))?;
+        if matches!(message, ToGateway::CheckpointEnd(_)) {
+            self.checkpoint_sent = outgoing.sequence;
+            self.outgoing = None;
+        }
+        self.send(message).await
     }
 
     async fn send_logs(&mut self, job: &Job) -> Result<(), String> {
@@ -262,16 +353,14 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn send_output(&self, job: &Job, found: &proto::OutputFound, kept: u64) -> Result<(), String> {
-        let Some(output) = job.order.outputs.get(found.index as usize) else { return Ok(()) };
-        let path = job.work.join(&output.path);
+    async fn send_output(&self, path: &Path, found: &proto::OutputFound, kept: u64) -> Result<(), String> {
         // If the gateway has more bytes than this file, its digest check detects the mismatch.
         let mut offset = kept.min(found.size_bytes);
         while offset < found.size_bytes {
             let bytes =
-                read_piece(&path, offset, PIECE_BYTES_MAX).map_err(|error| format!("{}: {error}", output.path))?;
+                read_piece(path, offset, PIECE_BYTES_MAX).map_err(|error| format!("{}: {error}", path.display()))?;
             if bytes.is_empty() {
-                return Err(format!("{}: the file shrank during upload", output.path));
+                return Err(format!("{}: the file shrank during upload", path.display()));
             }
             let piece = proto::OutputPiece { index: found.index, offset, bytes };
             offset += piece.bytes.len() as u64;
@@ -303,16 +392,14 @@ impl Session<'_> {
                 let why = format!("{path:?} leaves the run's folder");
                 return Ok(Fetched::Never(Reason::new(ReasonCode::InvalidTask, why)));
             }
-            if let Some(parent) = work.join(path).parent() {
-                std::fs::create_dir_all(parent).map_err(disk)?;
-            }
         }
         if let Err(why) = super::volumes::link(&order.volumes, self.setting.volumes.as_deref(), &work) {
             return Ok(Fetched::Never(Reason::new(ReasonCode::StartFailed, why)));
         }
         for (index, input) in order.inputs.iter().enumerate() {
+            let path = input_path(&self.setting.folder, order, index);
+            path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(disk)?;
             let index = u32::try_from(index).map_err(|_| "too many inputs".to_owned())?;
-            let path = work.join(&input.path);
             let mode = if input.executable { 0o700 } else { 0o600 };
             let mut tries = 0;
             while digest_of(&path).ok().as_deref() != Some(input.digest.as_slice()) {

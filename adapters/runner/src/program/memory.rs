@@ -31,8 +31,10 @@ impl MemoryMonitor {
         if walks {
             self.walk(pids);
         }
-        let held = resident_bytes(&self.known);
-        if held <= limit_bytes {
+        // Proportional sizes count the pages that forked workers share once, but take a walk of the page tables.
+        if self.known.iter().filter_map(|pid| mapped_bytes(*pid)).sum::<u64>() <= limit_bytes
+            || resident_bytes(&self.known) <= limit_bytes
+        {
             return None;
         }
         if !walks {
@@ -49,6 +51,14 @@ impl MemoryMonitor {
         self.known = found;
         self.walk_at = Instant::now() + self.walk_every;
     }
+}
+
+/// All resident pages of a process, including those that it shares.
+fn mapped_bytes(pid: i32) -> Option<u64> {
+    let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
 }
 
 /// OOM kills since the cgroup was created; 0 if unavailable.

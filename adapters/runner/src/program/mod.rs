@@ -1,10 +1,13 @@
 //! `causeway-runner`, which a platform's job executes. It connects to the runner gateway, runs the command, reports the
 //! result, and exits with the command's exit code.
 
+mod checkpoints;
 mod job;
 mod link;
 mod memory;
+mod outputs;
 mod spool;
+mod transfers;
 mod volumes;
 
 use adapter_contract::ticket::{
@@ -39,6 +42,7 @@ struct Setting {
     volumes: Option<PathBuf>,
     /// This runner's rank, in a job on several servers.
     rank: Option<u32>,
+    progress: transfers::Progress,
 }
 
 /// The runner's entry point.
@@ -90,6 +94,7 @@ fn setting() -> Result<Setting, String> {
         ca_pem: std::env::var(CA_VARIABLE).ok(),
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),
         rank,
+        progress: std::sync::Arc::default(),
         folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,
         instance,
@@ -98,10 +103,10 @@ fn setting() -> Result<Setting, String> {
 
 async fn run(setting: &Setting) -> u8 {
     let mut waits = waits();
-    let mut job: Option<Job> = None;
-    let born = Instant::now();
+    let (mut job, mut preparation): (Option<Job>, _) = (None, None);
+    let mut reached = Instant::now();
     loop {
-        match link::attend(setting, &mut job).await {
+        match link::attend(setting, &mut preparation, &mut job).await {
             Ok(link::SessionEnd::Reported) => return job.map_or(0, |job| job.exit_code()),
             Ok(link::SessionEnd::NotWanted(why)) => {
                 eprintln!("causeway-runner: the gateway rejected this runner: {why}");
@@ -114,13 +119,13 @@ async fn run(setting: &Setting) -> u8 {
             Err(link::Lost { why, spoke }) => {
                 eprintln!("causeway-runner: {why}");
                 if spoke {
-                    waits = self::waits();
+                    (waits, reached) = (self::waits(), Instant::now());
                 }
             }
         }
         let out_of_time = match &job {
             Some(job) => job.ended_for().is_some_and(|since| since > job.linger()),
-            None => born.elapsed() > ORDER_WITHIN,
+            None => reached.elapsed() > ORDER_WITHIN,
         };
         if out_of_time {
             eprintln!("causeway-runner: giving up after repeated failures to report to the gateway");

@@ -1,31 +1,35 @@
 //! Spools the command's output to size-limited logs, from which it can be sent and resent.
 
 use adapter_contract::contract::LogStream;
+use adapter_contract::sync::lock;
 use adapter_files::log::{self, LogWriter, Part};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The logs as they grow.
+#[derive(Clone)]
 pub(super) struct Spool {
     folder: PathBuf,
-    lengths: watch::Receiver<[u64; 3]>,
+    writer: Arc<Mutex<LogWriter>>,
+    changed: Arc<watch::Sender<u64>>,
 }
 
 impl Spool {
     /// Spawns a task that copies both pipes to `writer`, which writes in `folder`, until end of file.
     pub fn start(
         folder: &Path,
-        mut writer: LogWriter,
+        writer: LogWriter,
         (mut stdout, mut stderr): (ChildStdout, ChildStderr),
         changed: Arc<watch::Sender<u64>>,
     ) -> (Self, JoinHandle<()>) {
-        let (lengths_tx, lengths) = watch::channel(writer.lengths());
+        let spool = Self { folder: folder.to_owned(), writer: Arc::new(Mutex::new(writer)), changed };
+        let Self { writer, changed, .. } = spool.clone();
         let pumping = tokio::spawn(async move {
             let (mut out, mut err, mut is_open) = (vec![0; 64 << 10], vec![0; 64 << 10], [true; 2]);
             while is_open.contains(&true) {
@@ -33,21 +37,27 @@ impl Spool {
                     read = stdout.read(&mut out), if is_open[0] => (LogStream::Stdout, &out[..read.unwrap_or(0)]),
                     read = stderr.read(&mut err), if is_open[1] => (LogStream::Stderr, &err[..read.unwrap_or(0)]),
                 };
+                let mut writer = lock(&writer);
                 writer.write(stream, bytes);
                 is_open[stream as usize] = !bytes.is_empty();
                 if !is_open.contains(&true) {
                     writer.finish();
                 }
-                lengths_tx.send_replace(writer.lengths());
                 changed.send_modify(|count| *count += 1);
             }
         });
-        (Self { folder: folder.to_owned(), lengths }, pumping)
+        (spool, pumping)
+    }
+
+    /// Appends a line of the runner's own to standard error.
+    pub fn note(&self, text: &str) {
+        lock(&self.writer).write(LogStream::Stderr, format!("[causeway: {text}]\n").as_bytes());
+        self.changed.send_modify(|count| *count += 1);
     }
 
     /// How much was written to each [`Part`], at one moment.
     pub fn lengths(&self) -> [u64; 3] {
-        *self.lengths.borrow()
+        lock(&self.writer).lengths()
     }
 
     /// At most `bytes_max` bytes from `offset` or, if those were left out, from the returned offset.

@@ -15,10 +15,12 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunStatus,
 };
+use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::resources::{Capabilities, ProvisionRequest, Resource, ResourceTag};
 use adapter_runner::RunnerGateway;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
+use cpi::task::job::JobFeatures;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use node_api::problem::ApiError;
 use node_supply::plugins::{MANUAL, ManualBackend, NO_GATEWAY, Plugins, RunnerProgram};
@@ -121,8 +123,24 @@ impl Adapter for Manual {
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
+        self.submit_job(request, RunOptions::default()).await
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        self.gateway().map_or(JobFeatures::NONE, |gateway| gateway.job_features())
+    }
+
+    async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        Ok(self.gateway_of(&key).and_then(|gateway| gateway.checkpoint(&key, after)))
+    }
+
+    async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        Ok(self.gateway_of(&key).and_then(|gateway| gateway.progress(&key)))
+    }
+
+    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
         let key = request.key;
-        self.accept(request).await?;
+        self.accept(request, options).await?;
         self.status(key).await?.ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))
     }
 

@@ -7,6 +7,7 @@ use super::{Manual, command::command, lead_times, unstored};
 use crate::service::now;
 use crate::{NewOrder, Order, OrderKey};
 use adapter_contract::contract::{AdapterError, RunKey, RunRequest, RunState, on_one_server, without_program};
+use adapter_contract::job::RunOptions;
 use adapter_runner::gateway::GatewayView;
 use consensus_core::negotiation::{ORDER_BARRED_MS, order_failure};
 use cpi::reason::{Reason, ReasonCode};
@@ -19,12 +20,12 @@ const SILENCE_MIN: Duration = Duration::from_secs(900);
 
 impl Manual {
     /// Records a run at the gateway.
-    pub(super) async fn accept(&self, mut request: RunRequest) -> Result<(), AdapterError> {
+    pub(super) async fn accept(&self, mut request: RunRequest, options: RunOptions) -> Result<(), AdapterError> {
         on_one_server(&request)?;
         // The runner starts much later, and must get only what is left of the latest renewal.
         let lease_ttl_ms = std::mem::replace(&mut request.lease_ttl_ms, 1);
         self.at_gateway(move |gateway| {
-            gateway.accept(MANUAL, &request)?;
+            gateway.accept_job(MANUAL, &request, &options)?;
             gateway.renew(&request.key, lease_ttl_ms);
             Ok(())
         })

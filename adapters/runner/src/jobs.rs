@@ -1,0 +1,89 @@
+//! The gateway's part in job features: which it offers, a run's secrets, and what a run needs from its runner.
+
+use crate::gateway::RunnerGateway;
+use crate::record::GatewayRecord;
+use adapter_contract::contract::{AdapterError, RunKey, RunRequest};
+use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::sync::lock;
+use adapter_protocol::wire::features_of;
+use cpi::reason::ReasonCode;
+use cpi::task::job::JobFeatures;
+
+/// The features of this release's runner. Images are pulled by the platform, so it has no use for their credentials.
+pub(crate) const RUNNER_FEATURES: JobFeatures = JobFeatures::FOLDERS
+    .with(JobFeatures::URLS)
+    .with(JobFeatures::SECRETS)
+    .with(JobFeatures::CHECKPOINTS)
+    .with(JobFeatures::GRACE_PERIOD);
+
+/// Uploads get the rest of the run's time limit, but at least this long.
+pub(crate) const UPLOAD_MS_MIN: u64 = 15 * 60_000;
+
+impl GatewayRecord {
+    /// The features that the run's runner must have.
+    pub(crate) fn features(&self) -> JobFeatures {
+        let is_many = |path: &str| path.ends_with('/') || adapter_files::folder::is_pattern(path);
+        let has_folders = self.request.outputs.iter().any(|output| is_many(&output.path));
+        let if_used = |is_used, feature| if is_used { feature } else { JobFeatures::NONE };
+        features_of(&self.options)
+            .with(if_used(has_folders, JobFeatures::FOLDERS))
+            .with(if_used(self.has_secrets, JobFeatures::SECRETS))
+    }
+}
+
+impl RunnerGateway {
+    /// The job features that runs get through this gateway. Secrets need TLS or a loopback address.
+    pub fn job_features(&self) -> JobFeatures {
+        if self.is_confidential() { RUNNER_FEATURES } else { RUNNER_FEATURES.without(JobFeatures::SECRETS) }
+    }
+
+    fn is_confidential(&self) -> bool {
+        let (url, listen) = (&self.inner.url, self.inner.config.listen);
+        url.starts_with("https://") || listen.ip().is_loopback()
+    }
+
+    /// Like [`Self::accept`], with options. Secrets are kept in memory only, so repeat the call after a restart.
+    ///
+    /// # Errors
+    /// Also `backend_unsupported`, for options beyond [`Self::job_features`].
+    pub fn accept_job(&self, adapter: &str, request: &RunRequest, options: &RunOptions) -> Result<(), AdapterError> {
+        let has_secrets = options.secrets.values().next().is_some();
+        if has_secrets && !self.is_confidential() {
+            let why = "the runner gateway sends no secrets over plain HTTP: set `tls_cert` in [adapters.desk]";
+            return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
+        }
+        let lacking = features_of(options).without(RUNNER_FEATURES).names();
+        if !lacking.is_empty() {
+            return Err(AdapterError::unsupported(&format!("use {}", lacking.join(", "))));
+        }
+        let adapter = adapter.to_owned();
+        self.record(&GatewayRecord { version: 1, adapter, request: request.clone(), options: options.clone(), has_secrets })?;
+        if let Some(run) = lock(&self.inner.runs).get_mut(&request.key).filter(|_| has_secrets) {
+            run.secrets = Some(options.secrets.clone());
+            // Wake a runner that waits for them.
+            run.control.send_modify(|count| *count += 1);
+        }
+        Ok(())
+    }
+
+    /// How long a runner may need after its grace period to send checkpoint, uploads and folders, in ms.
+    pub fn finishing_ms(&self, options: &RunOptions) -> u64 {
+        let uploading_ms = if options.uploads.is_empty() { 0 } else { UPLOAD_MS_MIN };
+        if options.is_empty() { 0 } else { self.inner.config.linger_ms.saturating_add(uploading_ms) }
+    }
+
+    /// Reads the options with which a run was accepted, without its secrets. Blocks on the disk.
+    pub fn options(&self, key: &RunKey) -> Option<RunOptions> {
+        self.inner.folder(key).record().ok().map(|record| record.options)
+    }
+
+    /// The run's latest checkpoint, if its sequence number is greater than `after`. Reads a small file.
+    pub fn checkpoint(&self, key: &RunKey, after: u64) -> Option<CheckpointFound> {
+        crate::checkpoints::latest(&self.inner.folder(key)).filter(|found| found.sequence > after)
+    }
+
+    /// What the run's runner last reported about its transfers.
+    pub fn progress(&self, key: &RunKey) -> Option<String> {
+        lock(&self.inner.runs).get(key)?.progress.clone()
+    }
+}
