@@ -74,7 +74,11 @@ impl PluginAdapter {
         self.call("cancel", request, send!(cancel)).await.map(drop)
     }
 
-    pub(super) async fn submit_via_gateway(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+    pub(super) async fn submit_via_gateway(
+        &self,
+        mut request: RunRequest,
+        options: RunOptions,
+    ) -> Result<RunStatus, AdapterError> {
         let key = request.key;
         let Some(gateway) = self.unit.setting.gateway.as_ref().map(|link| Arc::clone(&link.gateway)) else {
             let why = "this adapter needs a runner gateway, and the node has none: configure [adapters.desk]";
@@ -182,7 +186,8 @@ impl PluginAdapter {
         let (this, gateway) = (self.clone(), Arc::clone(gateway));
         tokio::spawn(async move {
             let finishing_ms = gateway.options(&key).map_or(0, |options| gateway.finishing_ms(&options));
-            let within = Duration::from_millis(grace_ms.saturating_add(finishing_ms)).saturating_add(RUNNER_ENDS_WITHIN);
+            let within =
+                Duration::from_millis(grace_ms.saturating_add(finishing_ms)).saturating_add(RUNNER_ENDS_WITHIN);
             by_runner::until_ended(&gateway, &this.unit.spec().name, &key, within).await;
             let over = this.gateway_view(&key).is_none_or(|(_, view)| matches!(view.state, RunState::Ended(_)));
             if !over && let Err(error) = this.platform_cancel(key, 0).await {

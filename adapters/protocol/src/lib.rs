@@ -16,7 +16,7 @@ mod generated {
     }
     pub mod run {
         pub mod v1 {
-    tonic::include_proto!("causeway.run.v1");
-}
-}
+            tonic::include_proto!("causeway.run.v1");
+        }
+    }
 }

@@ -254,7 +254,8 @@ impl Connection {
             } else if is_cancelled {
                 self.settle(Reason::new(ReasonCode::Cancelled, "before it began")).await?;
             } else if began.elapsed() > SECRETS_WITHIN {
-                self.settle(Reason::new(ReasonCode::RunLost, "the node restarted and could not get the secrets again")).await?;
+                self.settle(Reason::new(ReasonCode::RunLost, "the node restarted and could not get the secrets again"))
+                    .await?;
             } else {
                 self.send(ToRunner::Wait(proto::Wait {})).await?;
                 let _ = tokio::time::timeout(WAIT_INTERVAL, attendance.control.changed()).await;

@@ -57,7 +57,13 @@ impl RunnerGateway {
             return Err(AdapterError::unsupported(&format!("use {}", lacking.join(", "))));
         }
         let adapter = adapter.to_owned();
-        self.record(&GatewayRecord { version: 1, adapter, request: request.clone(), options: options.clone(), has_secrets })?;
+        self.record(&GatewayRecord {
+            version: 1,
+            adapter,
+            request: request.clone(),
+            options: options.clone(),
+            has_secrets,
+        })?;
         if let Some(run) = lock(&self.inner.runs).get_mut(&request.key).filter(|_| has_secrets) {
             run.secrets = Some(options.secrets.clone());
             // Wake a runner that waits for them.

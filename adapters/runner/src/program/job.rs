@@ -90,7 +90,13 @@ impl Ended {
 impl Job {
     /// Starts the command in `folder`, whose subfolder `work` holds the inputs. If it cannot be started, the job has
     /// ended.
-    pub fn start(folder: &Path, order: proto::Order, options: RunOptions, lease: Option<Duration>, progress: Progress) -> Self {
+    pub fn start(
+        folder: &Path,
+        order: proto::Order,
+        options: RunOptions,
+        lease: Option<Duration>,
+        progress: Progress,
+    ) -> Self {
         let (control_tx, control_rx) = mpsc::unbounded_channel();
         let (changes, changed) = watch::channel(0_u64);
         let changes = Arc::new(changes);
@@ -109,13 +115,13 @@ impl Job {
                     child,
                     order: order.clone(),
                     options,
- folder: folder.to_owned(),
- logs: spool,
- saver,
- checkpoint_tx,
- checkpoint_error: String::new(),
- progress,
- is_unwanted: false,
+                    folder: folder.to_owned(),
+                    logs: spool,
+                    saver,
+                    checkpoint_tx,
+                    checkpoint_error: String::new(),
+                    progress,
+                    is_unwanted: false,
                     started,
                     control_rx,
                     state_tx,
@@ -130,7 +136,10 @@ impl Job {
             }
             Err(error) => {
                 let program = order.command.first().cloned().unwrap_or_default();
-                let reason = Reason::new(ReasonCode::StartFailed, adapter_files::start::explain(&program, &folder.join("work"), &error));
+                let reason = Reason::new(
+                    ReasonCode::StartFailed,
+                    adapter_files::start::explain(&program, &folder.join("work"), &error),
+                );
                 finish(&end, &state_tx, &changes, Ended::new(end_of(None, Some(reason), started, Vec::new())));
                 tokio::spawn(async {})
             }
@@ -197,7 +206,12 @@ impl Job {
 
 type Launched = (Child, Spool, JoinHandle<()>);
 
-fn launch(folder: &Path, order: &proto::Order, options: &RunOptions, changes: &Arc<watch::Sender<u64>>) -> std::io::Result<Launched> {
+fn launch(
+    folder: &Path,
+    order: &proto::Order,
+    options: &RunOptions,
+    changes: &Arc<watch::Sender<u64>>,
+) -> std::io::Result<Launched> {
     let (work, tmp) = (folder.join("work"), folder.join("tmp"));
     std::fs::create_dir_all(&tmp)?;
     let program = order.command.first().filter(|program| !program.is_empty());
@@ -341,7 +355,8 @@ impl Watcher {
             }
         }
         let (found, sources) = outputs.into_iter().unzip();
-        let ended = Ended { by_platform: self.by_platform, sources, ..Ended::new(end_of(status, reason, self.started, found)) };
+        let ended =
+            Ended { by_platform: self.by_platform, sources, ..Ended::new(end_of(status, reason, self.started, found)) };
         finish(&self.end, &self.state_tx, &self.changes, ended);
     }
 
@@ -484,12 +499,7 @@ async fn asked_to_end(terminate: Option<&mut tokio::signal::unix::Signal>) -> bo
     }
 }
 
-fn finish(
-    end: &Mutex<Option<Ended>>,
-    state_tx: &watch::Sender<JobState>,
-    changes: &watch::Sender<u64>,
-    ended: Ended,
-) {
+fn finish(end: &Mutex<Option<Ended>>, state_tx: &watch::Sender<JobState>, changes: &watch::Sender<u64>, ended: Ended) {
     *adapter_contract::sync::lock(end) = Some(ended);
     state_tx.send_replace(JobState::Ended);
     changes.send_modify(|count| *count += 1);

@@ -59,7 +59,11 @@ pub(super) struct Preparation {
 }
 
 /// Makes one connection to the gateway and serves it.
-pub(super) async fn attend(setting: &Setting, preparation: &mut Option<Preparation>, job: &mut Option<Job>) -> Result<SessionEnd, Lost> {
+pub(super) async fn attend(
+    setting: &Setting,
+    preparation: &mut Option<Preparation>,
+    job: &mut Option<Job>,
+) -> Result<SessionEnd, Lost> {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let not_yet = |why: String| Lost { why, spoke: false };
     let opening = open(setting, preparation.is_some() || job.is_some(), &sender, receiver);
@@ -78,8 +82,18 @@ pub(super) async fn attend(setting: &Setting, preparation: &mut Option<Preparati
         }
     };
     let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(u64::MAX)];
-    let mut session =
-        Session { setting, sender, inbound, sent, progress: &setting.progress, outgoing: None, checkpoint_sent: welcome.checkpoint_kept, checkpoint_kept: welcome.checkpoint_kept, keeps_tail: welcome.index_kept.is_some(), reported: None };
+    let mut session = Session {
+        setting,
+        sender,
+        inbound,
+        sent,
+        progress: &setting.progress,
+        outgoing: None,
+        checkpoint_sent: welcome.checkpoint_kept,
+        checkpoint_kept: welcome.checkpoint_kept,
+        keeps_tail: welcome.index_kept.is_some(),
+        reported: None,
+    };
     session.resume(welcome, preparation, job).await.map_err(|why| Lost { why, spoke: true })
 }
 
@@ -194,7 +208,12 @@ impl Session<'_> {
         self.sender.send(message).await.map_err(|_| "the stream is closed".to_owned())
     }
 
-    async fn resume(&mut self, welcome: proto::Welcome, preparation: &mut Option<Preparation>, job: &mut Option<Job>) -> Result<SessionEnd, String> {
+    async fn resume(
+        &mut self,
+        welcome: proto::Welcome,
+        preparation: &mut Option<Preparation>,
+        job: &mut Option<Job>,
+    ) -> Result<SessionEnd, String> {
         let lease = (welcome.lease_ttl_ms > 0).then(|| Duration::from_millis(welcome.lease_ttl_ms));
         let job = match job {
             Some(job) => {

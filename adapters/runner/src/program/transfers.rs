@@ -51,7 +51,13 @@ impl Transfer {
     }
 
     /// Sends the uploads.
-    pub fn upload(work: &Path, order: &proto::Order, options: &RunOptions, limit: Duration, progress: Progress) -> Self {
+    pub fn upload(
+        work: &Path,
+        order: &proto::Order,
+        options: &RunOptions,
+        limit: Duration,
+        progress: Progress,
+    ) -> Self {
         let (work, uploads) = (work.to_owned(), options.uploads.clone());
         Self::start(order, options, Some(limit), progress, move |settings, progress| {
             remote::upload(&work, &uploads, settings, progress)

@@ -20,8 +20,8 @@ use adapter_contract::resources::{Capabilities, ProvisionRequest, Resource, Reso
 use adapter_runner::RunnerGateway;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
-use cpi::task::job::JobFeatures;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
+use cpi::task::job::JobFeatures;
 use node_api::problem::ApiError;
 use node_supply::plugins::{MANUAL, ManualBackend, NO_GATEWAY, Plugins, RunnerProgram};
 use std::collections::BTreeMap;
