@@ -175,7 +175,7 @@ fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
         );
     }
     if count > 1 || is_indexed {
-        let limit = if at_once < count { format!("%{at_once}") } else { String::new() };
+        let limit = if count > 1 { format!("%{at_once}") } else { String::new() };
         draft.array = Some(format!("0-{}{limit}", count - 1));
     }
     if let Some((seconds, line)) = spec.number("activeDeadlineSeconds")? {
