@@ -457,6 +457,9 @@ async fn register_all(context: &Context, file: &str) -> Result<Exit, CliError> {
     let text = read_text(file, 64 << 20)?;
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
+    if lines.is_empty() {
+        return Err(CliError::usage(format!("{file}: there are no identifiers in it")));
+    }
     let client = context.client()?;
     let mut all = Vec::with_capacity(lines.len());
     for cpis in lines.chunks(consensus_core::registry::command::REGISTRATIONS_MAX) {

@@ -67,7 +67,10 @@ impl LoadedConfig {
                     Some("`causeway dict upgrade` adds it".to_owned()),
                 ),
                 None => {
-                    let nearest = dictionary.chips.nearest(model).map(|code| format!("did you mean {code}? "));
+                    let named = Some(dictionary.recognise_chip(model)).filter(|chips| !chips.is_empty());
+                    let similar = named.unwrap_or_else(|| dictionary.similar_chips(model));
+                    let codes: Vec<&str> = similar.iter().map(|chip| chip.code.code.as_str()).collect();
+                    let nearest = (!codes.is_empty()).then(|| format!("did you mean {}? ", codes.join(" or ")));
                     let hint = format!(
                         "{}`causeway dict get chips` lists the models; use {} for any other",
                         nearest.unwrap_or_default(),

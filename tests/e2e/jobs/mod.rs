@@ -2,6 +2,7 @@
 
 mod arrays;
 mod checkpoints;
+mod documents;
 mod files;
 mod machines;
 mod secrets;
