@@ -59,7 +59,8 @@ impl Models {
             passing.next().filter(|_| passing.next().is_none()).copied()
         };
         // A `K100` is the model of that name, not the `K100_AI`.
-        let is_whole = |own: &str| own.rsplit(' ').next().is_some_and(|last| !last.ends_with("GB") && name.ends_with(last));
+        let is_whole =
+            |own: &str| own.rsplit(' ').next().is_some_and(|last| !last.ends_with("GB") && name.ends_with(last));
         if let Some(chip) = only(&|_| true).or_else(|| only(&is_whole)) {
             return Ok(found(chip, None));
         }
