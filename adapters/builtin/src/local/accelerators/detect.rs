@@ -1,0 +1,142 @@
+//! Asks a vendor's tool for its devices, names their models, and checks that runs could open them.
+
+use super::grant::Node;
+use super::listing::Listed;
+use super::vendor::{Tool, Vendor};
+use super::{AcceleratorOptions, tool};
+use crate::local::Warning;
+use cpi::dictionary::{Dictionary, generic_model};
+use cpi::resource::{ChipKind, ChipModel};
+use nix::unistd::{AccessFlags, access, geteuid};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// A device that can be assigned to runs.
+#[derive(Debug, Clone)]
+pub(super) struct Device {
+    pub id: String,
+    /// The name that the tool reports.
+    pub name: String,
+    pub chip: ChipModel,
+    pub node: Node,
+}
+
+/// What was found of one vendor.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Detected {
+    pub devices: Vec<Device>,
+    pub control_nodes: Vec<Node>,
+    /// See [`Vendor::driver_files`].
+    pub driver_files: BTreeMap<PathBuf, PathBuf>,
+    /// Why other devices were left out.
+    pub warnings: Vec<Warning>,
+}
+
+pub(super) fn tool_warning(tool: &Path, what: &str) -> Warning {
+    let fix = "check the driver by running that tool; without such chips, set `detect_chips = false`";
+    Warning::new(format!("{} {what}, so its chips are not used", tool.display()), fix)
+}
+
+/// Uses the first of `tools` that lists a device.
+pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &AcceleratorOptions) -> Result<Detected, Warning> {
+    let mut failure = None;
+    for Tool { path, arguments, parse } in tools {
+        match tool::output(path, arguments).await.map(|text| parse(&text)) {
+            Ok(listed) if !listed.is_empty() => {
+                if vendor == Vendor::Nvidia {
+                    load_uvm(options).await;
+                }
+                let driver_files = vendor.driver_files(path, options);
+                return Ok(Detected { driver_files, ..examine(vendor, &listed, options)? });
+            }
+            Ok(_) => failure = failure.or(Some(tool_warning(path, "lists no device"))),
+            Err(what) => failure = failure.or(Some(tool_warning(path, &what))),
+        }
+    }
+    failure.map_or_else(|| Ok(Detected::default()), Err)
+}
+
+/// CUDA creates `/dev/nvidia-uvm` on first use through a setuid program, which a run cannot execute.
+async fn load_uvm(options: &AcceleratorOptions) {
+    if options.devices_dir.as_os_str().is_empty()
+        && !Path::new("/dev/nvidia-uvm").exists()
+        && let Some(modprobe) = tool::find("nvidia-modprobe", &options.tools_dir)
+        && let Err(error) = tool::output(&modprobe, &["-u", "-c=0"]).await
+    {
+        tracing::warn!(error, "nvidia-modprobe did not create /dev/nvidia-uvm");
+    }
+}
+
+fn examine(vendor: Vendor, listed: &[Listed], options: &AcceleratorOptions) -> Result<Detected, Warning> {
+    let dev = if options.devices_dir.as_os_str().is_empty() { Path::new("/dev") } else { &options.devices_dir };
+    let mut found = Detected::default();
+    for (index, name) in vendor.control_nodes().iter().enumerate() {
+        if index == 0 || dev.join(name).exists() {
+            found.control_nodes.push(node(dev, name)?);
+        }
+    }
+    let dictionary = Dictionary::latest();
+    for listed in listed {
+        match device(vendor, listed, dev, options, &dictionary) {
+            Ok(device) => found.devices.push(device),
+            Err(warning) if !found.warnings.contains(&warning) => found.warnings.push(warning),
+            Err(_) => {}
+        }
+    }
+    Ok(found)
+}
+
+fn device(
+    vendor: Vendor,
+    listed: &Listed,
+    dev: &Path,
+    options: &AcceleratorOptions,
+    dictionary: &Dictionary,
+) -> Result<Device, Warning> {
+    let Listed { name, id, .. } = listed;
+    if listed.is_partitioned {
+        let fix = format!("turn it off with `nvidia-smi -i {id} -mig 0`, or use Kubernetes or Slurm for this machine");
+        return Err(Warning::new(format!("{name} {id} is in MIG mode and is not used"), fix));
+    }
+    let path = vendor.node(listed, dev).filter(|_| !id.is_empty()).ok_or_else(|| {
+        Warning::new(format!("{name} {id} has no device node and is not used"), "check the driver's installation")
+    })?;
+    let kind = if vendor == Vendor::Ascend { ChipKind::Npu } else { ChipKind::Gpu };
+    let mut overrides = options.models.iter().filter_map(|entry| entry.rsplit_once('='));
+    let chip = match overrides.find(|(reported, _)| reported.trim().eq_ignore_ascii_case(name)) {
+        Some((_, code)) => ChipModel { model: code.trim().to_owned(), kind },
+        None => recognise(dictionary, listed).ok_or_else(|| {
+            let fix = format!(
+                "add `chip_models = [\"{name}={}\"]` to [adapters.local], or use the model's own code from the dictionary",
+                generic_model(kind)
+            );
+            Warning::new(format!("the chip \"{name}\" is not in the dictionary and is not used"), fix)
+        })?,
+    };
+    Ok(Device { id: id.clone(), name: name.clone(), chip, node: node(dev, &path)? })
+}
+
+/// Checks that a run can open the node `name`, and finds the group that it needs for that.
+fn node(dev: &Path, name: &str) -> Result<Node, Warning> {
+    let path = dev.join(name);
+    let unusable = |why: String, fix| Warning::new(format!("{} {why}, so its chips are not used", path.display()), fix);
+    let (source, meta) = path
+        .canonicalize()
+        .and_then(|source| source.metadata().map(|meta| (source, meta)))
+        .map_err(|error| unusable(format!("is missing ({error})"), "load the driver's kernel module"))?;
+    let closed = |fix| Err(unusable("cannot be opened by runs".to_owned(), fix));
+    let group = if !geteuid().is_root() {
+        if access(&source, AccessFlags::R_OK | AccessFlags::W_OK).is_err() {
+            return closed("add the node's user to the group of that file");
+        }
+        None
+    } else if meta.mode() & 0o006 == 0o006 {
+        None
+    } else if meta.mode() & 0o060 == 0o060 && meta.gid() != 0 {
+        Some(meta.gid())
+    } else {
+        return closed("give that file mode 0660 and a group other than root");
+    };
+    Ok(Node { source, target: Path::new("/dev").join(name), group })
+}

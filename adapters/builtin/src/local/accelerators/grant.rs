@@ -1,0 +1,88 @@
+//! The devices that one run was given, as stored in its record and applied by its supervisor.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// A device node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Node {
+    /// Its path on the machine, without symbolic links.
+    pub source: PathBuf,
+    /// Its path in the run.
+    pub target: PathBuf,
+    /// The group that the run's user needs in order to open it.
+    pub group: Option<u32>,
+}
+
+/// The default grants nothing and changes nothing, for a machine without accelerators.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Grant {
+    /// Thousandths of each assigned device, by device id.
+    pub shares: BTreeMap<String, u64>,
+    /// The assigned devices and the vendor's control nodes.
+    pub nodes: Vec<Node>,
+    /// Further paths that the driver's libraries read.
+    pub readable: Vec<PathBuf>,
+    /// The machine's driver files, by their path in an image.
+    pub driver_files: BTreeMap<PathBuf, PathBuf>,
+    /// Folders to append to search path variables in an image.
+    pub search_paths: Vec<(String, String)>,
+    /// Variables that the task cannot choose; `None` unsets one.
+    pub variables: BTreeMap<String, Option<String>>,
+}
+
+impl Grant {
+    /// Whether the machine has accelerators, which the run must be kept from unless they are its own.
+    pub fn is_restricting(&self) -> bool {
+        !self.variables.is_empty()
+    }
+
+    /// The supplementary groups that open the nodes.
+    pub fn groups(&self) -> impl Iterator<Item = u32> {
+        self.nodes.iter().filter_map(|node| node.group)
+    }
+
+    /// Sets the visibility variables. Call it last.
+    pub fn set_variables(&self, environment: &mut BTreeMap<String, String>) {
+        for (name, value) in &self.variables {
+            match value {
+                Some(value) => environment.insert(name.clone(), value.clone()),
+                None => environment.remove(name),
+            };
+        }
+    }
+}
+
+/// Chooses devices for `need_milli`: whole ones that nobody uses, and for a fraction the fullest device with enough
+/// left. `used` holds the thousandths in use of each device. Returns the share by index, or `None` if they do not fit.
+pub(super) fn choose(used: &[u64], need_milli: u64) -> Option<BTreeMap<usize, u64>> {
+    let whole = usize::try_from(need_milli / 1000).ok()?;
+    let idle = (0..used.len()).filter(|index| used[*index] == 0);
+    let mut shares: BTreeMap<usize, u64> = idle.take(whole).map(|index| (index, 1000)).collect();
+    if shares.len() < whole {
+        return None;
+    }
+    let fraction = need_milli % 1000;
+    if fraction > 0 {
+        let fitting = (0..used.len()).filter(|index| !shares.contains_key(index) && used[*index] + fraction <= 1000);
+        let fullest = fitting.min_by_key(|index| std::cmp::Reverse(used[*index]))?;
+        shares.insert(fullest, fraction);
+    }
+    Some(shares)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::choose;
+
+    #[test]
+    fn whole_devices_are_never_shared_and_fractions_are_packed() {
+        assert_eq!(choose(&[1000, 0, 1, 0], 2000), Some([(1, 1000), (3, 1000)].into()));
+        assert_eq!(choose(&[1000, 0, 1, 0], 3000), None);
+        assert_eq!(choose(&[0, 250, 500, 750], 500), Some([(2, 500)].into()));
+        assert_eq!(choose(&[0, 0], 1500), Some([(0, 1000), (1, 500)].into()));
+        assert_eq!(choose(&[600, 600], 500), None);
+    }
+}

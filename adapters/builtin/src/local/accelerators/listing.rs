@@ -1,0 +1,143 @@
+//! Parses the device lists that the vendors' tools print.
+
+use serde_json::Value;
+
+/// A device as a tool lists it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Listed {
+    /// The product name.
+    pub name: String,
+    pub memory_bytes: Option<u64>,
+    /// Stays the same across restarts: NVIDIA's UUID, Ascend's physical id, or AMD's PCI address.
+    pub id: String,
+    /// The number in the name of its device node. AMD's nodes are found by PCI address.
+    pub number: Option<u32>,
+    /// It is in MIG mode, and cannot be used as a whole.
+    pub is_partitioned: bool,
+}
+
+/// Parses `nvidia-smi -q`. Unlike `--query-gpu` it shows the minor number, which need not equal the index.
+pub(super) fn nvidia(text: &str) -> Vec<Listed> {
+    let mut devices: Vec<Listed> = Vec::new();
+    let mut section = "";
+    for line in text.lines() {
+        if line.starts_with("GPU ") {
+            devices.push(Listed::default());
+        }
+        let Some(device) = devices.last_mut() else { continue };
+        let Some((key, value)) = line.split_once(" : ") else {
+            section = line.trim();
+            continue;
+        };
+        let value = value.trim();
+        match (section, key.trim()) {
+            (_, "Product Name") => value.clone_into(&mut device.name),
+            (_, "GPU UUID") => value.clone_into(&mut device.id),
+            (_, "Minor Number") => device.number = value.parse().ok(),
+            ("MIG Mode", "Current") => device.is_partitioned = value == "Enabled",
+            ("FB Memory Usage", "Total") => {
+                let mib = value.strip_suffix(" MiB").and_then(|mib| mib.parse::<u64>().ok());
+                device.memory_bytes = mib.map(|mib| mib << 20);
+            }
+            _ => {}
+        }
+    }
+    devices
+}
+
+/// Parses `npu-smi info -m`, whose columns differ between products. A card's management chip has no logic id.
+pub(super) fn ascend(text: &str) -> Vec<Listed> {
+    let mut lines = text.lines().skip_while(|line| !line.contains("Chip Name"));
+    // Each column's title ends with "ID", except for the last, "Chip Name".
+    let titles: Vec<&str> = lines.next().unwrap_or_default().split_inclusive("ID").map(str::trim).collect();
+    let column = |title: &str| titles.iter().position(|one| *one == title);
+    let Some(number_at) = column("Chip Phy-ID").or_else(|| column("Chip Logic ID")) else { return Vec::new() };
+    let devices = lines.filter_map(|line| {
+        let cells: Vec<&str> = line.split_whitespace().collect();
+        let number: u32 = cells.get(number_at)?.parse().ok()?;
+        let name = cells.get(titles.len() - 1..)?.join(" ");
+        Some(Listed { name, id: number.to_string(), number: Some(number), ..Listed::default() })
+    });
+    devices.collect()
+}
+
+/// The JSON document in `text`. AMD's tools may print warnings first.
+fn json(text: &str) -> Value {
+    let documents = text.match_indices(['{', '[']).take(16).filter_map(|(start, _)| {
+        serde_json::Deserializer::from_str(&text[start..]).into_iter::<Value>().next()?.ok()
+    });
+    documents.into_iter().next().unwrap_or_default()
+}
+
+/// Parses `amd-smi static --asic --bus --vram --json`. Newer releases wrap the list in `gpu_data`.
+pub(super) fn amd(text: &str) -> Vec<Listed> {
+    let document = json(text);
+    let list = document.get("gpu_data").unwrap_or(&document).as_array().into_iter().flatten();
+    let devices = list.map(|gpu| Listed {
+        name: gpu["asic"]["market_name"].as_str().unwrap_or_default().to_owned(),
+        memory_bytes: gpu["vram"]["size"]["value"].as_u64().map(|mib| mib << 20),
+        id: gpu["bus"]["bdf"].as_str().unwrap_or_default().to_ascii_lowercase(),
+        ..Listed::default()
+    });
+    devices.collect()
+}
+
+/// Parses `rocm-smi --showproductname --showbus --showmeminfo vram --json`. The keys' case differs between releases.
+pub(super) fn rocm(text: &str) -> Vec<Listed> {
+    let document = json(text);
+    let cards = document.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("card"));
+    let devices = cards.map(|(_, card)| {
+        let field = |wanted: &str| {
+            let found = card.as_object().into_iter().flatten().find(|(key, _)| key.eq_ignore_ascii_case(wanted));
+            found.and_then(|(_, value)| value.as_str()).unwrap_or_default()
+        };
+        Listed {
+            name: field("Card Series").to_owned(),
+            memory_bytes: field("VRAM Total Memory (B)").parse().ok(),
+            id: field("PCI Bus").to_ascii_lowercase(),
+            ..Listed::default()
+        }
+    });
+    devices.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nvidia_memory_is_the_frame_buffers_and_mig_mode_is_the_current_one() {
+        let text = "Attached GPUs : 2\nGPU 00000000:07:00.0\n    Product Name   : NVIDIA A100-SXM4-80GB\n    MIG Mode\n\
+            \x20       Current : Disabled\n        Pending : Enabled\n    Driver Model\n        Current : N/A\n\
+            \x20   GPU UUID : GPU-a\n    Minor Number : 2\n    FB Memory Usage\n        Total : 81920 MiB\n\
+            \x20   BAR1 Memory Usage\n        Total : 131072 MiB\n\nGPU 00000000:0F:00.0\n    MIG Mode\n        Current : Enabled\n";
+        let first = Listed {
+            name: "NVIDIA A100-SXM4-80GB".into(),
+            memory_bytes: Some(80 << 30),
+            id: "GPU-a".into(),
+            number: Some(2),
+            is_partitioned: false,
+        };
+        assert_eq!(nvidia(text), [first, Listed { is_partitioned: true, ..Listed::default() }]);
+    }
+
+    #[test]
+    fn ascend_chips_are_numbered_by_physical_id_where_it_is_shown() {
+        let found = |text| ascend(text).into_iter().map(|chip| format!("{} {}", chip.id, chip.name)).collect::<Vec<_>>();
+        let old = "\tNPU ID   Chip ID   Chip Logic ID   Chip Name\n\t4  0  1  Ascend 910B3\n\t4  1  -  Mcu\n";
+        assert_eq!(found(old), ["1 Ascend 910B3"]);
+        let new = "NPU ID Chip ID Chip Logic ID Chip Phy-ID Chip Name\n7 1 1 15 Ascend910\n7 2 - - Mcu\n";
+        assert_eq!(found(new), ["15 Ascend910"]);
+        assert!(found("dcmi module initialize failed").is_empty());
+    }
+
+    #[test]
+    fn both_amd_tools_give_the_same_device() {
+        let gpu = r#"{"asic": {"market_name": "MI300X"}, "bus": {"bdf": "0000:c5:00.0"}, "vram": {"size": {"value": 1}}}"#;
+        let card = r#"{"Card series": "MI300X", "PCI Bus": "0000:C5:00.0", "VRAM Total Memory (B)": "1048576"}"#;
+        let listed = amd(&format!("[{gpu}]"));
+        assert_eq!((listed[0].id.as_str(), listed[0].memory_bytes), ("0000:c5:00.0", Some(1 << 20)));
+        assert_eq!(amd(&format!("[WARNING] low power\n{{\"gpu_data\": [{gpu}]}}")), listed);
+        assert_eq!(rocm(&format!(r#"{{"card0": {card}, "system": {{}}}}"#)), listed);
+    }
+}

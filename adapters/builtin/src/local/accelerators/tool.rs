@@ -1,0 +1,70 @@
+//! Runs a vendor's tool or a container engine for its output, in bounded time and memory.
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{AccessFlags, Pid, access};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::Command;
+
+/// `nvidia-smi -q` takes several seconds on a large machine without persistence mode.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const OUTPUT_BYTES_MAX: u64 = 4 << 20;
+/// Searched after `PATH`, which a service often lacks.
+const USUAL_DIRS: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/opt/rocm/bin", "/usr/local/Ascend/driver/tools"];
+
+/// Finds a program in `dir`, or in `PATH` and the usual folders if `dir` is empty.
+pub(crate) fn find(name: &str, dir: &Path) -> Option<PathBuf> {
+    let dirs: Vec<PathBuf> = if dir.as_os_str().is_empty() {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        std::env::split_paths(&path).filter(|dir| dir.is_absolute()).chain(USUAL_DIRS.map(PathBuf::from)).collect()
+    } else {
+        vec![std::path::absolute(dir).ok()?]
+    };
+    dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file() && access(path, AccessFlags::X_OK).is_ok())
+}
+
+/// Kills a process group when dropped, so that a script's children do not outlive a timeout.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = self.0.map(|group| killpg(group, Signal::SIGKILL));
+    }
+}
+
+async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the program's standard output. The error completes a sentence that begins with the program's name.
+pub(crate) async fn output(program: &Path, arguments: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(program);
+    command.args(arguments).env("LC_ALL", "C").process_group(0);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
+    let mut group = Group(child.id().map(|pid| Pid::from_raw(pid.cast_signed())));
+    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let finished = async {
+        let (stdout, stderr) = tokio::try_join!(read(stdout), read(stderr))?;
+        io::Result::Ok((stdout, stderr, child.wait().await?))
+    };
+    let (stdout, stderr, status) = tokio::time::timeout(TIMEOUT, finished)
+        .await
+        .map_err(|_| format!("did not respond within {} s", TIMEOUT.as_secs()))?
+        .map_err(|error| format!("cannot be read: {error}"))?;
+    // Its id may be reused from now on.
+    group.0 = None;
+    if status.success() {
+        return Ok(stdout);
+    }
+    let cause = stderr.lines().chain(stdout.lines()).map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
+    Err(format!("failed ({status}): {}", cause.chars().take(200).collect::<String>()))
+}
