@@ -1,5 +1,177 @@
-//! Container images.
+//! Container images. podman or Docker pulls and flattens an image, and it becomes the root of the ordinary sandbox.
+//!
+//! The engine runs nothing. A run with an image is therefore a child of its supervisor like any other, with the same
+//! limits, network, devices, secrets and lease. `supervisor/run/pull.rs` calls [`Pull`]; `supervisor/image.rs` mounts
+//! the result.
 
+mod cache;
+mod engine;
 mod options;
+mod reference;
 
+pub(crate) use cache::IMAGE_GID;
+pub(crate) use engine::Cancel;
 pub use options::ImageOptions;
+
+use super::accelerators::tool;
+use super::folder::{self, RunFolder};
+use super::{Network, Warning};
+use adapter_contract::contract::AdapterError;
+use adapter_contract::vault::Secret;
+use cpi::reason::{Reason, ReasonCode};
+use engine::{Engine, Session};
+use reference::Reference;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// The folder of unpacked images, next to the run folders.
+pub(crate) const IMAGES: &str = "images";
+/// In a run's folder: the id of its image, and the folder for its changes to the image.
+const IMAGE_ID: &str = "image.json";
+pub(crate) const OVERLAY: &str = "overlay";
+/// The pause before a failed engine is checked again; it doubles. Docker's daemon may start after the node.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// An image that is unpacked in [`IMAGES`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Image {
+    pub id: String,
+    /// The size that the engine reports.
+    size_bytes: u64,
+    /// `ENTRYPOINT`, then `CMD`.
+    pub command: Vec<String>,
+    pub env: BTreeMap<String, String>,
+}
+
+/// Whether the engine works: its name or why it does not. `None` during the first check.
+#[derive(Debug, Clone)]
+pub(super) struct EngineState(watch::Receiver<Option<Result<String, String>>>);
+
+impl EngineState {
+    /// Finds the engine and stores it in `options`. Checks it in the background, until it works or `stop` is cancelled.
+    pub fn start(options: &mut ImageOptions, stop: &CancellationToken) -> Self {
+        // The launcher has another working directory. An empty path stays empty.
+        options.auth_file = std::path::absolute(&options.auth_file).unwrap_or_default();
+        options.found = Engine::find(&options.engine);
+        let Some(Engine { program, .. }) = options.found.clone() else {
+            let why = match options.engine.as_str() {
+                "off" => "`image_engine` is off".to_owned(),
+                "auto" => "neither podman nor Docker is installed".to_owned(),
+                name => format!("{name} is not installed"),
+            };
+            return Self(watch::channel(Some(Err(why))).1);
+        };
+        let (sender, state) = watch::channel(None);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+            let name = program.display().to_string();
+            for failures in 0_u32.. {
+                match tool::output(&program, &["images", "--quiet"]).await {
+                    Ok(_) => break,
+                    Err(what) => sender.send_replace(Some(Err(format!("{name} {what}")))),
+                };
+                tokio::time::sleep(RETRY_PAUSE * 2_u32.pow(failures.min(6))).await;
+            }
+            sender.send_replace(Some(Ok(name)));
+        }));
+        Self(state)
+    }
+
+    /// True also during the first check, so that a task submitted right after the node's start is not refused.
+    pub fn may_work(&self) -> bool {
+        !matches!(*self.0.borrow(), Some(Err(_)))
+    }
+
+    /// Waits for the first check.
+    pub async fn checked(&self) -> Result<String, String> {
+        let state = self.0.clone().wait_for(Option::is_some).await.ok().and_then(|state| state.clone());
+        state.unwrap_or_else(|| Err("the backend is closing".to_owned()))
+    }
+
+    /// A health note. It is a warning if the operator named an engine that cannot be used.
+    pub fn note(&self, options: &ImageOptions, has_namespaces: bool) -> Option<String> {
+        let why = match self.0.borrow().clone().filter(|_| options.engine != "off")? {
+            Ok(name) if has_namespaces => return Some(format!("images are pulled by {name}")),
+            Ok(_) => "runs have no mount namespace".to_owned(),
+            Err(why) => why,
+        };
+        let problem = format!("tasks with an image are refused: {why}");
+        let fix = "make the engine work for the node's user, or change `image_engine`";
+        Some(if options.engine == "auto" { problem } else { Warning::new(problem, fix).to_string() })
+    }
+
+    /// Refuses an image that cannot be run here.
+    pub async fn admit(&self, image: &str, options: &ImageOptions, has_namespaces: bool) -> Result<(), AdapterError> {
+        let refused = |code, why: &str| AdapterError::fatal(code, format!("image {image:?}: {why}"));
+        self.checked().await.map_err(|why| refused(ReasonCode::BackendUnsupported, &why))?;
+        if !has_namespaces {
+            return Err(refused(ReasonCode::BackendUnsupported, "runs have no mount namespace"));
+        }
+        let reference = Reference::parse(image).map_err(|why| refused(ReasonCode::InvalidTask, why))?;
+        if options.registries.is_empty() || reference.is_listed(options) {
+            return Ok(());
+        }
+        let why = format!("this region pulls only from {}", options.registries.join(", "));
+        Err(refused(ReasonCode::PolicyRefused, &why))
+    }
+}
+
+/// Gets the image of one run.
+pub(crate) struct Pull<'a> {
+    pub image: &'a str,
+    /// The task's `USER:PASSWORD` for the registry.
+    pub login: Option<&'a Secret>,
+    pub network: Network,
+    pub options: &'a ImageOptions,
+    pub runs_dir: &'a Path,
+    pub folder: &'a RunFolder,
+}
+
+impl Pull<'_> {
+    /// Pulls the image and unpacks it if that is necessary. Blocks, and reports its progress in the run's folder.
+    pub fn run(&self, cancel: &Cancel) -> Result<Image, Reason> {
+        let failed = |why: &str| Reason::new(ReasonCode::StartFailed, format!("image {}: {why}", self.image));
+        let reference = Reference::parse(self.image).map_err(failed)?;
+        let engine = self.options.found.as_ref().ok_or_else(|| failed("there is no container engine"))?;
+        if !reference.is_listed(self.options) && reference.is_closed_by(self.network) {
+            let why = format!("the pool's network does not reach the registry {}", reference.registry);
+            return Err(Reason::new(ReasonCode::PolicyRefused, why));
+        }
+        let temporary = self.folder.path("engine");
+        let session = Session { engine, folder: &temporary, cancel };
+        let fetched = std::fs::create_dir(&temporary).and_then(|()| self.fetch(&session, &reference));
+        let _ = std::fs::remove_dir_all(&temporary);
+        fetched.map_err(|error| failed(&error.to_string()))?
+    }
+
+    fn fetch(&self, session: &Session<'_>, reference: &Reference) -> io::Result<Result<Image, Reason>> {
+        let progress = |text: String| drop(folder::write_json(&self.folder.0, folder::PROGRESS, &text));
+        progress(format!("pulling image {reference}"));
+        if let Err(reason) = session.pull(reference, &engine::logins(reference, self.login, self.options)?, &progress)? {
+            return Ok(Err(reason));
+        }
+        let image = session.inspect(reference)?;
+        folder::write_json(&self.folder.0, IMAGE_ID, &image.id)?;
+        let cache = cache::Cache { runs_dir: self.runs_dir, bytes_max: self.options.cache_bytes };
+        cache.ensure(&image.id, image.size_bytes, session.cancel, |tree| {
+            let (mut bytes, mut reported) = (0, None);
+            let mut report = |done: u64| {
+                let percent = (done.saturating_mul(100) / image.size_bytes.max(1)).min(99);
+                if reported.replace(percent) != Some(percent) {
+                    progress(format!("unpacking image {reference}: {percent} %"));
+                }
+            };
+            report(0);
+            session.export(&image.id, |archive| {
+                bytes = cache::unpack(archive, tree, cache.bytes_max, &mut report)?;
+                Ok(())
+            })?;
+            Ok(bytes)
+        })?;
+        Ok(Ok(image))
+    }
+}

@@ -1,0 +1,176 @@
+//! Unpacked images, shared by runs as the lower layer of their root.
+//!
+//! ```text
+//! images/ID/       the files
+//! images/ID.json   locked while the files are written or deleted; its modification time is the last use
+//! ```
+//!
+//! The files are not synced, so they count as complete only in the boot that the record names.
+
+use super::engine::Cancel;
+use super::{IMAGE_ID, IMAGES};
+use crate::local::prepare::remove_tree;
+use crate::local::{clock, folder};
+use serde::{Deserialize, Serialize};
+use std::fs::{File, Permissions, TryLockError};
+use std::io::{self, Read};
+use std::os::unix::fs::{PermissionsExt as _, lchown};
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tar::EntryType;
+
+/// Under root, images belong to this group and runs are its members. It is just below the runs' own ids.
+pub(crate) const IMAGE_GID: u32 = 1_999_999_999;
+/// Counted for each entry, so that the limit also bounds the number of files.
+const ENTRY_BYTES: u64 = 1024;
+const LOCK_POLL: Duration = Duration::from_millis(50);
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    boot_id: String,
+    bytes: u64,
+}
+
+/// The size of the image whose record is `path`, if it is complete.
+fn complete_bytes(path: &Path) -> Option<u64> {
+    folder::read_json::<Record>(path).ok().filter(|record| record.boot_id == clock::boot_id()).map(|record| record.bytes)
+}
+
+pub(super) struct Cache<'a> {
+    pub runs_dir: &'a Path,
+    pub bytes_max: u64,
+}
+
+impl Cache<'_> {
+    /// Unless the image is complete, calls `fill` with an empty folder; it returns the bytes that it wrote. Write the
+    /// id to the run's folder first, which keeps the image from being evicted.
+    pub fn ensure(
+        &self,
+        id: &str,
+        expected_bytes: u64,
+        cancel: &Cancel,
+        fill: impl FnOnce(&Path) -> io::Result<u64>,
+    ) -> io::Result<()> {
+        let tree = self.runs_dir.join(IMAGES).join(id);
+        let path = tree.with_extension("json");
+        std::fs::create_dir_all(self.runs_dir.join(IMAGES))?;
+        let record = File::options().create(true).append(true).open(&path)?;
+        loop {
+            match record.try_lock() {
+                Ok(()) => break,
+                Err(TryLockError::WouldBlock) => cancel.check().map(|()| std::thread::sleep(LOCK_POLL))?,
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
+        }
+        if complete_bytes(&path).is_some() && tree.is_dir() {
+            return record.set_modified(SystemTime::now());
+        }
+        record.set_len(0)?;
+        remove_tree(&tree)?;
+        if expected_bytes > self.bytes_max {
+            return Err(too_large(self.bytes_max));
+        }
+        self.evict(self.bytes_max - expected_bytes)?;
+        std::fs::create_dir(&tree)?;
+        let bytes = fill(&tree).inspect_err(|_| drop(remove_tree(&tree)))?;
+        Ok(serde_json::to_writer(&record, &Record { boot_id: clock::boot_id().to_owned(), bytes })?)
+    }
+
+    /// Deletes incomplete images, and the least recently used until the rest take at most `bytes`. Skips those in use.
+    fn evict(&self, bytes: u64) -> io::Result<()> {
+        let paths = self.runs_dir.join(IMAGES).read_dir()?.flatten().map(|entry| entry.path());
+        let mut records: Vec<_> = paths.filter(|path| path.extension().is_some_and(|end| end == "json")).collect();
+        records.sort_by_cached_key(|path| path.metadata().and_then(|meta| meta.modified()).ok());
+        let mut total: u64 = records.iter().filter_map(|path| complete_bytes(path)).sum();
+        for path in records {
+            let (tree, record) = (path.with_extension(""), File::options().append(true).open(&path)?);
+            if !tree.exists() || record.try_lock().is_err() {
+                continue;
+            }
+            let size = complete_bytes(&path);
+            if (size.is_none() || total > bytes) && !self.is_in_use(&tree)? {
+                record.set_len(0)?;
+                remove_tree(&tree)?;
+                total = total.saturating_sub(size.unwrap_or(0));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_in_use(&self, tree: &Path) -> io::Result<bool> {
+        let mut runs = self.runs_dir.read_dir()?.flatten().map(|entry| entry.path());
+        let uses = |run: &Path| folder::read_json::<String>(&run.join(IMAGE_ID)).is_ok_and(|id| tree.ends_with(id));
+        Ok(runs.any(|run| uses(&run) && !run.join(folder::EXIT).exists()))
+    }
+}
+
+fn too_large(bytes_max: u64) -> io::Error {
+    io::Error::other(format!("it is larger than this machine's `image_cache_bytes`, {bytes_max}"))
+}
+
+/// Unpacks an image's files into `tree`, and returns their size. `progress` gets the size so far.
+///
+/// An image is built for a user that a run cannot be, usually root. So its files become readable and writable for
+/// [`IMAGE_GID`], and each run changes only its own overlay. Setuid bits and special files are dropped.
+pub(super) fn unpack(archive: &mut dyn Read, tree: &Path, bytes_max: u64, progress: &mut dyn FnMut(u64)) -> io::Result<u64> {
+    let group = nix::unistd::geteuid().is_root().then_some(IMAGE_GID);
+    let mut bytes = 0_u64;
+    for entry in tar::Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let (kind, mode) = (entry.header().entry_type(), entry.header().mode()?);
+        if !matches!(kind, EntryType::Regular | EntryType::Directory | EntryType::Symlink | EntryType::Link) {
+            continue;
+        }
+        bytes = bytes.saturating_add(entry.size()).saturating_add(ENTRY_BYTES);
+        if bytes > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        let name: PathBuf = entry.path()?.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        let path = tree.join(&name);
+        // A second entry for a path could change the mode of whatever a link there leads to.
+        let is_new = path.symlink_metadata().is_err();
+        if is_new && entry.unpack_in(tree)? && matches!(kind, EntryType::Regular | EntryType::Directory) {
+            let mode = if kind == EntryType::Directory || mode & 0o111 != 0 { 0o775 } else { 0o664 };
+            // ssh and others refuse configuration files that a group may write.
+            let is_configuration = kind == EntryType::Regular && name.starts_with("etc");
+            lchown(&path, None, group)?;
+            std::fs::set_permissions(&path, Permissions::from_mode(if is_configuration { mode & 0o755 } else { mode }))?;
+        }
+        progress(bytes);
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_in_use_outlasts_older_and_newer_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let cache = Cache { runs_dir: dir.path(), bytes_max: 25 };
+        let ensure = |id| cache.ensure(id, 10, &Cancel::default(), |_| Ok(10)).unwrap();
+        std::fs::create_dir(dir.path().join("run")).unwrap();
+        folder::write_json(&dir.path().join("run"), IMAGE_ID, &"a").unwrap();
+        ["a", "b", "c"].into_iter().for_each(ensure);
+        assert_eq!(["a", "b", "c"].map(|id| dir.path().join(IMAGES).join(id).exists()), [true, false, true]);
+        cache.ensure("c", 10, &Cancel::default(), |_| panic!("it is complete")).unwrap();
+        assert!(cache.ensure("d", 26, &Cancel::default(), |_| Ok(26)).is_err());
+    }
+
+    #[test]
+    fn an_entry_below_a_link_that_leaves_the_image_is_refused() {
+        let (tree, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut archive = tar::Builder::new(Vec::new());
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o644);
+        header.set_entry_type(EntryType::Symlink);
+        archive.append_link(&mut header.clone(), "link", outside.path()).unwrap();
+        header.set_entry_type(EntryType::Regular);
+        archive.append_data(&mut header, "link/file", io::empty()).unwrap();
+        let archive = archive.into_inner().unwrap();
+        assert!(unpack(&mut archive.as_slice(), tree.path(), 1 << 20, &mut |_| {}).is_err());
+        assert!(tree.path().join("link").is_symlink() && !outside.path().join("file").exists());
+    }
+}
