@@ -1,5 +1,7 @@
 //! The `local` adapter. All its in-memory state can be rebuilt from the run folders.
 
+use super::accelerators::Accelerators;
+use super::container::EngineState;
 use super::config::{LocalConfig, LocalOptions};
 use super::folder::Control;
 use super::group::Controllers;
@@ -105,7 +107,13 @@ impl LocalAdapter {
             let secrets = secrets::listen(&runs_dir).map_err(folder_error(&given))?;
             let (notices, notice_rx) = mpsc::unbounded_channel();
             let (events, _) = broadcast::channel(EVENTS_KEPT);
+            let cancelled = tokio_util::sync::CancellationToken::new();
+            let tasks = cancelled.clone().drop_guard();
+            let engine = EngineState::start(&mut options.images, &cancelled);
+            let accelerators = Accelerators::detect(&options.accelerators, &cancelled).await;
             let inner = Arc::new(Runs {
+                accelerators,
+                engine,
                 controllers: Controllers::detect(&config.cgroup_parent),
                 launcher: Launcher::new(config.clone(), options, notices),
                 pools: Mutex::new(config.pools.clone()),
@@ -120,7 +128,6 @@ impl LocalAdapter {
             let unstarted = inner.scan().map_err(folder_error(&given))?;
             let hello = inner.launcher.probe().await.map_err(|error| error.to_string());
             *lock(&inner.hello) = hello;
-            let cancelled = tokio_util::sync::CancellationToken::new();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(secrets::serve(Arc::clone(&inner), secrets)));
             for name in unstarted {
@@ -128,13 +135,28 @@ impl LocalAdapter {
                     tracing::warn!(run = name, %error, "failed to launch a submitted run; will retry");
                 }
             }
-            Ok(Self { inner, _tasks: cancelled.drop_guard() })
+            Ok(Self { inner, _tasks: tasks })
         })
     }
 
     /// Replaces the pools. Runs are not affected.
     pub fn set_pools(&self, pools: Vec<PoolSpec>) {
         *lock(&self.inner.pools) = pools;
+    }
+
+    /// The declared pools, with the detected accelerators if none of them declares chips.
+    pub fn offered_pools(&self) -> Vec<PoolSpec> {
+        let declared = lock(&self.inner.pools).clone();
+        self.inner.accelerators.offer(declared)
+    }
+
+    /// Waits until it is known whether the container engine works. Until then, `describe` assumes that it does.
+    pub async fn engine_checked(&self) {
+        let _ = self.inner.engine.checked().await;
+    }
+
+    fn has_namespaces(&self) -> bool {
+        lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.namespaces)
     }
 
     /// Describes how runs are isolated and limited on this machine, for `causeway doctor` and the log.
@@ -170,7 +192,9 @@ impl LocalAdapter {
                 _ => network.check(pool),
             });
         }
-        let notes = hello.notes.iter().cloned().chain(warnings.iter().map(Warning::to_string)).collect();
+        let mut notes: Vec<_> = hello.notes.iter().cloned().chain(warnings.iter().map(Warning::to_string)).collect();
+        notes.extend(self.inner.accelerators.notes(&self.offered_pools()));
+        notes.extend(self.inner.engine.note(&options.images, hello.namespaces));
         AdapterHealth { ready: hello.isolates, notes }
     }
 
@@ -208,7 +232,7 @@ impl Adapter for LocalAdapter {
             backend: "local".to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             runs_commands: true,
-            runs_images: false,
+            runs_images: self.inner.engine.may_work() && self.has_namespaces(),
             stops_on_lapse: true,
             firmness: Firmness::Held,
         }
@@ -236,7 +260,7 @@ impl Adapter for LocalAdapter {
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
-        Ok(lock(&self.inner.pools).clone())
+        Ok(self.offered_pools())
     }
 
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
@@ -245,7 +269,7 @@ impl Adapter for LocalAdapter {
 
     fn job_features(&self) -> JobFeatures {
         let files = JobFeatures::FOLDERS.with(JobFeatures::URLS).with(JobFeatures::CHECKPOINTS);
-        files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD)
+        files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(JobFeatures::IMAGE_PULL_SECRET)
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
@@ -262,14 +286,21 @@ impl Adapter for LocalAdapter {
         check(&request)?;
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
-        adapter_contract::contract::fits_class(&lock(&self.inner.pools), &request)?;
+        let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
+        adapter_contract::contract::fits_class(&pools, &request)?;
+        if let Some(image) = &request.image {
+            self.inner.engine.admit(image, &self.inner.launcher.options.images, has_namespaces).await?;
+        }
         let key = request.key;
         let name = folder::name_of(&key);
-        let uid = {
+        let (uid, grant) = {
             let mut runs = lock(&self.inner.runs);
             if let Some(known) = runs.get(&name) {
                 return Ok(RunStatus { key, state: known.state.clone() });
             }
+            let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
+            let taken = active.flat_map(|known| &known.shares);
+            let grant = self.inner.accelerators.assign(&pools, &request, taken, has_namespaces)?;
             let uid = match lock(&self.inner.uids).as_mut() {
                 Some(pool) => Some(pool.take().ok_or_else(|| {
                     AdapterError::passing(ReasonCode::NoCapacityNow, "all user ids for runs are taken")
@@ -277,15 +308,15 @@ impl Adapter for LocalAdapter {
                 None => None,
             };
             let secrets = Some(options.secrets.clone());
-            runs.insert(name.clone(), Known { key, state: RunState::Starting, uid, secrets });
-            uid
+            runs.insert(name.clone(), Known { key, state: RunState::Starting, uid, secrets, shares: grant.shares.clone() });
+            (uid, grant)
         };
         let (inner, name_there) = (Arc::clone(&self.inner), name.clone());
         // Spawn a task for cancellation safety: if the caller dropped this future midway, the run would never start and
         // could not be cancelled.
         let starting = tokio::spawn(async move {
             let (filling, name) = (Arc::clone(&inner), name_there.clone());
-            let prepared = tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid)).await;
+            let prepared = tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant)).await;
             let prepared = prepared.unwrap_or_else(|error| {
                 Err(AdapterError::fatal(ReasonCode::Internal, format!("preparing the run's folder: {error}")))
             });

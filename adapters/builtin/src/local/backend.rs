@@ -1,6 +1,6 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
-use super::{LocalAdapter, LocalConfig, UidRange};
+use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
@@ -29,6 +29,19 @@ struct Config {
     isolation_required: bool,
     log_bytes_max: Option<u64>,
     processes_max: Option<u32>,
+    detect_chips: Option<bool>,
+    #[serde(default)]
+    chip_models: Vec<String>,
+    #[serde(default)]
+    chip_tools_dir: PathBuf,
+    #[serde(default)]
+    chip_devices_dir: PathBuf,
+    image_engine: Option<String>,
+    #[serde(default)]
+    image_auth_file: PathBuf,
+    #[serde(default)]
+    image_registries: Vec<String>,
+    image_cache_bytes: Option<u64>,
 }
 
 #[async_trait]
@@ -63,6 +76,18 @@ impl Backend for LocalBackend {
                     "description": "Paths that runs may read beyond the usual ones." },
                 "isolation_required": { "type": "boolean", "default": false },
                 "log_bytes_max": { "type": "integer", "minimum": 1 },
+                "detect_chips": { "type": "boolean", "default": true,
+                    "description": "Whether to detect accelerators and assign them to runs." },
+                "chip_models": { "type": "array", "items": { "type": "string", "pattern": "=" },
+                    "description": "Dictionary codes for detected chips, each as NAME=CODE." },
+                "chip_tools_dir": { "type": "string", "description": "Folder of nvidia-smi and the like." },
+                "chip_devices_dir": { "type": "string", "default": "/dev" },
+                "image_engine": { "type": "string", "default": "auto",
+                    "description": "auto, off, podman, docker, or the absolute path of such a program." },
+                "image_auth_file": { "type": "string", "description": "Registry logins for all tasks." },
+                "image_registries": { "type": "array", "items": { "type": "string" },
+                    "description": "The registries that tasks may name. Empty: any." },
+                "image_cache_bytes": { "type": "integer", "minimum": 0 },
                 "processes_max": { "type": "integer", "minimum": 1 }
             }
         })
@@ -79,10 +104,22 @@ impl Backend for LocalBackend {
         local.isolation_required = config.isolation_required;
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
-        let adapter = LocalAdapter::new(local).await.map_err(|error| {
+        let mut options = LocalOptions::default();
+        options.accelerators.detect = config.detect_chips.unwrap_or(true);
+        options.accelerators.models = config.chip_models;
+        options.accelerators.tools_dir = config.chip_tools_dir;
+        options.accelerators.devices_dir = config.chip_devices_dir;
+        options.images.engine = config.image_engine.unwrap_or_else(|| "auto".to_owned());
+        ImageOptions::check_engine(&options.images.engine).map_err(|why| wrong(format!("image_engine: {why}")))?;
+        options.images.auth_file = config.image_auth_file;
+        options.images.registries = config.image_registries;
+        options.images.cache_bytes = config.image_cache_bytes.unwrap_or(options.images.cache_bytes);
+        let adapter = LocalAdapter::with_options(local, options).await.map_err(|error| {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
             AdapterError::passing(ReasonCode::AdapterDown, format!("{error}{cause}"))
         })?;
+        // The node reads the description only once.
+        adapter.engine_checked().await;
         Ok(Arc::new(adapter))
     }
 }

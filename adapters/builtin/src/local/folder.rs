@@ -11,10 +11,12 @@
 //!   progress           what such a step is doing
 //!   checkpoint*        saved checkpoints
 //!   outputs/           archives of folders and patterns
+//!   image.json overlay/  the id of the run's image, and its changes to it
 //!   exit.json          the result; written once, by rename
 //!   work/ tmp/ var-tmp/  owned by the run
 //! ```
 
+use super::accelerators::Grant;
 use super::clock;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest, RunState};
 use adapter_contract::job::RunOptions;
@@ -61,12 +63,15 @@ pub(crate) struct RunRecord {
     /// The disk space that the unpacked archives take.
     #[serde(default)]
     pub unpacked_bytes: u64,
+    /// The run's accelerators.
+    #[serde(default)]
+    pub grant: Grant,
 }
 
 impl RunRecord {
     /// Whether steps that report progress come before the command.
     pub fn is_slow_to_start(&self) -> bool {
-        !self.options.downloads.is_empty()
+        !self.options.downloads.is_empty() || self.request.image.is_some()
     }
 }
 

@@ -1,6 +1,7 @@
 //! A run's cgroup, on v1 or v2: limits, the OOM kill count, and the list of the run's processes.
 
 use super::Warning;
+use super::accelerators::{Grant, cgroup as devices};
 use cgroups_rs::CgroupPid;
 use cgroups_rs::fs::hierarchies;
 use cgroups_rs::fs::{Cgroup, Controller, MaxValue};
@@ -168,6 +169,11 @@ impl RunGroup {
         self.group.add_task_by_tgid(CgroupPid::from(u64::from(pid.unsigned_abs()))).map_err(io_error)
     }
 
+    /// Keeps this process and its children from the accelerators that `grant` lacks, where cgroup v1 can.
+    pub(crate) fn restrict_devices(&self, grant: &Grant) -> io::Result<()> {
+        devices::enter(&self.path, grant)
+    }
+
     /// Files into which a process writes its id to enter the group.
     pub fn procs_files(&self) -> Vec<PathBuf> {
         self.group.subsystems().iter().map(|sub| sub.to_controller().path().join("cgroup.procs")).collect()
@@ -288,6 +294,7 @@ impl RunGroup {
                 std::thread::sleep(Duration::from_millis(2));
             }
         }
+        let _ = std::fs::remove_dir(devices::folder(&self.path));
     }
 
     /// Adopts a freezer group created by an earlier process, so that it is also thawed and removed.

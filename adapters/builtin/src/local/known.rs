@@ -1,6 +1,8 @@
 //! The in-memory table of runs, updated from supervisors' notices and, as a fallback, by polling the run folders.
 
+use super::accelerators::{Accelerators, Grant};
 use super::config::LocalConfig;
+use super::container::{EngineState, IMAGES};
 use super::folder::{Control, Notice, NoticeState, RunFolder, RunRecord};
 use super::group::Controllers;
 use super::launcher::Launcher;
@@ -36,6 +38,8 @@ pub(super) struct Known {
     pub(super) uid: Option<u32>,
     /// Held until the supervisor fetches them.
     pub(super) secrets: Option<RunSecrets>,
+    /// Thousandths of each device that it holds until it ends.
+    pub(super) shares: BTreeMap<String, u64>,
 }
 
 pub(super) struct Runs {
@@ -47,6 +51,8 @@ pub(super) struct Runs {
     pub(super) runs: Mutex<BTreeMap<String, Known>>,
     pub(super) uids: Mutex<Option<UidPool>>,
     pub(super) controllers: Controllers,
+    pub(super) accelerators: Accelerators,
+    pub(super) engine: EngineState,
     pub(super) launcher: Launcher,
     pub(super) hello: Mutex<Result<LaunchHello, String>>,
     pub(super) events: broadcast::Sender<RunEvent>,
@@ -64,7 +70,7 @@ impl Runs {
         for entry in std::fs::read_dir(&self.config.runs_dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            if !entry.file_type()?.is_dir() || name == folder::ETC {
+            if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES {
                 continue;
             }
             if name.starts_with('.') {
@@ -101,7 +107,7 @@ impl Runs {
                         .map_or(RunState::Running, RunState::Ended)
                 }
             };
-            lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid, secrets: None });
+            lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid, secrets: None, shares: record.grant.shares });
         }
         Ok(unstarted)
     }
@@ -257,9 +263,10 @@ impl Runs {
         request: RunRequest,
         options: RunOptions,
         uid: Option<u32>,
+        grant: Grant,
     ) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
-        let made = fill(&draft, request, options, uid).and_then(|()| {
+        let made = fill(&draft, request, options, uid, grant).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });
         if made.is_err() {

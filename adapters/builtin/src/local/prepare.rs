@@ -1,5 +1,6 @@
 //! Validates a request and populates the run's folder before anything runs.
 
+use super::accelerators::Grant;
 use super::folder::RunRecord;
 use super::{clock, folder, inputs};
 use adapter_contract::contract::{AdapterError, RunRequest};
@@ -19,6 +20,7 @@ pub(super) fn fill(
     request: RunRequest,
     options: RunOptions,
     uid: Option<u32>,
+    grant: Grant,
 ) -> Result<(), AdapterError> {
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
@@ -60,6 +62,7 @@ pub(super) fn fill(
         has_secrets,
         options,
         unpacked_bytes,
+        grant,
     };
     if record.is_slow_to_start() {
         std::fs::write(draft.join(folder::PREPARING), "").map_err(disk("the run's folder"))?;
@@ -119,10 +122,7 @@ pub(super) fn check_options(request: &RunRequest, options: &RunOptions) -> Resul
 
 pub(super) fn check(request: &RunRequest) -> Result<(), AdapterError> {
     let invalid = |detail: String| Err(AdapterError::fatal(ReasonCode::InvalidTask, detail));
-    if request.image.is_some() {
-        return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, "the local backend runs commands, not images"));
-    }
-    if request.command.first().is_none_or(String::is_empty) {
+    if request.command.first().map_or(request.image.is_none(), String::is_empty) {
         return invalid("command: expected a program".to_owned());
     }
     let texts = request.command.iter().chain(request.env.keys()).chain(request.env.values());

@@ -2,6 +2,7 @@
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
 use adapter_builtin::local::{LocalAdapter, OpenLocalError};
+use cpi::resource::PoolSpec;
 use node_config::NodeConfig;
 use node_runs::backends::Backends;
 use std::collections::BTreeMap;
@@ -19,6 +20,11 @@ pub(super) struct Builtin {
 }
 
 impl Builtin {
+    /// The `local` pools, with the accelerators that were detected.
+    pub(super) fn local_pools(&self) -> Vec<PoolSpec> {
+        self.local.as_ref().map(|local| local.offered_pools()).unwrap_or_default()
+    }
+
     /// Starts the backends that `config` needs, and gives them their pools. A failure changes nothing.
     pub(super) async fn configure(&mut self, config: &NodeConfig, backends: &Backends) -> Result<(), OpenLocalError> {
         let pools = config.pools_of("local");

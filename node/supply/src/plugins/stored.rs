@@ -193,6 +193,10 @@ impl Plugins {
     pub(super) async fn pools_and_restrictions(&self) -> (Vec<PoolSpec>, Restrictions) {
         let builtin = self.builtin.lock().await;
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
+        for pool in builtin.local_pools() {
+            let told = &mut lock(&self.seen).told;
+            if config.pools.contains(&pool) { told.remove(&pool.name) } else { told.insert(pool.name.clone(), pool) };
+        }
         let ready_in_ms = self.lead_times(&config);
         let job_features = job_features(&config.pools, &self.backends);
         let stored = self.stored().restrictions.clone();

@@ -107,14 +107,26 @@ fn device(
     let chip = match overrides.find(|(reported, _)| reported.trim().eq_ignore_ascii_case(name)) {
         Some((_, code)) => ChipModel { model: code.trim().to_owned(), kind },
         None => recognise(dictionary, listed).ok_or_else(|| {
+            let similar = dictionary.similar_chips(name).into_iter().map(|chip| format!("; similar: {}", chip.code.code));
             let fix = format!(
-                "add `chip_models = [\"{name}={}\"]` to [adapters.local], or use the model's own code from the dictionary",
-                generic_model(kind)
+                "add `chip_models = [\"{name}={}\"]` to [adapters.local], or use the model's own code from the dictionary{}",
+                generic_model(kind),
+                similar.collect::<String>()
             );
-            Warning::new(format!("the chip \"{name}\" is not in the dictionary and is not used"), fix)
+            Warning::new(format!("the chip \"{name}\" matches no single model of the dictionary and is not used"), fix)
         })?,
     };
     Ok(Device { id: id.clone(), name: name.clone(), chip, node: node(dev, &path)? })
+}
+
+/// The one model that has the device's name and, within a tenth, its memory.
+fn recognise(dictionary: &Dictionary, listed: &Listed) -> Option<ChipModel> {
+    let mut chips = dictionary.recognise_chip(&listed.name);
+    if chips.len() > 1 {
+        chips.retain(|chip| chip.memory_bytes.zip(listed.memory_bytes).is_some_and(|(a, b)| a.abs_diff(b) < a / 10));
+    }
+    let [chip] = chips[..] else { return None };
+    Some(ChipModel { model: chip.code.code.clone(), kind: chip.kind })
 }
 
 /// Checks that a run can open the node `name`, and finds the group that it needs for that.

@@ -44,11 +44,18 @@ impl Grant {
         self.nodes.iter().filter_map(|node| node.group)
     }
 
-    /// Sets the visibility variables. Call it last.
-    pub fn set_variables(&self, environment: &mut BTreeMap<String, String>) {
+    /// Sets the visibility variables, and in an image the driver's search paths. Call it last.
+    pub fn set_variables(&self, environment: &mut BTreeMap<String, Vec<u8>>, in_image: bool) {
+        for (name, folder) in self.search_paths.iter().filter(|_| in_image) {
+            let value = environment.entry(name.clone()).or_default();
+            if !value.is_empty() {
+                value.push(b':');
+            }
+            value.extend(folder.bytes());
+        }
         for (name, value) in &self.variables {
             match value {
-                Some(value) => environment.insert(name.clone(), value.clone()),
+                Some(value) => environment.insert(name.clone(), value.clone().into_bytes()),
                 None => environment.remove(name),
             };
         }

@@ -48,7 +48,7 @@ impl Accelerators {
             lock(&all.0).insert(vendor, Err(detect::tool_warning(&first.path, "has not responded yet")));
             let (all, options, mut attempting) = (all.clone(), options.clone(), Some(attempting.clone()));
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-                for failures in 0.. {
+                for failures in 0_u32.. {
                     let found = detect::detect(vendor, &tools, &options).await;
                     let is_done = found.is_ok();
                     lock(&all.0).insert(vendor, found);

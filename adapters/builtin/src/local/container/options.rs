@@ -1,5 +1,6 @@
 //! Settings of container images.
 
+use super::engine::Engine;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -16,11 +17,13 @@ pub struct ImageOptions {
     pub registries: Vec<String>,
     /// The size of all unpacked images together, in bytes.
     pub cache_bytes: u64,
+    /// The program that `engine` names; set when the backend opens.
+    pub(super) found: Option<Engine>,
 }
 
 impl Default for ImageOptions {
     fn default() -> Self {
-        Self { engine: "off".to_owned(), auth_file: PathBuf::new(), registries: Vec::new(), cache_bytes: 100 << 30 }
+        Self { engine: "off".to_owned(), auth_file: PathBuf::new(), registries: Vec::new(), cache_bytes: 100 << 30, found: None }
     }
 }
 

@@ -4,6 +4,7 @@ use super::sandbox::{Inside, Sandbox};
 use super::scratch::allowance;
 use super::sys;
 use crate::local::Network;
+use crate::local::container::{IMAGE_GID, Image};
 use crate::local::folder::{RunFolder, RunRecord};
 use crate::local::group::RunGroup;
 use nix::fcntl::{OFlag, open};
@@ -31,6 +32,8 @@ pub(super) struct Child<'a> {
     /// The value of `RLIMIT_NPROC`.
     pub processes_max: u32,
     pub network: Network,
+    /// The root of the process, in place of the machine's system folders.
+    pub image: Option<&'a Image>,
     /// The supervisor's process id as the child sees it.
     pub supervisor: Pid,
 }
@@ -57,6 +60,7 @@ impl Child<'_> {
         unistd::dup2_stderr(stderr).step("standard error")?;
         if let Some(group) = self.group {
             group.add(unistd::getpid().as_raw()).step("control group")?;
+            group.restrict_devices(&self.record.grant).step("control group of devices")?;
         }
         // Make the OOM killer prefer runs over the node.
         let _ = std::fs::write("/proc/self/oom_score_adj", "500");
@@ -72,10 +76,11 @@ impl Child<'_> {
         }
         unistd::chdir(&inside.work).step("the run's folder")?;
         prctl::set_no_new_privs().step("no new privileges")?;
-        self.sandbox.close(&inside).step("Landlock")?;
+        self.sandbox.close(&inside, &self.record.grant).step("Landlock")?;
         if let Some(uid) = self.record.uid {
             let (user, group) = (Uid::from_raw(uid), Gid::from_raw(uid));
-            unistd::setgroups(&[]).step("groups")?;
+            let groups = self.record.grant.groups().chain(self.image.map(|_| IMAGE_GID));
+            unistd::setgroups(&groups.map(Gid::from_raw).collect::<Vec<_>>()).step("groups")?;
             unistd::setresgid(group, group, group).step("group id")?;
             unistd::setresuid(user, user, user).step("user id")?;
         }

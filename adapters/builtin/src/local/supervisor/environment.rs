@@ -3,7 +3,9 @@
 use super::sandbox::Inside;
 use super::{uplink, view};
 use crate::local::Network;
-use adapter_contract::contract::{RunRequest, chips};
+use crate::local::container::Image;
+use crate::local::folder::RunRecord;
+use adapter_contract::contract::chips;
 use adapter_contract::job::RunSecrets;
 use nix::unistd::{Gid, Uid};
 use std::collections::BTreeMap;
@@ -20,11 +22,14 @@ fn shell() -> &'static str {
     if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
 }
 
-/// The variables of the command. Later ones replace earlier ones: defaults, the task's, its secrets, `CAUSEWAY_*`.
-pub(super) fn variables(request: &RunRequest, secrets: &RunSecrets, inside: &Inside) -> BTreeMap<String, Vec<u8>> {
+/// The variables of the command. Later ones replace earlier ones: defaults, the image's, the task's, its secrets,
+/// `CAUSEWAY_*` and those that select accelerators.
+pub(super) fn variables(record: &RunRecord, image: Option<&Image>, secrets: &RunSecrets, inside: &Inside) -> BTreeMap<String, Vec<u8>> {
+    let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
+    let path = of_image.remove("PATH").unwrap_or_else(|| PATH.to_owned());
     let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
     let defaults = [
-        ("PATH", &*format!("{home}/.local/bin:{PATH}")),
+        ("PATH", &*format!("{home}/.local/bin:{path}")),
         ("HOME", &home),
         ("PWD", &home),
         ("TMPDIR", &tmp),
@@ -36,7 +41,7 @@ pub(super) fn variables(request: &RunRequest, secrets: &RunSecrets, inside: &Ins
         ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let texts = defaults.into_iter().chain(request.env.clone());
+    let texts = defaults.into_iter().chain(of_image).chain(request.env.clone());
     let mut variables: BTreeMap<_, _> = texts.map(|(name, value)| (name, value.into_bytes())).collect();
     variables.extend(secrets.env.iter().map(|(name, value)| (name.clone(), value.expose().to_vec())));
     let reserved = [
@@ -45,6 +50,7 @@ pub(super) fn variables(request: &RunRequest, secrets: &RunSecrets, inside: &Ins
         ("CAUSEWAY_CHIPS", chips(request.need.chip_milli)),
     ];
     variables.extend(reserved.map(|(name, value)| (name.to_owned(), value.into_bytes())));
+    record.grant.set_variables(&mut variables, image.is_some());
     variables
 }
 
@@ -62,7 +68,7 @@ pub(super) fn own_files((uid, gid): (Uid, Gid), network: Network) -> [String; 5]
 }
 
 /// Adds the run's entry to a user or group table, in place of any with its name or id.
-fn with_entry(table: &str, id: u32, rest: &str) -> String {
+pub(super) fn with_entry(table: &str, id: u32, rest: &str) -> String {
     let id = id.to_string();
     let others =
         table.lines().filter(|line| line.split(':').next() != Some(USER) && line.split(':').nth(2) != Some(&id));

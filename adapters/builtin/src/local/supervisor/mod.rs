@@ -7,6 +7,7 @@
 mod child;
 mod environment;
 mod etc;
+mod image;
 mod logs;
 mod namespaces;
 mod run;

@@ -7,7 +7,8 @@ use super::child::Child;
 use super::etc::{ETC, Etc};
 use super::namespaces::{Namespaces, enter_user_namespace};
 use super::view::{self, Own, View};
-use super::{LaunchSettings, environment, sys};
+use super::{LaunchSettings, environment, image, sys};
+use crate::local::accelerators::Grant;
 use crate::local::{Network, Warning, folder};
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
@@ -76,6 +77,7 @@ pub(super) struct Inside {
     pub work: PathBuf,
     pub tmp: PathBuf,
     own_proc: bool,
+    in_image: bool,
 }
 
 impl Sandbox {
@@ -184,7 +186,7 @@ impl Sandbox {
     pub fn enter_view(&self, child: &Child<'_>) -> io::Result<Inside> {
         let [work, tmp, var_tmp] = [folder::WORK, folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
         if !self.has_namespaces() {
-            return Ok(Inside { work, tmp, own_proc: false });
+            return Ok(Inside { work, tmp, own_proc: false, in_image: false });
         }
         let ids = child.record.uid.map_or(self.ids, |id| (Uid::from_raw(id), Gid::from_raw(id)));
         let mut own = Own {
@@ -200,8 +202,21 @@ impl Sandbox {
         if let Some(group) = child.group {
             show_cgroup(&mut own, group.folders());
         }
-        let own_proc = View::plan(own, self.readable(), &self.hidden_paths).enter()?;
-        Ok(Inside { work: view::WORK.into(), tmp: view::TMP.into(), own_proc })
+        let grant = &child.record.grant;
+        own.renamed.extend(grant.nodes.iter().map(|node| (node.source.clone(), node.target.clone())));
+        if let Some(image) = child.image {
+            image::mount_overlay(child, image, &mut own)?;
+        }
+        let readable = self.readable().chain(grant.readable.iter().map(PathBuf::as_path));
+        let own_proc = View::plan(own, readable, &self.hidden_paths).enter()?;
+        let in_image = child.image.is_some();
+        if in_image {
+            if !own_proc {
+                return Err(io::Error::other("an image needs a /proc of its own, which this machine does not allow"));
+            }
+            image::enter(child, ids, &self.read_paths)?;
+        }
+        Ok(Inside { work: view::WORK.into(), tmp: view::TMP.into(), own_proc, in_image })
     }
 
     /// For a node that is not root: enters a user namespace that has no rights over the run's other namespaces or the
@@ -214,7 +229,7 @@ impl Sandbox {
     }
 
     /// Irreversibly restricts this process to its folders and the system paths, using Landlock.
-    pub fn close(&self, inside: &Inside) -> io::Result<()> {
+    pub fn close(&self, inside: &Inside, grant: &Grant) -> io::Result<()> {
         if !self.landlock {
             return Ok(());
         }
@@ -222,6 +237,11 @@ impl Sandbox {
         let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev;
         let mut paths: Vec<_> = self.readable().map(|path| (path, read)).collect();
         paths.extend(view::DEVICES.map(|path| (Path::new(path), device)));
+        paths.extend(grant.readable.iter().map(|path| (path.as_path(), read)));
+        let nodes = grant.nodes.iter().map(|node| if self.has_namespaces() { &node.target } else { &node.source });
+        paths.extend(nodes.map(|path| (path.as_path(), device)));
+        // The image is the run's own copy. What it shares with the machine is mounted read-only.
+        paths.extend(inside.in_image.then_some((Path::new("/"), all)));
         paths.extend([(inside.work.as_path(), all), (inside.tmp.as_path(), all)]);
         if self.has_namespaces() {
             paths.push((Path::new(view::PTS), device | AccessFs::ReadDir));

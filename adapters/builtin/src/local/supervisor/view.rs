@@ -192,7 +192,7 @@ fn at<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl 
     move |error| io::Error::other(format!("cannot {action} {}: {}", path.as_ref().display(), error.into()))
 }
 
-fn below(root: &Path, path: &Path) -> PathBuf {
+pub(super) fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 

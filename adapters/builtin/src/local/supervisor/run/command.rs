@@ -50,7 +50,12 @@ impl Supervision<'_> {
         let (sandbox, request) = (self.sandbox(), &self.record.request);
         let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
-                child::exec(&request.command, &environment::variables(request, &self.secrets, &inside))
+                let image = self.image.as_ref();
+                let command = image.filter(|_| request.command.is_empty()).map_or(&request.command, |image| &image.command);
+                if command.is_empty() {
+                    return Err(io::Error::other("the image has no ENTRYPOINT or CMD; give the task a command"));
+                }
+                child::exec(command, &environment::variables(&self.record, image, &self.secrets, &inside))
             });
             let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
             sys::exit_now(127)

@@ -6,6 +6,7 @@ mod checkpoint;
 mod command;
 mod end;
 mod limits;
+mod pull;
 mod transfer;
 mod watch;
 
@@ -14,6 +15,7 @@ use super::logs::Logs;
 use super::namespaces::Namespaces;
 use super::scratch::Scratch;
 use super::{Launch, block, sys};
+use crate::local::container::{Image, Pull};
 use crate::local::folder::{Control, Notice, NoticeState, RunFolder, RunRecord, SupervisorId};
 use crate::local::group::RunGroup;
 use crate::local::{clock, folder, secrets};
@@ -109,6 +111,7 @@ struct Supervision<'a> {
     folder: RunFolder,
     record: RunRecord,
     secrets: RunSecrets,
+    image: Option<Image>,
     group: Option<RunGroup>,
     namespaces: Namespaces,
     control: UnixDatagram,
@@ -157,8 +160,8 @@ impl<'a> Supervision<'a> {
         folder: RunFolder,
         record: RunRecord,
     ) -> io::Result<Result<Self, Reason>> {
-        let started_ms = clock::boot_ms();
         let request = &record.request;
+        let mut lease_until_ms = clock::boot_ms().saturating_add(request.lease_ttl_ms);
         // Use a path relative to the working directory (the runs folder), because socket paths are limited to 107
         // bytes.
         let control = UnixDatagram::bind(std::path::Path::new(name).join(folder::CONTROL))?;
@@ -176,14 +179,33 @@ impl<'a> Supervision<'a> {
         if let Ok(Control::Cancel { .. }) = folder::read_json(&folder.path(folder::CANCEL)) {
             return failed(ReasonCode::Cancelled, "before it began".to_owned());
         }
-        let namespaces = match launch.sandbox.enter_namespaces(launch.settings.options.network_of(&request.pool)) {
+        let network = launch.settings.options.network_of(&request.pool);
+        let fetch_secrets = || {
+            let fetched = record.has_secrets.then(|| secrets::fetch(name)).transpose().map(Option::unwrap_or_default);
+            fetched.map_err(|error| Reason::new(ReasonCode::RunLost, format!("the run did not receive its secrets: {error}")))
+        };
+        let (mut image, mut fetched) = (None, None);
+        if let Some(reference) = &request.image {
+            let login = match fetched.insert(fetch_secrets()) {
+                Ok(secrets) => secrets.registry.as_ref(),
+                Err(reason) => return Ok(Err(reason.clone())),
+            };
+            let (options, runs_dir) = (&launch.settings.options.images, &launch.runs_dir);
+            let job = Pull { image: reference, login, network, options, runs_dir, folder: &folder };
+            match pull::pull(&job, request, &control, &mut lease_until_ms)? {
+                Ok(pulled) => image = Some(pulled),
+                Err(reason) => return Ok(Err(reason)),
+            }
+        }
+        let started_ms = clock::boot_ms();
+        let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
             Err(error) => return failed(ReasonCode::StartFailed, error.to_string()),
         };
-        // Only now, so that the namespaces' helper processes have no copy.
-        let secrets = match record.has_secrets.then(|| secrets::fetch(name)).transpose() {
-            Ok(secrets) => secrets.unwrap_or_default(),
-            Err(error) => return failed(ReasonCode::RunLost, format!("the run did not receive its secrets: {error}")),
+        // As late as possible, so that the namespaces' helper processes have no copy.
+        let secrets = match fetched.unwrap_or_else(fetch_secrets) {
+            Ok(secrets) => secrets,
+            Err(reason) => return Ok(Err(reason)),
         };
         let logs = Logs::open(&folder.0, launch.settings.log_bytes_max, &secrets)?;
         let group = launch.controllers.group_of(name);
@@ -197,6 +219,7 @@ impl<'a> Supervision<'a> {
             launch,
             name,
             secrets,
+            image,
             group,
             namespaces,
             control,
@@ -216,7 +239,7 @@ impl<'a> Supervision<'a> {
             cancelled: false,
             started_ms,
             time_limit_ms: started_ms.saturating_add(request.max_runtime_ms),
-            lease_until_ms: started_ms.saturating_add(request.lease_ttl_ms),
+            lease_until_ms,
             kill_at_ms: None,
             terminated: Vec::new(),
             killed: false,
@@ -241,6 +264,7 @@ impl<'a> Supervision<'a> {
             sandbox: &self.launch.sandbox,
             processes_max: settings.processes_max.saturating_mul(if counted { 2 } else { 1 }),
             network: settings.options.network_of(&self.record.request.pool),
+            image: self.image.as_ref().filter(|_| self.step == Step::Command),
             supervisor: self.namespaces.parent_of_run(),
         }
     }
