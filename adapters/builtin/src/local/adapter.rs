@@ -1,8 +1,8 @@
 //! The `local` adapter. All its in-memory state can be rebuilt from the run folders.
 
 use super::accelerators::Accelerators;
-use super::container::EngineState;
 use super::config::{LocalConfig, LocalOptions};
+use super::container::EngineState;
 use super::folder::Control;
 use super::group::Controllers;
 use super::known::{Known, Runs, listen, lock, watch};
@@ -308,7 +308,10 @@ impl Adapter for LocalAdapter {
                 None => None,
             };
             let secrets = Some(options.secrets.clone());
-            runs.insert(name.clone(), Known { key, state: RunState::Starting, uid, secrets, shares: grant.shares.clone() });
+            runs.insert(
+                name.clone(),
+                Known { key, state: RunState::Starting, uid, secrets, shares: grant.shares.clone() },
+            );
             (uid, grant)
         };
         let (inner, name_there) = (Arc::clone(&self.inner), name.clone());
@@ -316,7 +319,8 @@ impl Adapter for LocalAdapter {
         // could not be cancelled.
         let starting = tokio::spawn(async move {
             let (filling, name) = (Arc::clone(&inner), name_there.clone());
-            let prepared = tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant)).await;
+            let prepared =
+                tokio::task::spawn_blocking(move || filling.prepare(&name, request, options, uid, grant)).await;
             let prepared = prepared.unwrap_or_else(|error| {
                 Err(AdapterError::fatal(ReasonCode::Internal, format!("preparing the run's folder: {error}")))
             });

@@ -107,7 +107,10 @@ impl Runs {
                         .map_or(RunState::Running, RunState::Ended)
                 }
             };
-            lock(&self.runs).insert(name, Known { key: record.request.key, state, uid: record.uid, secrets: None, shares: record.grant.shares });
+            lock(&self.runs).insert(
+                name,
+                Known { key: record.request.key, state, uid: record.uid, secrets: None, shares: record.grant.shares },
+            );
         }
         Ok(unstarted)
     }

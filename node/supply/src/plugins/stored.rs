@@ -195,7 +195,11 @@ impl Plugins {
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
         for pool in builtin.local_pools() {
             let told = &mut lock(&self.seen).told;
-            if config.pools.contains(&pool) { told.remove(&pool.name) } else { told.insert(pool.name.clone(), pool) };
+            if config.pools.contains(&pool) {
+                told.remove(&pool.name)
+            } else {
+                told.insert(pool.name.clone(), pool)
+            };
         }
         let ready_in_ms = self.lead_times(&config);
         let job_features = job_features(&config.pools, &self.backends);

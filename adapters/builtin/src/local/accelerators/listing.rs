@@ -63,9 +63,10 @@ pub(super) fn ascend(text: &str) -> Vec<Listed> {
 
 /// The JSON document in `text`. AMD's tools may print warnings first.
 fn json(text: &str) -> Value {
-    let documents = text.match_indices(['{', '[']).take(16).filter_map(|(start, _)| {
-        serde_json::Deserializer::from_str(&text[start..]).into_iter::<Value>().next()?.ok()
-    });
+    let documents = text
+        .match_indices(['{', '['])
+        .take(16)
+        .filter_map(|(start, _)| serde_json::Deserializer::from_str(&text[start..]).into_iter::<Value>().next()?.ok());
     documents.into_iter().next().unwrap_or_default()
 }
 
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn ascend_chips_are_numbered_by_physical_id_where_it_is_shown() {
-        let found = |text| ascend(text).into_iter().map(|chip| format!("{} {}", chip.id, chip.name)).collect::<Vec<_>>();
+        let found =
+            |text| ascend(text).into_iter().map(|chip| format!("{} {}", chip.id, chip.name)).collect::<Vec<_>>();
         let old = "\tNPU ID   Chip ID   Chip Logic ID   Chip Name\n\t4  0  1  Ascend 910B3\n\t4  1  -  Mcu\n";
         assert_eq!(found(old), ["1 Ascend 910B3"]);
         let new = "NPU ID Chip ID Chip Logic ID Chip Phy-ID Chip Name\n7 1 1 15 Ascend910\n7 2 - - Mcu\n";
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn both_amd_tools_give_the_same_device() {
-        let gpu = r#"{"asic": {"market_name": "MI300X"}, "bus": {"bdf": "0000:c5:00.0"}, "vram": {"size": {"value": 1}}}"#;
+        let gpu =
+            r#"{"asic": {"market_name": "MI300X"}, "bus": {"bdf": "0000:c5:00.0"}, "vram": {"size": {"value": 1}}}"#;
         let card = r#"{"Card series": "MI300X", "PCI Bus": "0000:C5:00.0", "VRAM Total Memory (B)": "1048576"}"#;
         let listed = amd(&format!("[{gpu}]"));
         assert_eq!((listed[0].id.as_str(), listed[0].memory_bytes), ("0000:c5:00.0", Some(1 << 20)));

@@ -109,7 +109,9 @@ impl Accelerators {
             );
             let problem = match offered.remove(model.as_str()) {
                 None => format!("no pool offers the {count} x {name}"),
-                Some(milli) if milli > count * 1000 => format!("the pools declare {} x {model} of {count}", chips(milli)),
+                Some(milli) if milli > count * 1000 => {
+                    format!("the pools declare {} x {model} of {count}", chips(milli))
+                }
                 Some(_) => continue,
             };
             notes.push(Warning::new(problem, fix).to_string());
@@ -167,10 +169,12 @@ impl Accelerators {
             let ids: Vec<&str> = shares.keys().map(|index| devices[*index].id.as_str()).collect();
             grant.variables.extend(vendor.variables(&ids, has_own_dev).map(set));
             grant.shares = shares.iter().map(|(index, milli)| (devices[*index].id.clone(), *milli)).collect();
-            grant.nodes = shares.keys().map(|index| &devices[*index].node).chain(&found.control_nodes).cloned().collect();
+            grant.nodes =
+                shares.keys().map(|index| &devices[*index].node).chain(&found.control_nodes).cloned().collect();
             grant.readable = vendor.readable();
             grant.driver_files.clone_from(&found.driver_files);
-            grant.search_paths = vendor.search_paths().iter().map(|(name, dir)| (name.to_string(), dir.to_string())).collect();
+            grant.search_paths =
+                vendor.search_paths().iter().map(|(name, dir)| (name.to_string(), dir.to_string())).collect();
             return Ok(grant);
         }
         grant.variables.extend(vendors.keys().flat_map(|vendor| vendor.variables(&[], true)).map(set));

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 /// Where CUDA images expect the machine's driver.
 const NVIDIA_LIB: &str = "/usr/local/nvidia/lib64";
 const NVIDIA_BIN: &str = "/usr/local/nvidia/bin";
-const NVIDIA_LIBRARIES: [&str; 5] = ["libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
+const NVIDIA_LIBRARIES: [&str; 5] =
+    ["libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
 const LIBRARY_DIRS: [&str; 4] = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
 const ASCEND_FILES: [&str; 4] =
     ["/usr/local/Ascend/driver", "/usr/local/dcmi", "/etc/ascend_install.info", "/etc/hccn.conf"];
@@ -87,7 +88,11 @@ impl Vendor {
             Self::Ascend => &ASCEND_FILES,
             Self::Amd => &["/opt/rocm", "/opt/amdgpu"],
         };
-        ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module"].iter().chain(own).map(PathBuf::from).collect()
+        ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module"]
+            .iter()
+            .chain(own)
+            .map(PathBuf::from)
+            .collect()
     }
 
     /// The driver's files that an image cannot contain because they must match the kernel module: the machine's path

@@ -33,7 +33,10 @@ struct Record {
 
 /// The size of the image whose record is `path`, if it is complete.
 fn complete_bytes(path: &Path) -> Option<u64> {
-    folder::read_json::<Record>(path).ok().filter(|record| record.boot_id == clock::boot_id()).map(|record| record.bytes)
+    folder::read_json::<Record>(path)
+        .ok()
+        .filter(|record| record.boot_id == clock::boot_id())
+        .map(|record| record.bytes)
 }
 
 pub(super) struct Cache<'a> {
@@ -112,7 +115,12 @@ fn too_large(bytes_max: u64) -> io::Error {
 ///
 /// An image is built for a user that a run cannot be, usually root. So its files become readable and writable for
 /// [`IMAGE_GID`], and each run changes only its own overlay. Setuid bits and special files are dropped.
-pub(super) fn unpack(archive: &mut dyn Read, tree: &Path, bytes_max: u64, progress: &mut dyn FnMut(u64)) -> io::Result<u64> {
+pub(super) fn unpack(
+    archive: &mut dyn Read,
+    tree: &Path,
+    bytes_max: u64,
+    progress: &mut dyn FnMut(u64),
+) -> io::Result<u64> {
     let group = nix::unistd::geteuid().is_root().then_some(IMAGE_GID);
     let mut bytes = 0_u64;
     for entry in tar::Archive::new(archive).entries()? {
@@ -134,7 +142,10 @@ pub(super) fn unpack(archive: &mut dyn Read, tree: &Path, bytes_max: u64, progre
             // ssh and others refuse configuration files that a group may write.
             let is_configuration = kind == EntryType::Regular && name.starts_with("etc");
             lchown(&path, None, group)?;
-            std::fs::set_permissions(&path, Permissions::from_mode(if is_configuration { mode & 0o755 } else { mode }))?;
+            std::fs::set_permissions(
+                &path,
+                Permissions::from_mode(if is_configuration { mode & 0o755 } else { mode }),
+            )?;
         }
         progress(bytes);
     }

@@ -151,7 +151,9 @@ impl Pull<'_> {
     fn fetch(&self, session: &Session<'_>, reference: &Reference) -> io::Result<Result<Image, Reason>> {
         let progress = |text: String| drop(folder::write_json(&self.folder.0, folder::PROGRESS, &text));
         progress(format!("pulling image {reference}"));
-        if let Err(reason) = session.pull(reference, &engine::logins(reference, self.login, self.options)?, &progress)? {
+        if let Err(reason) =
+            session.pull(reference, &engine::logins(reference, self.login, self.options)?, &progress)?
+        {
             return Ok(Err(reason));
         }
         let image = session.inspect(reference)?;

@@ -23,7 +23,13 @@ pub struct ImageOptions {
 
 impl Default for ImageOptions {
     fn default() -> Self {
-        Self { engine: "off".to_owned(), auth_file: PathBuf::new(), registries: Vec::new(), cache_bytes: 100 << 30, found: None }
+        Self {
+            engine: "off".to_owned(),
+            auth_file: PathBuf::new(),
+            registries: Vec::new(),
+            cache_bytes: 100 << 30,
+            found: None,
+        }
     }
 }
 

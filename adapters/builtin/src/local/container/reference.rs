@@ -39,7 +39,9 @@ impl std::fmt::Display for Reference {
 /// Whether `text` begins and ends with a letter or digit, and has only those and `separators` in between.
 fn is_word(text: &str, separators: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric();
-    text.starts_with(is_plain) && text.ends_with(is_plain) && text.chars().all(|c| is_plain(c) || separators.contains(c))
+    text.starts_with(is_plain)
+        && text.ends_with(is_plain)
+        && text.chars().all(|c| is_plain(c) || separators.contains(c))
 }
 
 impl Reference {
@@ -90,7 +92,8 @@ impl Reference {
             IpAddr::V6(v6) => v6.is_loopback() || v6.is_unspecified() || v6.is_unicast_link_local(),
         };
         let host = self.registry.split(':').next().unwrap_or_default();
-        network != Network::Host && (host, 443).to_socket_addrs().is_ok_and(|mut all| all.any(|one| is_closed(one.ip())))
+        network != Network::Host
+            && (host, 443).to_socket_addrs().is_ok_and(|mut all| all.any(|one| is_closed(one.ip())))
     }
 }
 
@@ -110,7 +113,10 @@ mod tests {
             ("python", "docker.io/library/python:latest"),
             ("docker:27", "docker.io/library/docker:27"),
             ("docker://index.docker.io/python:3.12", "docker.io/library/python:3.12"),
-            ("pytorch/pytorch:2.5.1-cuda12.4-cudnn9-runtime", "docker.io/pytorch/pytorch:2.5.1-cuda12.4-cudnn9-runtime"),
+            (
+                "pytorch/pytorch:2.5.1-cuda12.4-cudnn9-runtime",
+                "docker.io/pytorch/pytorch:2.5.1-cuda12.4-cudnn9-runtime",
+            ),
             ("localhost:5000/a/b_c", "localhost:5000/a/b_c:latest"),
             (&format!("nvcr.io/a:1@{digest}"), &format!("nvcr.io/a@{digest}")),
         ] {
@@ -120,8 +126,12 @@ mod tests {
 
     #[test]
     fn options_transports_and_local_images_are_refused() {
-        let transports = ["oci:/srv/image", "dir:80/x", "docker-archive:/a.tar", "containers-storage:a/b", "localhost/a"];
-        for text in ["", "--help", "-a.b/c", "a b", "a\n", "a/../b", "a:-1", "Ubuntu", "a@sha256:0"].into_iter().chain(transports) {
+        let transports =
+            ["oci:/srv/image", "dir:80/x", "docker-archive:/a.tar", "containers-storage:a/b", "localhost/a"];
+        for text in ["", "--help", "-a.b/c", "a b", "a\n", "a/../b", "a:-1", "Ubuntu", "a@sha256:0"]
+            .into_iter()
+            .chain(transports)
+        {
             assert!(Reference::parse(text).is_err(), "{text:?}");
         }
     }

@@ -24,7 +24,12 @@ fn shell() -> &'static str {
 
 /// The variables of the command. Later ones replace earlier ones: defaults, the image's, the task's, its secrets,
 /// `CAUSEWAY_*` and those that select accelerators.
-pub(super) fn variables(record: &RunRecord, image: Option<&Image>, secrets: &RunSecrets, inside: &Inside) -> BTreeMap<String, Vec<u8>> {
+pub(super) fn variables(
+    record: &RunRecord,
+    image: Option<&Image>,
+    secrets: &RunSecrets,
+    inside: &Inside,
+) -> BTreeMap<String, Vec<u8>> {
     let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
     let path = of_image.remove("PATH").unwrap_or_else(|| PATH.to_owned());
     let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());

@@ -1,9 +1,9 @@
 //! Counts a run's disk usage incrementally, so that no number of files can stall its supervisor.
 
 use super::image::UPPER;
-use crate::local::container::OVERLAY;
 use super::unlinked::{self, Unlinked};
 use super::view;
+use crate::local::container::OVERLAY;
 use crate::local::folder;
 use crate::local::folder::{RunFolder, RunRecord};
 use adapter_contract::contract::RunRequest;

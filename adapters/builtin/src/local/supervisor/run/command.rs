@@ -51,7 +51,8 @@ impl Supervision<'_> {
         let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
                 let image = self.image.as_ref();
-                let command = image.filter(|_| request.command.is_empty()).map_or(&request.command, |image| &image.command);
+                let command =
+                    image.filter(|_| request.command.is_empty()).map_or(&request.command, |image| &image.command);
                 if command.is_empty() {
                     return Err(io::Error::other("the image has no ENTRYPOINT or CMD; give the task a command"));
                 }

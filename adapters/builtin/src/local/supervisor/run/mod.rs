@@ -182,7 +182,9 @@ impl<'a> Supervision<'a> {
         let network = launch.settings.options.network_of(&request.pool);
         let fetch_secrets = || {
             let fetched = record.has_secrets.then(|| secrets::fetch(name)).transpose().map(Option::unwrap_or_default);
-            fetched.map_err(|error| Reason::new(ReasonCode::RunLost, format!("the run did not receive its secrets: {error}")))
+            fetched.map_err(|error| {
+                Reason::new(ReasonCode::RunLost, format!("the run did not receive its secrets: {error}"))
+            })
         };
         let (mut image, mut fetched) = (None, None);
         if let Some(reference) = &request.image {

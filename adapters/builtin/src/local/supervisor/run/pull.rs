@@ -49,7 +49,10 @@ pub(super) fn pull(
             return Ok(Ok(image));
         }
         if now >= deadline_ms {
-            break Reason::new(ReasonCode::StartFailed, format!("the image was not ready after {PULL_HOURS_MAX} hours"));
+            break Reason::new(
+                ReasonCode::StartFailed,
+                format!("the image was not ready after {PULL_HOURS_MAX} hours"),
+            );
         }
         let sources = [control.as_fd()].into_iter().chain(image.is_none().then(|| channel.as_fd()));
         let mut fds: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
