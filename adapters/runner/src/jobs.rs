@@ -38,8 +38,12 @@ impl RunnerGateway {
     }
 
     fn is_confidential(&self) -> bool {
-        let (url, listen) = (&self.inner.url, self.inner.config.listen);
-        url.starts_with("https://") || listen.ip().is_loopback()
+        // The advertised URL counts, because a proxy may stand in front of the listener.
+        let Ok(url) = self.inner.url.parse::<tonic::transport::Uri>() else { return false };
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        url.scheme_str() == Some("https")
+            || host == "localhost"
+            || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
     }
 
     /// Like [`Self::accept`], with options. Secrets are kept in memory only, so repeat the call after a restart.

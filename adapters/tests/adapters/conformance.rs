@@ -105,6 +105,7 @@ async fn local_conforms() {
     let adapter = adapters::local::LocalAdapter::new(config).await.expect("the backend opens");
     let results = conformance::run(&adapter, &real()).await;
     report(&results);
+    assert!(results.iter().any(|result| result.case == "folders_are_unpacked_and_returned" && result.offered));
     let substituted: Vec<_> =
         results.iter().filter(|result| result.instead.is_some()).map(|result| result.case).collect();
     assert_eq!(substituted, ["a_refusal_by_quota_leaves_nothing_behind"]);

@@ -1,5 +1,7 @@
 //! The runner as a real process against a real runner gateway, including restarts and failures on either side.
 
+mod jobs;
+
 use crate::common;
 use adapters::contract::RunInput;
 use adapters::contract::{LogStream, RunEnd, RunKey, RunOutput, RunRequest, RunState, RunVolume};

@@ -8,6 +8,7 @@ mod chips;
 mod descriptions;
 mod disturbed;
 mod first;
+mod jobs;
 mod machines;
 mod pace;
 mod process;
@@ -195,6 +196,10 @@ pub fn run_paced<'a>(
             a_run_finds_the_volume_that_it_asked_for,
             a_gang_runs_whole_or_not_at_all,
             every_server_of_the_pool_is_told_once,
+            folders_are_unpacked_and_returned,
+            a_secret_reaches_the_command_and_is_masked,
+            checkpoints_are_saved_periodically_and_at_termination,
+            the_grace_period_applies_at_the_time_limit,
         ));
         cases.extend(cases!(
             suite(),

@@ -191,7 +191,7 @@ pub fn complaints(results: &BackendResults, exceptions: &Exceptions) -> Vec<Stri
         let name = name_of(case);
         match (&case.failure, exceptions.of(backend, case)) {
             (Some(failure), None) => found.push(format!("{backend}: {name} failed: {failure}")),
-            (None, None) if case.not_offered => {
+            (None, None) if case.not_offered && !super::jobs::OPTIONAL.contains(&case.case.as_str()) => {
                 found.push(format!("{backend}: {name} is not offered: add an exception with the reason"));
             }
             (None, Some(_)) if !case.not_offered => found.push(format!("{backend}: {name} held: delete its exception")),

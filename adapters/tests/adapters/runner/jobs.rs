@@ -1,0 +1,119 @@
+//! Job options through the runner and its gateway.
+
+use super::{OWNER, code, end, is, log, open_gateway, request, start};
+use adapter_contract::job::{RunCheckpoint, RunOptions};
+use adapters::contract::{LogStream, RunState};
+use adapters::runner::proto::{self, desk_says, runner_says};
+use adapters::runner::{GatewayConfig, RunnerGateway};
+use adapters::vault::Secret;
+use cpi::reason::ReasonCode;
+use cpi::task::job::{Download, JobFeatures};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+fn with_secret() -> RunOptions {
+    let mut options = RunOptions::default();
+    options.secrets.env.insert("TOKEN".to_owned(), Secret::new(b"open-sesame".to_vec()));
+    options
+}
+
+#[tokio::test]
+async fn secrets_stay_off_the_disk_and_are_supplied_again_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let asked = request(&["sh", "-c", "echo $TOKEN ${#TOKEN}"]);
+    open_gateway(dir.path()).await.accept_job(OWNER, &asked, &with_secret()).unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let _runner = start(&gateway, &asked.key, dir.path());
+    while !gateway.view(OWNER, &asked.key).unwrap().attended {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    gateway.accept_job(OWNER, &asked, &with_secret()).unwrap();
+    assert_eq!(code(&end(&gateway, &asked.key).await), None);
+    assert_eq!(log(&gateway, &asked.key, LogStream::Stdout), "*** 11\n");
+    let found = std::process::Command::new("grep").args(["-rl", "open-sesame"]).arg(dir.path().join("desk")).output();
+    assert_eq!(found.unwrap().status.code(), Some(1));
+}
+
+#[tokio::test]
+async fn secrets_are_refused_over_plain_http_to_other_machines() {
+    let dir = tempfile::tempdir().unwrap();
+    let advertise = Some("http://node.example.org:7490".to_owned());
+    let gateway = RunnerGateway::open(GatewayConfig { advertise, ..GatewayConfig::new(dir.path()) }).await.unwrap();
+    assert!(!gateway.job_features().contains(JobFeatures::SECRETS));
+    let refused = gateway.accept_job(OWNER, &request(&["true"]), &with_secret()).unwrap_err();
+    assert!(refused.reason.detail.contains("plain HTTP"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_runner_without_a_feature_gets_no_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let (gateway, asked) = (open_gateway(dir.path()).await, request(&["true"]));
+    gateway.accept_job(OWNER, &asked, &with_secret()).unwrap();
+    let ticket = gateway.ticket(&asked.key);
+    let hello = proto::Hello { protocol: 1, run: ticket.run, instance: "old".to_owned(), ..Default::default() };
+    let hello = proto::RunnerSays { says: Some(runner_says::Says::Hello(hello)) };
+    let mut call = tonic::Request::new(futures::stream::iter([hello]));
+    call.metadata_mut().insert("authorization", format!("Bearer {}", ticket.token).parse().unwrap());
+    let mut client = proto::run_desk_client::RunDeskClient::connect(ticket.url).await.unwrap();
+    let reply = client.attend(call).await.unwrap().into_inner().message().await.unwrap().unwrap();
+    assert!(matches!(reply.says, Some(desk_says::Says::NotWanted(refusal)) if refusal.why.contains("without secrets")));
+    assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::BackendUnsupported));
+}
+
+#[tokio::test]
+async fn a_download_precedes_the_command_and_a_missing_one_fails_the_run() {
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = server.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = server.accept().await {
+            let mut head = [0; 4096];
+            let count = stream.read(&mut head).await.unwrap();
+            let status = if head[..count].starts_with(b"GET /there ") { "200 OK" } else { "404 Not Found" };
+            let response = format!("HTTP/1.1 {status}\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    for (name, reason, printed) in [("there", None, "hello"), ("absent", Some(ReasonCode::ObjectMissing), "")] {
+        let (mut asked, mut options) = (request(&["cat", "in/file"]), RunOptions::default());
+        asked.env.insert("no_proxy".to_owned(), "127.0.0.1".to_owned());
+        let from = format!("http://{address}/{name}");
+        options.downloads = vec![Download { path: "in/file".to_owned(), from, digest: None, executable: false }];
+        gateway.accept_job(OWNER, &asked, &options).unwrap();
+        let _runner = start(&gateway, &asked.key, dir.path());
+        assert_eq!(code(&end(&gateway, &asked.key).await), reason);
+        assert_eq!(log(&gateway, &asked.key, LogStream::Stdout), printed);
+    }
+}
+
+#[tokio::test]
+async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let script = "trap 'head -c 900000 /dev/zero > state/last; exit' TERM; mkdir state; echo; while :; do sleep 0.05; done";
+    let (asked, mut options) = (request(&["sh", "-c", script]), RunOptions::default());
+    options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 3_600_000 });
+    options.grace_ms = Some(30_000);
+    gateway.accept_job(OWNER, &asked, &options).unwrap();
+    let mut runner = start(&gateway, &asked.key, dir.path());
+    is(&gateway, &asked.key, RunState::Running).await;
+    while gateway.logs(&asked.key, LogStream::Stdout, 0, 1).unwrap().bytes.is_empty() {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    let pid = nix::unistd::Pid::from_raw(runner.id().unwrap() as i32);
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
+    runner.wait().await.unwrap();
+    assert!(gateway.checkpoint(&asked.key, 0).is_some_and(|found| found.size_bytes > 900_000));
+}
+
+#[tokio::test]
+async fn memory_that_forked_workers_share_counts_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let program = "import os, time\nheld = b'x' * (64 << 20)\nfor _ in range(8):\n  if os.fork() == 0: break\ntime.sleep(1.7)";
+    let mut asked = request(&["python3", "-c", program]);
+    asked.need.memory_bytes = 300 << 20;
+    gateway.accept(OWNER, &asked).unwrap();
+    let _runner = start(&gateway, &asked.key, dir.path());
+    assert_eq!(end(&gateway, &asked.key).await.reason, None);
+}
