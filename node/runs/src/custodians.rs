@@ -84,7 +84,7 @@ pub(super) struct BoundInputs {
     pub restored: Option<Checkpoint>,
 }
 
-fn needs_secrets(spec: &TaskDocument) -> bool {
+pub(super) fn needs_secrets(spec: &TaskDocument) -> bool {
     let job = &spec.job;
     let mut urls = job.downloads.iter().map(|input| &input.from).chain(job.uploads.iter().map(|output| &output.to));
     !job.secrets.is_empty() || job.image_pull_secret.is_some() || urls.any(|url| url.starts_with("s3://"))

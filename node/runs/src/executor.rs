@@ -60,7 +60,7 @@ pub struct RunExecutor {
     pub(super) backends: Backends,
     pub(super) fetcher: ArtifactFetcher,
     pub(super) table: RunTable,
-    custodians: Option<Custodians>,
+    pub(super) custodians: Option<Custodians>,
     pub(super) jobs: BTreeMap<RunKey, Job>,
     pub(super) done: mpsc::UnboundedSender<Done>,
     /// Reports waiting for space in the driver's queue, in order.
@@ -297,6 +297,7 @@ impl RunExecutor {
     fn reattach(&mut self, lease: RunLease) {
         if let Some(key) = self.admit(lease, Phase::Starting) {
             self.find(key);
+            self.resupply_secrets(key);
         }
     }
 

@@ -25,6 +25,7 @@ mod folders;
 mod housekeeping;
 mod job;
 pub mod logs;
+mod resupply;
 mod stage;
 mod table;
 

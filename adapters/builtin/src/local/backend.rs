@@ -1,6 +1,6 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
-use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, UidRange};
+use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
@@ -29,6 +29,7 @@ struct Config {
     isolation_required: bool,
     log_bytes_max: Option<u64>,
     processes_max: Option<u32>,
+    network: Option<Network>,
     detect_chips: Option<bool>,
     #[serde(default)]
     chip_models: Vec<String>,
@@ -76,6 +77,8 @@ impl Backend for LocalBackend {
                     "description": "Paths that runs may read beyond the usual ones." },
                 "isolation_required": { "type": "boolean", "default": false },
                 "log_bytes_max": { "type": "integer", "minimum": 1 },
+                "network": { "enum": ["host", "none", "outbound"], "default": "host",
+                    "description": "What the runs of all pools can reach." },
                 "detect_chips": { "type": "boolean", "default": true,
                     "description": "Whether to detect accelerators and assign them to runs." },
                 "chip_models": { "type": "array", "items": { "type": "string", "pattern": "=" },
@@ -105,6 +108,7 @@ impl Backend for LocalBackend {
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
         let mut options = LocalOptions::default();
+        options.networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
         options.accelerators.detect = config.detect_chips.unwrap_or(true);
         options.accelerators.models = config.chip_models;
         options.accelerators.tools_dir = config.chip_tools_dir;

@@ -53,6 +53,7 @@ struct Worker {
     adapter: PluginAdapter,
     /// The number of the connection that passed the monitor's check.
     checked: Option<u64>,
+    checked_at: Instant,
     /// Why the last check failed.
     problem: Option<String>,
     /// When it was last connected, or when the node started.
@@ -112,7 +113,7 @@ impl Workers {
 
     fn add(&self, record: Record) {
         let adapter = self.host.add_worker(&record.name, self.events.clone());
-        let worker = Worker { record, adapter, checked: None, problem: None, seen_at: Instant::now() };
+        let worker = Worker { record, adapter, checked: None, checked_at: Instant::now(), problem: None, seen_at: Instant::now() };
         lock(&self.workers).insert(worker.record.name.clone(), worker);
     }
 

@@ -14,6 +14,8 @@ use tokio::task::JoinHandle;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before a failed check is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval for repeating a check that passed. Accelerators appear late if their driver was still loading.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Workers {
     pub(super) async fn monitor(self: Arc<Self>) {
@@ -23,7 +25,7 @@ impl Workers {
             for (name, worker) in lock(&self.workers).iter_mut() {
                 let Some(connection) = worker.adapter.connection() else { continue };
                 worker.seen_at = Instant::now();
-                if worker.checked != Some(connection) {
+                if worker.checked != Some(connection) || worker.checked_at.elapsed() > RECHECK_INTERVAL {
                     // In the background, so that a slow worker does not delay the others.
                     let check = || tokio::spawn(Arc::clone(&self).check_connection(worker.clone(), connection));
                     checks.entry(name.clone()).or_insert_with(check);
@@ -37,11 +39,14 @@ impl Workers {
         let (name, problem) = (&worker.record.name, self.check(&worker).await.err());
         let has_passed = problem.is_none();
         match &problem {
-            None => tracing::info!(worker = name, "worker is ready"),
+            None if !worker.is_ready() => tracing::info!(worker = name, "worker is ready"),
             Some(why) if problem != worker.problem => tracing::warn!(worker = name, why, "worker is not ready"),
-            Some(_) => {}
+            _ => {}
         }
-        self.update(name, |worker| (worker.checked, worker.problem) = (has_passed.then_some(connection), problem));
+        self.update(name, |worker| {
+(worker.checked, worker.checked_at) = (has_passed.then_some(connection), Instant::now());
+worker.problem = problem;
+});
         if !has_passed {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
