@@ -77,7 +77,8 @@ impl Suite<'_> {
         let Some(key) = self.submit_job(JobFeatures::FOLDERS, request, options).await? else { return Ok(()) };
         let end = self.success(key).await?;
         for (declared, name) in [("out/", "deep/a"), ("*.json", "b.json")] {
-            let output = end.outputs.iter().find(|output| output.path == adapter_files::outputs::archive_name(declared));
+            let output =
+                end.outputs.iter().find(|output| output.path == adapter_files::outputs::archive_name(declared));
             let content = read_packed(&output.ok_or_else(|| format!("no archive of {declared}"))?.source, name)?;
             ensure(content == "content", || format!("{name} holds {content:?}"))?;
         }

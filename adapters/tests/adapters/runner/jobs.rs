@@ -90,7 +90,8 @@ async fn a_download_precedes_the_command_and_a_missing_one_fails_the_run() {
 async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = open_gateway(dir.path()).await;
-    let script = "trap 'head -c 900000 /dev/zero > state/last; exit' TERM; mkdir state; echo; while :; do sleep 0.05; done";
+    let script =
+        "trap 'head -c 900000 /dev/zero > state/last; exit' TERM; mkdir state; echo; while :; do sleep 0.05; done";
     let (asked, mut options) = (request(&["sh", "-c", script]), RunOptions::default());
     options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 3_600_000 });
     options.grace_ms = Some(30_000);
@@ -110,7 +111,8 @@ async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
 async fn memory_that_forked_workers_share_counts_once() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = open_gateway(dir.path()).await;
-    let program = "import os, time\nheld = b'x' * (64 << 20)\nfor _ in range(8):\n  if os.fork() == 0: break\ntime.sleep(1.7)";
+    let program =
+        "import os, time\nheld = b'x' * (64 << 20)\nfor _ in range(8):\n  if os.fork() == 0: break\ntime.sleep(1.7)";
     let mut asked = request(&["python3", "-c", program]);
     asked.need.memory_bytes = 300 << 20;
     gateway.accept(OWNER, &asked).unwrap();

@@ -113,7 +113,14 @@ impl Workers {
 
     fn add(&self, record: Record) {
         let adapter = self.host.add_worker(&record.name, self.events.clone());
-        let worker = Worker { record, adapter, checked: None, checked_at: Instant::now(), problem: None, seen_at: Instant::now() };
+        let worker = Worker {
+            record,
+            adapter,
+            checked: None,
+            checked_at: Instant::now(),
+            problem: None,
+            seen_at: Instant::now(),
+        };
         lock(&self.workers).insert(worker.record.name.clone(), worker);
     }
 

@@ -44,9 +44,9 @@ impl Workers {
             _ => {}
         }
         self.update(name, |worker| {
-(worker.checked, worker.checked_at) = (has_passed.then_some(connection), Instant::now());
-worker.problem = problem;
-});
+            (worker.checked, worker.checked_at) = (has_passed.then_some(connection), Instant::now());
+            worker.problem = problem;
+        });
         if !has_passed {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
