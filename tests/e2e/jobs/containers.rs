@@ -1,0 +1,162 @@
+//! Container images on a plain machine: Debian's podman with storage of its own, and real registries on loopback.
+
+use super::accelerators::{nvidia, pool, printed, script, start};
+use super::secrets::ok;
+use e2e::ports::Port;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, history, holds, output, processes_below, shell_task, until};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+const LOGIN: &str = "ada:open sesame";
+/// The same with bcrypt, and in Base64.
+const HTPASSWD: &str = "ada:$2b$04$s5VaLEuOhKzD2N7l21FHI.1cWTg5Mc/2/RxYvIbp3HAZaevZQ1shi\n";
+const LOGIN_ENCODED: &str = "YWRhOm9wZW4gc2VzYW1l";
+
+struct Registry {
+    address: String,
+    process: Child,
+    _port: Port,
+}
+
+impl Registry {
+    /// All registries in `dir` serve the same images.
+    async fn start(dir: &Path, auth: &str) -> Self {
+        let port = Port::take().unwrap();
+        let (address, config) = (format!("127.0.0.1:{}", port.number), dir.join(format!("{}.yml", port.number)));
+        let storage = format!("storage: {{filesystem: {{rootdirectory: {:?}}}}}", dir.join("registry"));
+        std::fs::write(&config, format!("version: 0.1\n{storage}\nhttp: {{addr: {address:?}}}\n{auth}")).unwrap();
+        let found = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/registry.sh")).output().unwrap();
+        assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
+        let mut command = Command::new(String::from_utf8(found.stdout).unwrap().trim());
+        let process = command.arg("serve").arg(config).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let registry = Self { address, process, _port: port };
+        until(WAIT_TIMEOUT, || async { std::net::TcpStream::connect(&registry.address).is_ok() }).await.unwrap();
+        registry
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn shell(dir: &Path, script: &str) -> String {
+    let done = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+    assert!(done.status.success(), "{script}: {}; run scripts/setup.sh test", String::from_utf8_lossy(&done.stderr));
+    String::from_utf8(done.stdout).unwrap()
+}
+
+/// Writes a wrapper that keeps podman's files in `dir`, and lets it reach `addresses` without TLS.
+fn podman(dir: &Path, addresses: &[&str]) -> PathBuf {
+    let entries = addresses.iter().map(|address| format!("[[registry]]\nlocation = {address:?}\ninsecure = true\n"));
+    std::fs::write(dir.join("registries.conf"), entries.collect::<String>()).unwrap();
+    let (path, dir) = (dir.join("podman"), dir.display());
+    let own = format!("--root {dir}/graph --runroot {dir}/run --tmpdir {dir}/tmp --storage-driver vfs --events-backend none");
+    script(&path, &format!("CONTAINERS_REGISTRIES_CONF={dir}/registries.conf exec podman {own} --cgroup-manager cgroupfs \"$@\""));
+    path
+}
+
+/// Pushes BusyBox as `image`. Its `/etc/hosts` links to a file of the machine, and `/root` is private.
+fn push(dir: &Path, image: &str) {
+    shell(
+        dir,
+        &format!(
+            r#"mkdir -p fs/bin fs/etc fs/root; cp /bin/busybox fs/bin; echo kept > canary; ln -s "$PWD/canary" fs/etc/hosts
+            for name in $(/bin/busybox --list); do [ $name = busybox ] || ln -s busybox fs/bin/$name; done
+            echo model > fs/root/weights; chmod -R go= fs/root
+            tar -C fs -c . | ./podman import -q -c 'ENTRYPOINT ["echo"]' -c 'CMD ["default"]' -c ENV=A=image -c ENV=B=image - {image}
+            ./podman push -q {image}; ./podman rmi --all"#
+        ),
+    );
+}
+
+fn task(name: &str, image: &str, script: &str) -> Value {
+    let mut task = shell_task(name, script, &[]);
+    (task["image"], task["outputs"], task["retry"]) = (json!(image), json!([]), json!({ "max_attempts": 1 }));
+    task
+}
+
+async fn end(ring: &Ring, id: &str) -> Value {
+    ended(&ring.client(0).unwrap(), id, WAIT_TIMEOUT).await.unwrap()
+}
+
+async fn assert_fails(ring: &Ring, task: &Value, reason: &str) {
+    let done = end(ring, &start(ring, task).await).await;
+    assert_eq!(done["reason"]["code"], reason, "{done}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    std::fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
+    let auth = format!("auth: {{htpasswd: {{realm: test, path: {:?}}}}}", dir.join("htpasswd"));
+    let (public, private) = (Registry::start(dir, "").await, Registry::start(dir, &auth).await);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let stalled = silent.local_addr().unwrap().to_string();
+    let registries = [public.address.as_str(), &private.address, &stalled];
+    let engine = podman(dir, &registries);
+    let image = format!("{}/busybox:1", public.address);
+    push(dir, &image);
+    std::fs::write(dir.join("libcuda.so.1"), "driver\n").unwrap();
+    let extra = format!("[adapters.local]\nimage_engine = {engine:?}\nimage_registries = {registries:?}\n{}", nvidia(dir));
+    let pools = vec![Some(pool(&[("", 0)]).replacen('\n', "\nnetwork = 'none'\n", 1))];
+    let mut ring = Ring::start(RingOptions { nodes: 1, extra, pools, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+
+    let mut waiting = task("stalled", &format!("{stalled}/busybox:1"), "true");
+    waiting["max_runtime"] = json!("1s");
+    let waiting = start(&ring, &waiting).await;
+
+    let script = r#"set -e; exec > out; echo $(whoami) $PWD $HOME $A $B $(cat /root/weights) $(ls /dev/nvidia?)
+        echo $CUDA_VISIBLE_DEVICES $(cat $LD_LIBRARY_PATH/libcuda.so.1) $(grep -c : /proc/net/dev) $(grep CapEff /proc/self/status)
+        true <> /dev/nvidia2; test ! -e /usr/bin/podman; nvidia-smi > /dev/shm/list; echo changed > /root/weights"#;
+    for name in ["environment", "unchanged"] {
+        let mut task = task(name, &image, script);
+        (task["env"], task["outputs"], task["resources"]["gpus"]) = (json!({ "B": "task" }), json!(["out"]), json!("H800:1"));
+        let id = start(&ring, &task).await;
+        let done = end(&ring, &id).await;
+        assert_eq!(done["state"], "succeeded", "{done}\n{}", ok(&ring, 0, &format!("task logs {id}")));
+        let expected = "causeway /run/causeway/run /run/causeway/run image task model /dev/nvidia2\n\
+            GPU-a driver 1 CapEff: 0000000000000000\n";
+        assert_eq!(String::from_utf8(output(&client, &done, "out").await.unwrap()).unwrap(), expected);
+    }
+    assert_eq!(std::fs::read_to_string(dir.join("canary")).unwrap(), "kept\n");
+
+    let mut default = task("default", &image, "");
+    default.as_object_mut().unwrap().remove("command");
+    assert_eq!(printed(&ring, &start(&ring, &default).await).await, "default\n");
+    assert_fails(&ring, &task("memory", &image, "tail /dev/zero"), "oom").await;
+    assert_fails(&ring, &task("missing", &format!("{}/busybox:2", public.address), "true"), "image_missing").await;
+
+    // The engine has the image after the first of these, and the registry still decides.
+    std::fs::write(dir.join("login"), LOGIN).unwrap();
+    ok(&ring, 0, &format!("secret set LOGIN --from-file {}", dir.join("login").display()));
+    let closed = format!("{}/busybox:1", private.address);
+    let mut allowed = task("allowed", &closed, "echo in");
+    allowed["image_pull_secret"] = json!("LOGIN");
+    assert_eq!(printed(&ring, &start(&ring, &allowed).await).await, "in\n");
+    assert_fails(&ring, &task("anonymous", &closed, "true"), "image_missing").await;
+    for file in files_below(ring.folder()).into_iter().filter(|file| file.symlink_metadata().is_ok_and(|meta| meta.is_file())) {
+        let bytes = std::fs::read(&file).unwrap_or_default();
+        assert!(!holds(&bytes, LOGIN) && !holds(&bytes, LOGIN_ENCODED), "{}", file.display());
+    }
+
+    // A pull and a run both outlast the node. The pull also outlasts its time limit.
+    let is_pulling = || async { history(&client, &waiting).await.unwrap().concat().contains("pulling image") };
+    until(WAIT_TIMEOUT, is_pulling).await.unwrap();
+    let lasting = start(&ring, &task("lasting", &image, "trap 'echo saved; exit' TERM; echo up; sleep 60 & wait")).await;
+    printed(&ring, &lasting).await;
+    ring.kill_and_restart(0).await.unwrap();
+    for id in [&waiting, &lasting] {
+        ok(&ring, 0, &format!("task cancel {id}"));
+        assert_eq!(end(&ring, id).await["state"], "cancelled");
+    }
+    until(WAIT_TIMEOUT, || async { printed(&ring, &lasting).await == "up\nsaved\n" }).await.unwrap();
+    drop((public, private));
+    until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
+    assert_eq!(shell(dir, "./podman ps --all --quiet"), "");
+}
