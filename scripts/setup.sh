@@ -53,6 +53,9 @@ case ${1:-} in
            want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want openssh-client "a program of the sandbox's tests"  command -v ssh
+           want podman     "pulls the images of the tests"        command -v podman
+           want runc       "podman needs a runtime"               command -v runc
+           want busybox-static "the content of those images"      sh -c 'test -x /bin/busybox && ! ldd /bin/busybox'
            want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;
   package) want dpkg-dev   "builds the .deb"                      command -v dpkg-shlibdeps ;;
@@ -61,7 +64,9 @@ case ${1:-} in
   test | lint) want nodejs "the portal, test fixtures and ESLint" command -v node
                want npm    "installs them"                            command -v npm ;;
 esac
-[ ${#missing[@]} -eq 0 ] && exit 0
+# Not through apt-get install: see that script.
+fetch_registry() { [ "${1:-}" != test ] || scripts/registry.sh >/dev/null; }
+[ ${#missing[@]} -eq 0 ] && { fetch_registry "$@"; exit 0; }
 
 install="apt-get install -y --no-install-recommends ${missing[*]}"
 [ "${1:-}" = --check ] && die "not ready. To install: sudo $install"
@@ -90,4 +95,5 @@ log=$(mktemp); trap 'rm -f "$log"' EXIT
 apt_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}" >"$log" 2>&1; }
 apt_install || { "${as_root[@]}" apt-get update -q >>"$log" 2>&1 || true; apt_install; } \
   || { tail -n 20 "$log" >&2; die "apt could not install them (its last lines are above). Fix that, or install by hand: sudo $install"; }
+fetch_registry "$@"
 say "done"

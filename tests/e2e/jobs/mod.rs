@@ -1,7 +1,9 @@
 //! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
 
+mod accelerators;
 mod arrays;
 mod checkpoints;
+mod containers;
 mod documents;
 mod files;
 mod machines;
