@@ -33,7 +33,9 @@ fn nodes(dir: &Path, names: &[&str]) {
 pub(super) fn nvidia(dir: &Path) -> String {
     let gpus = [("NVIDIA H800", "a", 2), ("NVIDIA H800", "b", 0), ("NVIDIA H800", "c", 1), ("NVIDIA Z9", "d", 3)];
     let gpus = gpus.map(|(name, id, minor)| {
-        format!("GPU 00000000:0{id}:00.0\n    Product Name : {name}\n    GPU UUID : GPU-{id}\n    Minor Number : {minor}\n")
+        format!(
+            "GPU 00000000:0{id}:00.0\n    Product Name : {name}\n    GPU UUID : GPU-{id}\n    Minor Number : {minor}\n"
+        )
     });
     script(&dir.join("nvidia-smi"), &format!("echo '{}'", gpus.concat()));
     nodes(dir, &["nvidia0", "nvidia1", "nvidia2", "nvidia3", "nvidiactl", "nvidia-uvm"]);
@@ -48,7 +50,8 @@ pub(super) fn pool(chips: &[(&str, u32)]) -> String {
             {{ cpu_milli = 8000, memory_bytes = 8589934592, storage_bytes = 8589934592, chip_milli = {milli} }}\n"
         )
     });
-    "[[pools]]\nname = 'main'\nbackend = 'local'\nclass = 'GC'\nfirmness = 'held'\n".to_owned() + &classes.collect::<String>()
+    "[[pools]]\nname = 'main'\nbackend = 'local'\nclass = 'GC'\nfirmness = 'held'\n".to_owned()
+        + &classes.collect::<String>()
 }
 
 pub(super) async fn start(ring: &Ring, task: &Value) -> String {

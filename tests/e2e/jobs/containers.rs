@@ -3,7 +3,9 @@
 use super::accelerators::{nvidia, pool, printed, script, start};
 use super::secrets::ok;
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, history, holds, output, processes_below, shell_task, until};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, history, holds, output, processes_below, shell_task, until,
+};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -54,8 +56,12 @@ fn podman(dir: &Path, addresses: &[&str]) -> PathBuf {
     let entries = addresses.iter().map(|address| format!("[[registry]]\nlocation = {address:?}\ninsecure = true\n"));
     std::fs::write(dir.join("registries.conf"), entries.collect::<String>()).unwrap();
     let (path, dir) = (dir.join("podman"), dir.display());
-    let own = format!("--root {dir}/graph --runroot {dir}/run --tmpdir {dir}/tmp --storage-driver vfs --events-backend none");
-    script(&path, &format!("CONTAINERS_REGISTRIES_CONF={dir}/registries.conf exec podman {own} --cgroup-manager cgroupfs \"$@\""));
+    let own =
+        format!("--root {dir}/graph --runroot {dir}/run --tmpdir {dir}/tmp --storage-driver vfs --events-backend none");
+    script(
+        &path,
+        &format!("CONTAINERS_REGISTRIES_CONF={dir}/registries.conf exec podman {own} --cgroup-manager cgroupfs \"$@\""),
+    );
     path
 }
 
@@ -102,7 +108,8 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let image = format!("{}/busybox:1", public.address);
     push(dir, &image);
     std::fs::write(dir.join("libcuda.so.1"), "driver\n").unwrap();
-    let extra = format!("[adapters.local]\nimage_engine = {engine:?}\nimage_registries = {registries:?}\n{}", nvidia(dir));
+    let extra =
+        format!("[adapters.local]\nimage_engine = {engine:?}\nimage_registries = {registries:?}\n{}", nvidia(dir));
     let pools = vec![Some(pool(&[("", 0)]).replacen('\n', "\nnetwork = 'none'\n", 1))];
     let mut ring = Ring::start(RingOptions { nodes: 1, extra, pools, ..RingOptions::default() }).await.unwrap();
     let client = ring.client(0).unwrap();
@@ -116,7 +123,8 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
         true <> /dev/nvidia2; test ! -e /usr/bin/podman; nvidia-smi > /dev/shm/list; echo changed > /root/weights"#;
     for name in ["environment", "unchanged"] {
         let mut task = task(name, &image, script);
-        (task["env"], task["outputs"], task["resources"]["gpus"]) = (json!({ "B": "task" }), json!(["out"]), json!("H800:1"));
+        (task["env"], task["outputs"], task["resources"]["gpus"]) =
+            (json!({ "B": "task" }), json!(["out"]), json!("H800:1"));
         let id = start(&ring, &task).await;
         let done = end(&ring, &id).await;
         assert_eq!(done["state"], "succeeded", "{done}\n{}", ok(&ring, 0, &format!("task logs {id}")));
@@ -140,7 +148,9 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     allowed["image_pull_secret"] = json!("LOGIN");
     assert_eq!(printed(&ring, &start(&ring, &allowed).await).await, "in\n");
     assert_fails(&ring, &task("anonymous", &closed, "true"), "image_missing").await;
-    for file in files_below(ring.folder()).into_iter().filter(|file| file.symlink_metadata().is_ok_and(|meta| meta.is_file())) {
+    for file in
+        files_below(ring.folder()).into_iter().filter(|file| file.symlink_metadata().is_ok_and(|meta| meta.is_file()))
+    {
         let bytes = std::fs::read(&file).unwrap_or_default();
         assert!(!holds(&bytes, LOGIN) && !holds(&bytes, LOGIN_ENCODED), "{}", file.display());
     }
@@ -148,7 +158,8 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     // A pull and a run both outlast the node. The pull also outlasts its time limit.
     let is_pulling = || async { history(&client, &waiting).await.unwrap().concat().contains("pulling image") };
     until(WAIT_TIMEOUT, is_pulling).await.unwrap();
-    let lasting = start(&ring, &task("lasting", &image, "trap 'echo saved; exit' TERM; echo up; sleep 60 & wait")).await;
+    let lasting =
+        start(&ring, &task("lasting", &image, "trap 'echo saved; exit' TERM; echo up; sleep 60 & wait")).await;
     printed(&ring, &lasting).await;
     ring.kill_and_restart(0).await.unwrap();
     for id in [&waiting, &lasting] {
