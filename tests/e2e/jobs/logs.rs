@@ -1,0 +1,141 @@
+//! A task's logs: both streams in their order, their last lines, their times, and both ends of a long log.
+
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, shell_task, submit, until};
+use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::process::Stdio;
+
+const LIMIT: usize = 65_536;
+
+/// Runs a command line at the origin, and returns its standard output and standard error.
+#[track_caller]
+fn cli(ring: &Ring, line: &str) -> (String, String) {
+    let done = causeway(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    let [stdout, stderr] = [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert!(done.status.success(), "{line}: {stderr}");
+    (stdout, stderr)
+}
+
+/// A task in the other region, whose script can call `await FILE` to wait for the test.
+fn task(script: &str) -> Value {
+    let script = format!("await() {{ until [ -e $1 ]; do sleep 0.02; done; }}; touch out; {script}");
+    shell_task("logs", &script, &["r1"])
+}
+
+async fn start(ring: &Ring, script: &str) -> String {
+    let accepted = submit(&ring.client(0).unwrap(), &task(script), &format!("key-{}", script.len())).await.unwrap();
+    accepted["id"].as_str().unwrap().to_owned()
+}
+
+/// Lets the only running task pass its `await`.
+fn release(ring: &Ring, name: &str) {
+    let files = e2e::ring::files_below(&ring.nodes[1].data_dir);
+    let outs: Vec<_> = files.iter().filter(|file| file.ends_with("work/out")).collect();
+    assert!(!outs.is_empty());
+    // The folder of an earlier run may be on its way out.
+    outs.iter().for_each(|out| _ = std::fs::write(out.with_file_name(name), ""));
+}
+
+async fn until_shown(ring: &Ring, id: &str, last: &str) {
+    let shown = || async { cli(ring, &format!("task logs {id} --merge --tail 1")).0 == last };
+    until(WAIT_TIMEOUT, shown).await.unwrap();
+}
+
+async fn both_streams_keep_their_order(ring: &Ring) {
+    let id = start(ring, "echo one; await a; echo two >&2; await b; echo three; await c; printf four >&2; await d").await;
+    for (last, next) in [("one\n", Some("a")), ("two\n", Some("b")), ("three\n", Some("c")), ("four", None)] {
+        until_shown(ring, &id, last).await;
+        next.inspect(|next| release(ring, next));
+    }
+    let check = || {
+        let logs = |flags: &str| cli(ring, &format!("task logs {id}{flags}"));
+        assert_eq!(logs(""), ("one\nthree\n".into(), "two\nfour".into()));
+        assert_eq!(logs(" --stdout"), ("one\nthree\n".into(), String::new()));
+        assert_eq!(logs(" --stderr"), ("two\nfour".into(), String::new()));
+        assert_eq!(logs(" --offset 4").0, "three\n");
+        assert_eq!(logs(" --merge").0, "one\ntwo\nthree\nfour");
+        assert_eq!(logs(" --merge --tail 3").0, "two\nthree\nfour");
+        assert_eq!(logs(" --merge --tail 0").0, "");
+        assert_eq!(logs(" --stdout --tail 1").0, "three\n");
+        logs(" --merge --timestamps").0
+    };
+    let stamped = check();
+    let lines: Vec<(jiff::Timestamp, &str)> =
+        stamped.lines().map(|line| line.split_once(' ').unwrap()).map(|(at, text)| (at.parse().unwrap(), text)).collect();
+    assert!(lines.is_sorted_by_key(|line| line.0) && lines[0].0 < lines[3].0 && lines[3].1 == "four", "{stamped}");
+    release(ring, "d");
+    assert_eq!(cli(ring, &format!("task logs {id} -f --merge --tail 2")).0, "three\nfour");
+    assert_eq!(check(), stamped);
+
+    let client = ring.client(0).unwrap();
+    let status = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    assert_eq!(status["ended_runs"][0]["logs"].as_array().unwrap().len(), 2, "{status}");
+    let resumed = format!("{}:4:4", status["ended_runs"][0]["fence"].as_str().unwrap());
+    let mut events = client.events(&format!("/v1/tasks/{id}/logs:merged"), vec![], Some(&resumed)).await.unwrap();
+    let event = futures::StreamExt::next(&mut events).await.unwrap().unwrap();
+    assert_eq!((&event.data["stream"], &event.data["base64"]), (&json!("stdout"), &json!("dGhyZWUK")));
+}
+
+#[track_caller]
+fn assert_both_ends(log: &str, last: &str) {
+    assert!(log.starts_with("1\n2\n3\n") && log.ends_with(last), "{} bytes", log.len());
+    assert_eq!(log.matches("bytes are left out here").count(), 1);
+    assert!(log.len() > LIMIT * 3 / 4 && log.len() < LIMIT + 200, "{} bytes", log.len());
+}
+
+async fn a_long_log_keeps_both_ends(ring: &Ring) {
+    let id = start(ring, "seq 200000; await a; echo the real cause").await;
+    until_shown(ring, &id, "200000\n").await;
+    for flags in ["", " --stdout"] {
+        assert_both_ends(&cli(ring, &format!("task logs {id}{flags}")).0, "200000\n");
+    }
+    // These readers are beyond the stored log's length when the run ends.
+    let followers = ["--merge", "--stdout"].map(|flag| {
+        let mut follower = command(&ring.nodes[0].data_dir, &["task", "logs", "-f", &id, flag]).unwrap();
+        let mut follower = follower.stdout(Stdio::piped()).spawn().unwrap();
+        let (mut reader, mut log) = (BufReader::new(follower.stdout.take().unwrap()), String::new());
+        while !log.ends_with("200000\n") {
+            assert!(reader.read_line(&mut log).unwrap() > 0);
+        }
+        (follower, reader, log)
+    });
+    release(ring, "a");
+    for (mut follower, mut reader, mut log) in followers {
+        reader.read_to_string(&mut log).unwrap();
+        assert!(follower.wait().unwrap().success());
+        assert_both_ends(&log, "200000\nthe real cause\n");
+    }
+    let whole = cli(ring, &format!("task logs {id}")).0;
+    assert_both_ends(&whole, "200000\nthe real cause\n");
+    assert_eq!(cli(ring, &format!("task logs {id} --offset 50000")).0, whole[50_000..]);
+    assert_eq!(cli(ring, &format!("task logs {id} --tail 2")).0, "200000\nthe real cause\n");
+}
+
+fn waiting_shows_both_streams_and_outlives_its_reader(ring: &Ring) {
+    let (file, folder) = (ring.folder().join("task.json"), ring.folder().join("results"));
+    let line = format!("task run {} --wait --logs --output {}", file.display(), folder.display());
+    std::fs::write(&file, task("echo traceback >&2; printf unfinished").to_string()).unwrap();
+    let (stdout, stderr) = cli(ring, &line);
+    assert!(stdout.starts_with("unfinished\n") && stderr.contains("traceback\n"), "{stdout}{stderr}");
+
+    for (code, exit) in [(0, 0), (3, 7)] {
+        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::write(&file, task(&format!("seq 9000; echo cause >&2; exit {code}")).to_string()).unwrap();
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut run = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+        let done = run.stdout(writer).output().unwrap();
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        assert_eq!((done.status.code(), folder.join("out").exists()), (Some(exit), true), "{stderr}");
+        assert!(stderr.contains("cause\n"), "{stderr}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logs_read_the_same_from_another_region_during_and_after_a_run() {
+    let extra = format!("[adapters.local]\nlog_bytes_max = {LIMIT}\n");
+    let ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
+    both_streams_keep_their_order(&ring).await;
+    a_long_log_keeps_both_ends(&ring).await;
+    waiting_shows_both_streams_and_outlives_its_reader(&ring);
+}

@@ -1,0 +1,208 @@
+//! URL inputs and S3 outputs, against SeaweedFS. The test reads and writes objects through its filer, not through S3.
+
+use cpi::ids::ContentDigest;
+use e2e::ports::Port;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit, until};
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+const SECRET: &str = "canary-storage-4e1d";
+const ODD_KEYS: [&str; 4] = ["语料/第一 章.txt", "a+b &c=100%.txt", "what?#;[x].txt", "deep/er/empty"];
+/// More than one page of a listing.
+const SHARDS: usize = 1010;
+
+struct S3Server {
+    process: Child,
+    ports: [Port; 8],
+    http: reqwest::Client,
+    _folder: tempfile::TempDir,
+}
+
+impl S3Server {
+    fn start() -> Self {
+        let found = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/seaweedfs.sh")).output().unwrap();
+        assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
+        let folder = tempfile::tempdir().unwrap();
+        let credentials = [json!({ "accessKey": "test-key", "secretKey": SECRET })];
+        let identities = [
+            json!({ "name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] }),
+            json!({ "name": "anonymous", "actions": ["Read:public"] }),
+        ];
+        std::fs::write(folder.path().join("s3.json"), json!({ "identities": identities }).to_string()).unwrap();
+        let ports = [(); 8].map(|()| Port::take().unwrap());
+        let names = ["s3", "filer", "master", "volume"].map(|name| [format!("{name}.port"), format!("{name}.port.grpc")]);
+        let process = Command::new(String::from_utf8(found.stdout).unwrap().trim())
+            .args("-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false".split(' '))
+            .args("-s3 -s3.port.iceberg=0 -s3.config=s3.json -master.volumeSizeLimitMB=64 -volume.max=100".split(' '))
+            .args(names.iter().flatten().zip(&ports).map(|(name, port)| format!("-{name}={}", port.number)))
+            .current_dir(folder.path())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+        Self { process, ports, http, _folder: folder }
+    }
+
+    fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.ports[0].number)
+    }
+
+    fn filer(&self, path: &str) -> reqwest::Url {
+        let mut url = reqwest::Url::parse(&format!("http://127.0.0.1:{}/buckets", self.ports[2].number)).unwrap();
+        url.path_segments_mut().unwrap().extend(path.split('/'));
+        url
+    }
+
+    async fn put(&self, path: &str, content: Vec<u8>) -> bool {
+        self.http.put(self.filer(path)).body(content).send().await.is_ok_and(|response| response.status().is_success())
+    }
+
+    async fn get(&self, path: &str) -> Vec<u8> {
+        self.http.get(self.filer(path)).send().await.unwrap().error_for_status().unwrap().bytes().await.unwrap().into()
+    }
+}
+
+impl Drop for S3Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Forwards to a port, and breaks each connection after 7 MB in either direction, `breaks` times. Returns its URL.
+fn flaky_proxy(port: u16, breaks: &Arc<AtomicU32>) -> String {
+    let (listener, breaks) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::clone(breaks));
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let far = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            for (from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                let breaks = Arc::clone(&breaks);
+                std::thread::spawn(move || {
+                    let take_one = || breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                    if std::io::copy(&mut (&from).take(7_000_000), &mut to).is_ok_and(|bytes| bytes < 7_000_000)
+                        || take_one().is_err()
+                    {
+                        let _ = std::io::copy(&mut &from, &mut to);
+                    }
+                    let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+                });
+            }
+        }
+    });
+    url
+}
+
+fn set_secret(ring: &Ring, name: &str, value: &str) {
+    let mut set = command(&ring.nodes[0].data_dir, &["secret", "set", name]).unwrap();
+    let mut set = set.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    set.stdin.take().unwrap().write_all(value.as_bytes()).unwrap();
+    assert!(set.wait().unwrap().success());
+}
+
+fn task(script: &str, inputs: Value) -> Value {
+    let mut task = shell_task("objects", script, &["r1"]);
+    task["resources"] = json!({ "cpu": "1", "memory": "256 MiB", "storage": "100 MiB" });
+    task["retry"] = json!({ "max_attempts": 1 });
+    task["inputs"] = inputs;
+    task
+}
+
+fn fetching(from: &str) -> Value {
+    task("cp in out", json!([{ "path": "in", "from": from }]))
+}
+
+/// Runs a task, and returns its file `out` or else its reason.
+async fn run(ring: &Ring, task: &Value) -> String {
+    let client = ring.client(0).unwrap();
+    let accepted = submit(&client, task, &rand::random::<u64>().to_string()).await.unwrap();
+    let id = accepted["id"].as_str().unwrap();
+    let done = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
+    let record = format!("{done} {:?}", history(&client, id).await.unwrap());
+    assert!(![SECRET, "test-key", "X-Amz"].iter().any(|secret| record.contains(secret)), "{record}");
+    if done["state"] != "succeeded" {
+        return format!("{}: {}", done["reason"]["code"].as_str().unwrap(), done["reason"]["detail"].as_str().unwrap());
+    }
+    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() }).await.unwrap();
+    String::from_utf8(output(&client, &done, "out").await.unwrap()).unwrap()
+}
+
+async fn assert_ends(ring: &Ring, task: Value, start: &str, part: &str) {
+    let result = run(ring, &task).await;
+    assert!(result.starts_with(start) && result.contains(part), "{result}\n{task}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
+    let server = S3Server::start();
+    let each = vec!["[adapters.local]\nnetwork = \"none\"\n".to_owned(), String::new()];
+    let ring = Ring::start(RingOptions { nodes: 2, each, ..RingOptions::default() }).await.unwrap();
+    until(WAIT_TIMEOUT, || server.put("public/hello", b"hello".into())).await.unwrap();
+    let hello = format!("{}/public/hello", server.url());
+    let is_served = || async { server.http.get(&hello).send().await.is_ok_and(|got| got.status().is_success()) };
+    until(WAIT_TIMEOUT, is_served).await.unwrap();
+    let content = |key: &str| if key.ends_with("empty") { Vec::new() } else { key.into() };
+    let keys = (0..SHARDS).map(|shard| format!("shards/{shard}")).chain(ODD_KEYS.map(String::from));
+    let put = |key: String| {
+        let server = &server;
+        async move { assert!(server.put(&format!("corpus/2026/{key}"), content(&key)).await, "{key}") }
+    };
+    futures::stream::iter(keys).for_each_concurrent(8, put).await;
+
+    // Without secrets, and with the network of the run's pool.
+    let mut offline = fetching(&hello);
+    offline["placement"]["regions"] = json!(["r0"]);
+    let mut wrong = fetching(&hello);
+    wrong["inputs"][0]["digest"] = json!(ContentDigest::of(b"other").to_string());
+    let [mut public, mut private] = ["s3://public/hello", "s3://corpus/2026/"].map(fetching);
+    for task in [&mut public, &mut private] {
+        task["env"] = json!({ "AWS_ENDPOINT_URL": server.url() });
+    }
+    tokio::join!(
+        assert_ends(&ring, fetching(&hello), "hello", ""),
+        assert_ends(&ring, offline, "transfer_failed", "cannot connect"),
+        assert_ends(&ring, wrong, "input_corrupt", "the task expects"),
+        assert_ends(&ring, public, "hello", ""),
+        assert_ends(&ring, private, "object_missing", "anonymous"),
+    );
+
+    // A prefix in and a folder out, through connections that break.
+    let breaks = Arc::new(AtomicU32::new(2));
+    set_secret(&ring, "AWS_ENDPOINT_URL", &flaky_proxy(server.ports[0].number, &breaks));
+    set_secret(&ring, "AWS_ACCESS_KEY_ID", "test-key");
+    set_secret(&ring, "AWS_SECRET_ACCESS_KEY", SECRET);
+    let script = "echo $(cat data/shards/* | wc -c) $AWS_SECRET_ACCESS_KEY > out; rm -r data/shards; seq 3000000 > data/model";
+    let mut copying = task(script, json!([{ "path": "data", "from": "s3://corpus/2026/" }]));
+    copying["outputs"] = json!(["out", { "path": "data/", "to": "s3://corpus/结果/" }]);
+    let shard_bytes: usize = (0..SHARDS).map(|shard| format!("shards/{shard}").len()).sum();
+    assert_eq!(run(&ring, &copying).await, format!("{shard_bytes}\n"), "the command does not get the credentials");
+    for key in ODD_KEYS {
+        assert_eq!(server.get(&format!("corpus/结果/{key}")).await, content(key), "{key}");
+    }
+    let model = ContentDigest::of((1..=3_000_000).map(|line| format!("{line}\n")).collect::<String>().as_bytes());
+    assert_eq!(ContentDigest::of(&server.get("corpus/结果/model").await), model);
+    assert_eq!(breaks.swap(2, Ordering::SeqCst), 0, "the upload was interrupted twice");
+    let hashing = task("sha256sum < in > out", json!([{ "path": "in", "from": "s3://corpus/结果/model" }]));
+    assert_ends(&ring, hashing, &model.hex(), "").await;
+    assert_eq!(breaks.load(Ordering::SeqCst), 0, "the download was interrupted twice");
+
+    let mut unwritten = task("touch out", json!([]));
+    unwritten["outputs"] = json!([{ "path": "*.pt", "to": "s3://corpus/none/" }]);
+    let mut small = fetching("s3://corpus/结果/model");
+    small["resources"]["storage"] = json!("1 MiB");
+    tokio::join!(
+        assert_ends(&ring, fetching("s3://corpus/absent"), "object_missing", "s3://corpus/absent: "),
+        assert_ends(&ring, fetching("s3://corpus/absent/"), "object_missing", "no object has this prefix"),
+        assert_ends(&ring, fetching("s3://corpus/2026"), "object_missing", "end the URL with /"),
+        assert_ends(&ring, unwritten, "output_missing", "*.pt"),
+        assert_ends(&ring, small, "start_failed", "`storage`"),
+    );
+}
