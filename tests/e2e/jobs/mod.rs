@@ -8,3 +8,5 @@ mod documents;
 mod files;
 mod machines;
 mod secrets;
+mod logs;
+mod object_storage;
