@@ -42,7 +42,8 @@ async fn until_shown(ring: &Ring, id: &str, last: &str) {
 }
 
 async fn both_streams_keep_their_order(ring: &Ring) {
-    let id = start(ring, "echo one; await a; echo two >&2; await b; echo three; await c; printf four >&2; await d").await;
+    let id =
+        start(ring, "echo one; await a; echo two >&2; await b; echo three; await c; printf four >&2; await d").await;
     for (last, next) in [("one\n", Some("a")), ("two\n", Some("b")), ("three\n", Some("c")), ("four", None)] {
         until_shown(ring, &id, last).await;
         next.inspect(|next| release(ring, next));
@@ -60,8 +61,11 @@ async fn both_streams_keep_their_order(ring: &Ring) {
         logs(" --merge --timestamps").0
     };
     let stamped = check();
-    let lines: Vec<(jiff::Timestamp, &str)> =
-        stamped.lines().map(|line| line.split_once(' ').unwrap()).map(|(at, text)| (at.parse().unwrap(), text)).collect();
+    let lines: Vec<(jiff::Timestamp, &str)> = stamped
+        .lines()
+        .map(|line| line.split_once(' ').unwrap())
+        .map(|(at, text)| (at.parse().unwrap(), text))
+        .collect();
     assert!(lines.is_sorted_by_key(|line| line.0) && lines[0].0 < lines[3].0 && lines[3].1 == "four", "{stamped}");
     release(ring, "d");
     assert_eq!(cli(ring, &format!("task logs {id} -f --merge --tail 2")).0, "three\nfour");

@@ -26,7 +26,8 @@ struct S3Server {
 
 impl S3Server {
     fn start() -> Self {
-        let found = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/seaweedfs.sh")).output().unwrap();
+        let found =
+            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/seaweedfs.sh")).output().unwrap();
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
         let folder = tempfile::tempdir().unwrap();
         let credentials = [json!({ "accessKey": "test-key", "secretKey": SECRET })];
@@ -36,7 +37,8 @@ impl S3Server {
         ];
         std::fs::write(folder.path().join("s3.json"), json!({ "identities": identities }).to_string()).unwrap();
         let ports = [(); 8].map(|()| Port::take().unwrap());
-        let names = ["s3", "filer", "master", "volume"].map(|name| [format!("{name}.port"), format!("{name}.port.grpc")]);
+        let names =
+            ["s3", "filer", "master", "volume"].map(|name| [format!("{name}.port"), format!("{name}.port.grpc")]);
         let process = Command::new(String::from_utf8(found.stdout).unwrap().trim())
             .args("-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false".split(' '))
             .args("-s3 -s3.port.iceberg=0 -s3.config=s3.json -master.volumeSizeLimitMB=64 -volume.max=100".split(' '))
@@ -87,7 +89,8 @@ fn flaky_proxy(port: u16, breaks: &Arc<AtomicU32>) -> String {
             for (from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
                 let breaks = Arc::clone(&breaks);
                 std::thread::spawn(move || {
-                    let take_one = || breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                    let take_one =
+                        || breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
                     if std::io::copy(&mut (&from).take(7_000_000), &mut to).is_ok_and(|bytes| bytes < 7_000_000)
                         || take_one().is_err()
                     {
@@ -179,7 +182,8 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     set_secret(&ring, "AWS_ENDPOINT_URL", &flaky_proxy(server.ports[0].number, &breaks));
     set_secret(&ring, "AWS_ACCESS_KEY_ID", "test-key");
     set_secret(&ring, "AWS_SECRET_ACCESS_KEY", SECRET);
-    let script = "echo $(cat data/shards/* | wc -c) $AWS_SECRET_ACCESS_KEY > out; rm -r data/shards; seq 3000000 > data/model";
+    let script =
+        "echo $(cat data/shards/* | wc -c) $AWS_SECRET_ACCESS_KEY > out; rm -r data/shards; seq 3000000 > data/model";
     let mut copying = task(script, json!([{ "path": "data", "from": "s3://corpus/2026/" }]));
     copying["outputs"] = json!(["out", { "path": "data/", "to": "s3://corpus/结果/" }]);
     let shard_bytes: usize = (0..SHARDS).map(|shard| format!("shards/{shard}").len()).sum();
