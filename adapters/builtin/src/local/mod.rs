@@ -26,7 +26,6 @@ mod known;
 mod launcher;
 mod memory;
 mod network;
-pub mod outputs;
 pub mod pids;
 mod prepare;
 mod secrets;
