@@ -16,6 +16,19 @@ const SECRET: &str = "canary-storage-4e1d";
 const ODD_KEYS: [&str; 4] = ["语料/第一 章.txt", "a+b &c=100%.txt", "what?#;[x].txt", "deep/er/empty"];
 /// More than one page of a listing.
 const SHARDS: usize = 1010;
+const OFFLINE_POOL: &str = r#"[[pools]]
+name = "offline"
+backend = "local"
+network = "none"
+class = "GC"
+identifiers = ["{identifier}"]
+firmness = "held"
+[[pools.classes]]
+name = "std-8"
+cpu_model = "INX8480P"
+servers = 1
+per_server = { cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 214748364800 }
+"#;
 
 struct S3Server {
     process: Child,
@@ -146,8 +159,8 @@ async fn assert_ends(ring: &Ring, task: Value, start: &str, part: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     let server = S3Server::start();
-    let each = vec!["[adapters.local]\nnetwork = \"none\"\n".to_owned(), String::new()];
-    let ring = Ring::start(RingOptions { nodes: 2, each, ..RingOptions::default() }).await.unwrap();
+    let pools = vec![Some(OFFLINE_POOL.replace("{identifier}", &e2e::ring::identifier(0, 0)))];
+    let ring = Ring::start(RingOptions { nodes: 2, pools, ..RingOptions::default() }).await.unwrap();
     until(WAIT_TIMEOUT, || server.put("public/hello", b"hello".into())).await.unwrap();
     let hello = format!("{}/public/hello", server.url());
     let is_served = || async { server.http.get(&hello).send().await.is_ok_and(|got| got.status().is_success()) };
