@@ -148,9 +148,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     allowed["image_pull_secret"] = json!("LOGIN");
     assert_eq!(printed(&ring, &start(&ring, &allowed).await).await, "in\n");
     assert_fails(&ring, &task("anonymous", &closed, "true"), "image_missing").await;
-    for file in
-        files_below(ring.folder()).into_iter().filter(|file| file.symlink_metadata().is_ok_and(|meta| meta.is_file()))
-    {
+    for file in files_below(ring.folder()) {
         let bytes = std::fs::read(&file).unwrap_or_default();
         assert!(!holds(&bytes, LOGIN) && !holds(&bytes, LOGIN_ENCODED), "{}", file.display());
     }
