@@ -112,13 +112,15 @@ fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
     let large = ContentDigest::of(&std::fs::read(user.folder.join("large")).unwrap()).hex();
     assert_eq!(user.read("out"), format!("权重\n1\n1\n2\nfrom a pipe\n{large}  -\n"));
 
-    let stored = || ring.nodes.iter().map(|node| files_below(&node.data_dir.join("artifacts/sha256")).len());
+    // Manifests, logs and outputs are smaller than this.
+    let is_part = |path: &&PathBuf| path.metadata().unwrap().len() > 4096;
+    let parts = |data_dir: &Path| files_below(&data_dir.join("artifacts/sha256")).iter().filter(is_part).count();
+    let stored = || ring.nodes.iter().map(|node| parts(&node.data_dir));
     let before: Vec<usize> = stored().collect();
     user.shell("echo new > many/500.txt");
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
-    // One archive and its manifest, and a time index of the logs.
-    assert!(stored().zip(before).all(|(now, before)| (2..=3).contains(&(now - before))));
+    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [1, 1]);
 
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "absent.txt" }] }), "").expect(2, "absent.txt");
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "many/*.csv" }] }), "").expect(2, "many/*.csv");
