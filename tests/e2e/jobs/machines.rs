@@ -112,7 +112,9 @@ async fn succeeded(ring: &Ring, id: &str) -> Value {
 async fn one_node() -> (Ring, Port) {
     let port = Port::take().unwrap();
     let extra = format!("[adapters.remote]\nlisten = \"127.0.0.1:{}\"", port.number);
-    let options = RingOptions { nodes: 1, extra, pools: vec![Some(String::new())], ..RingOptions::default() };
+    // The ring waits for a pool. This one stays empty.
+    let pool = "[[pools]]\nname = 'spare'\nbackend = 'workers'\nclass = 'GC'\nfirmness = 'held'\nidentifiers = []\nclasses = []";
+    let options = RingOptions { nodes: 1, extra, pools: vec![Some(pool.to_owned())], ..RingOptions::default() };
     (Ring::start(options).await.unwrap(), port)
 }
 
