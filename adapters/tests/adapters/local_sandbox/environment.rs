@@ -25,13 +25,16 @@ tool; bash -lc tool
 script -qec 'test -t 0' /dev/null
 ls / /dev /etc; df / /tmp /dev/shm; nproc
 echo worker > /proc/self/comm
+test ! -w /proc/sys/kernel/msgmni
+flock /var/lock/own true
 echo text | cat /dev/stdin > /dev/stderr
 python3 - <<'END'
-import getpass, os, socket, sqlite3, ssl
+import ctypes, getpass, os, socket, sqlite3, ssl
 assert getpass.getuser() == 'causeway' and socket.getservbyname('https') == 443
 socket.create_server((socket.gethostname(), 0))
 sqlite3.connect('db').execute('create table t(x)')
 ssl.create_default_context()
+assert ctypes.CDLL('librt.so.1').mq_open(b'/q', os.O_CREAT | os.O_RDWR, 0o600, None) >= 0 and os.listdir('/dev/mqueue') == ['q']
 shm = os.statvfs('/dev/shm')
 assert shm.f_blocks * shm.f_frsize == 256 << 20
 END

@@ -1,7 +1,7 @@
 //! A child between fork and exec: applies limits and isolation, and drops privileges step by step.
 
 use super::sandbox::{Inside, Sandbox};
-use super::scratch::allowance;
+use super::scratch::file_bytes_max;
 use super::sys;
 use crate::local::Network;
 use crate::local::container::{IMAGE_GID, Image};
@@ -67,8 +67,7 @@ impl Child<'_> {
         umask(Mode::from_bits_truncate(0o022));
         set_limit(Resource::RLIMIT_CORE, 0, "limit of core files")?;
         set_limit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX, "limit of open files")?;
-        // No file may be larger than the run's whole scratch storage.
-        set_limit(Resource::RLIMIT_FSIZE, allowance(&self.record.request), "limit of file sizes")?;
+        set_limit(Resource::RLIMIT_FSIZE, file_bytes_max(&self.record.request), "limit of file sizes")?;
         let inside = self.sandbox.enter_view(self).step("own view of the file system")?;
         // The limit counts per user id and user namespace, so it works only if the run has one of them to itself.
         if self.record.uid.is_some() || self.sandbox.enter_user().step("own user namespace")? {

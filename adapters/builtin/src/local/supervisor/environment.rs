@@ -64,7 +64,7 @@ pub(super) fn own_files((uid, gid): (Uid, Gid), network: Network) -> [String; 5]
     let read = |path: &str| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     let hostname = read("/proc/sys/kernel/hostname");
     [
-        with_entry(&read("/etc/passwd"), uid.as_raw(), &format!("{gid}::{}:{}", view::WORK, shell())),
+        with_entry(&read("/etc/passwd"), uid.as_raw(), &format!("{gid}:Causeway run:{}:{}", view::WORK, shell())),
         with_entry(&read("/etc/group"), gid.as_raw(), ""),
         hosts(&read("/etc/hosts"), hostname.trim(), network),
         hostname,

@@ -245,7 +245,7 @@ impl Sandbox {
         paths.extend([(inside.work.as_path(), all), (inside.tmp.as_path(), all)]);
         if self.has_namespaces() {
             paths.push((Path::new(view::PTS), device | AccessFs::ReadDir));
-            paths.extend([view::VAR_TMP, view::SHM].map(|path| (Path::new(path), all)));
+            paths.extend([view::VAR_TMP, view::SHM, view::MQUEUE].map(|path| (Path::new(path), all)));
             paths.extend([ETC, view::OWN_ETC, CGROUPS].map(|path| (Path::new(path), read)));
         } else {
             paths.extend(self.etc.public.iter().map(|path| (path.as_path(), read)));

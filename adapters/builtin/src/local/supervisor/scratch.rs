@@ -31,6 +31,15 @@ pub(super) fn allowance(request: &RunRequest) -> u64 {
     request.need.storage_bytes.max(ALLOWANCE_MIN_BYTES)
 }
 
+/// The limit on the size of one file, in bytes. It also applies to shared memory, so it is raised to the run's memory
+/// unless the allowance is small enough to be overrun between two walks.
+pub(super) fn file_bytes_max(request: &RunRequest) -> u64 {
+    match allowance(request) {
+        small @ ..1_000_000_000 => small,
+        large => large.max(request.need.memory_bytes),
+    }
+}
+
 /// A resumable walk over a run's folders and then its unlinked files, with their size limit.
 pub(super) struct Scratch {
     /// `work` comes first, so a file moved into it from `tmp` during a walk is missed rather than counted twice.
@@ -139,7 +148,7 @@ impl Scratch {
                     _ if Instant::now() >= until => return false,
                     Ok(meta) if meta.is_dir() => folders.push(entry.path()),
                     Ok(meta)
-                        if meta.len() == allowance(request) && meta.modified().is_ok_and(|at| at > self.created) =>
+                        if meta.len() == file_bytes_max(request) && meta.modified().is_ok_and(|at| at > self.created) =>
                     {
                         return true;
                     }

@@ -21,6 +21,8 @@ pub(super) const TMP: &str = "/tmp";
 pub(super) const VAR_TMP: &str = "/var/tmp";
 /// A tmpfs, which counts towards the run's memory.
 pub(super) const SHM: &str = "/dev/shm";
+/// The POSIX message queues of the run's IPC namespace.
+pub(super) const MQUEUE: &str = "/dev/mqueue";
 /// The run's own files of `/etc`, to which links in the shared copy lead.
 pub(super) const OWN_ETC: &str = "/run/causeway/etc";
 /// Devices that runs may read and write.
@@ -32,7 +34,10 @@ pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 const PROC: &str = "/proc";
 /// The machine's root while the view is built.
 const HOST: &str = "/.host";
-const DEVICE_LINKS: [(&str, &str); 5] = [
+const PROC_SYS: &str = "/proc/sys";
+const LINKS: [(&str, &str); 7] = [
+    ("/run/lock", "/tmp"),
+    ("/var/lock", "/tmp"),
     ("/dev/fd", "/proc/self/fd"),
     ("/dev/stdin", "/proc/self/fd/0"),
     ("/dev/stdout", "/proc/self/fd/1"),
@@ -86,14 +91,14 @@ impl View {
         let devices = DEVICES.into_iter().filter(|device| Path::new(device).exists());
         binds.extend(devices.map(|device| bind(Path::new(device), device, false)));
         binds.extend(own.renamed.into_iter().map(|(source, target)| Bind { source, target, writable: false }));
-        let links = DEVICE_LINKS.map(|(path, content)| (path.into(), content.into())).into_iter().chain(own.links);
+        let links = LINKS.map(|(path, content)| (path.into(), content.into())).into_iter().chain(own.links);
         let mut view =
             Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
 
         let mut reserved = hidden.to_vec();
         reserved.extend(view.binds.iter().map(|bind| bind.target.clone()));
         reserved.extend(view.links.iter().map(|(path, _)| path.clone()));
-        reserved.extend([PROC, PTS, SHM, OWN_ETC].map(PathBuf::from));
+        reserved.extend([PROC, PTS, SHM, MQUEUE, OWN_ETC].map(PathBuf::from));
         let mut sources = BTreeSet::new();
         for path in readable.filter(|path| !reserved.iter().any(|other| other == path)) {
             let Ok(source) = path.canonicalize() else { continue };
@@ -148,9 +153,17 @@ impl View {
         std::fs::create_dir(SHM)?;
         let options = format!("mode=1777,size={}", self.shm_bytes);
         mount(Some("tmpfs"), SHM, Some("tmpfs"), plain, Some(&*options)).map_err(at("mount", SHM))?;
+        std::fs::create_dir(MQUEUE)?;
+        // The kernel may be built without it.
+        let _ = mount(Some("mqueue"), MQUEUE, Some("mqueue"), plain | MsFlags::MS_NOEXEC, NONE);
         std::fs::create_dir(PROC)?;
         let own_proc = mount(Some("proc"), PROC, Some("proc"), plain | MsFlags::MS_NOEXEC, Some("hidepid=2")).is_ok();
-        if !own_proc {
+        if own_proc {
+            // Without root, the run's user owns the settings of its namespaces.
+            mount(Some(PROC_SYS), PROC_SYS, NONE, MsFlags::MS_BIND, NONE)
+                .and_then(|()| remount_read_only(Path::new(PROC_SYS), plain | MsFlags::MS_NOEXEC))
+                .map_err(at("protect", PROC_SYS))?;
+        } else {
             attach(Path::new(PROC), Path::new(PROC)).map_err(at("mount", PROC))?;
         }
         umount2(HOST, MntFlags::MNT_DETACH).map_err(at("unmount", HOST))?;
@@ -174,7 +187,7 @@ impl View {
     fn protect(&self) -> io::Result<()> {
         for (point, flags) in mounts(&std::fs::read("/proc/self/mountinfo")?) {
             let own = self.binds.iter().any(|bind| bind.writable && bind.target == point);
-            if own || ["/", PTS, SHM].map(Path::new).contains(&point.as_path()) || point.starts_with(PROC) {
+            if own || ["/", PTS, SHM, MQUEUE].map(Path::new).contains(&point.as_path()) || point.starts_with(PROC) {
                 continue;
             }
             match remount_read_only(&point, flags) {
