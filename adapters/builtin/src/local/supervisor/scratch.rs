@@ -148,7 +148,8 @@ impl Scratch {
                     _ if Instant::now() >= until => return false,
                     Ok(meta) if meta.is_dir() => folders.push(entry.path()),
                     Ok(meta)
-                        if meta.len() == file_bytes_max(request) && meta.modified().is_ok_and(|at| at > self.created) =>
+                        if meta.len() == file_bytes_max(request)
+                            && meta.modified().is_ok_and(|at| at > self.created) =>
                     {
                         return true;
                     }
