@@ -86,7 +86,7 @@ pub async fn run(command: SecretCommand, context: &Context) -> Result<Exit, CliE
                         .map_err(|problem| CliError::usage(format!("{}: {problem}", file.display())))?
                 }
                 (_, Some(variable)) => from_variable(variable.as_deref().unwrap_or(&name))?,
-                _ if std::io::stdin().is_terminal() => prompt(&name)?,
+                _ if std::io::stdin().is_terminal() => prompt()?,
                 _ => read(std::io::stdin().lock())
                     .map_err(|problem| CliError::usage(format!("standard input: {problem}")))?,
             };
@@ -115,9 +115,9 @@ fn from_variable(variable: &str) -> Result<String, CliError> {
 }
 
 /// Reads one line without echo. Refuses more than a terminal passes on whole.
-fn prompt(name: &str) -> Result<String, CliError> {
+fn prompt() -> Result<String, CliError> {
     const LINE_BYTES_MAX: usize = 4_000;
-    let value = secret::read(&format!("Value of {name}"))?;
+    let value = secret::read("Value")?;
     if secret::discard_typed_lines() || value.len() > LINE_BYTES_MAX {
         return Err(CliError::Usage {
             message: "the prompt takes one line of at most 4,000 bytes; nothing was stored".to_owned(),

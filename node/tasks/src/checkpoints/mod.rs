@@ -23,7 +23,6 @@ use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
-use cpi::units::ByteSize;
 use node_api::tasks::checkpoint::TaskCheckpointView;
 use node_api::time::rfc3339;
 use node_artifacts::ArtifactFetcher;
@@ -101,10 +100,14 @@ impl TaskCheckpoints {
         }
     }
 
-    /// Names a checkpoint in an event: `checkpoint 3 from dalian (2 GiB)`.
+    /// Names a checkpoint in an event: `checkpoint 3 from dalian (95 MiB)`.
     fn describe(&self, checkpoint: &Checkpoint) -> String {
         let region = self.peers.members.region(checkpoint.provider);
-        format!("checkpoint {} from {region} ({})", checkpoint.sequence, ByteSize(checkpoint.size_bytes))
+        let size = match checkpoint.size_bytes {
+            bytes if bytes < 1 << 20 => format!("{} KiB", bytes.div_ceil(1 << 10)),
+            bytes => format!("{} MiB", bytes >> 20),
+        };
+        format!("checkpoint {} from {region} ({size})", checkpoint.sequence)
     }
 }
 
