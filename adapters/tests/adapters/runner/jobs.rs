@@ -53,7 +53,8 @@ async fn a_runner_without_a_feature_gets_no_order() {
     let hello = proto::RunnerSays { says: Some(runner_says::Says::Hello(hello)) };
     let mut call = tonic::Request::new(futures::stream::iter([hello]));
     call.metadata_mut().insert("authorization", format!("Bearer {}", ticket.token).parse().unwrap());
-    let mut client = proto::run_desk_client::RunDeskClient::connect(ticket.url).await.unwrap();
+    let channel = tonic::transport::Endpoint::from_shared(ticket.url).unwrap().connect().await.unwrap();
+    let mut client = proto::run_desk_client::RunDeskClient::new(channel);
     let reply = client.attend(call).await.unwrap().into_inner().message().await.unwrap().unwrap();
     assert!(matches!(reply.says, Some(desk_says::Says::NotWanted(refusal)) if refusal.why.contains("without secrets")));
     assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::BackendUnsupported));

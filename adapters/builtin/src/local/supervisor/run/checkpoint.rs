@@ -118,7 +118,8 @@ impl Supervision<'_> {
     /// Call this if the run did not succeed, after all its processes have ended.
     pub(super) fn save_final_checkpoint(&mut self) {
         let Some(saver) = self.saver.as_ref().filter(|_| self.status.is_some()) else { return };
-        match saver.checkpoints.save_final(self.limits.interrupted_a_process()) {
+        // If the supervisor ended the run, it has noted which files were open.
+        match saver.checkpoints.save_final(self.cause.is_none() && self.limits.interrupted_a_process()) {
             Ok(Outcome::Busy(path)) => {
                 self.logs.note(&format!("no checkpoint was saved at the end, because {path:?} may be incomplete"));
             }
