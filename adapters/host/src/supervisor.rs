@@ -230,6 +230,9 @@ fn forward_run_event(unit: &Arc<Unit>, run: proto::RunStatus) -> Result<(), Stat
         handle_runner_job_event(unit, link, run);
         return Ok(());
     }
+    if unit.is_muted.load(std::sync::atomic::Ordering::Acquire) {
+        return Ok(());
+    }
     // The dictionary plays no part in transfers.
     let run = PluginAdapter::new(Arc::clone(unit), Arc::new(|_| true)).with_local_outputs(run);
     // Having no subscribers is not an error.

@@ -5,9 +5,10 @@ use crate::config::{Launch, Limits, PluginSpec};
 use crate::enrolment::{Enrolment, worker_plugin};
 use crate::plugins::{PluginHost, UnknownPlugin};
 use crate::remote::PluginAdapter;
-use adapter_contract::contract::RunEvent;
+use adapter_contract::contract::{Adapter as _, RunEvent, RunKey};
 use adapter_contract::sync::lock;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{broadcast, mpsc};
 
 /// Maximum number of workers per node.
@@ -32,12 +33,17 @@ impl PluginHost {
         adapter
     }
 
-    /// Disconnects a worker, and deletes the files that were fetched from it.
-    pub async fn remove_worker(&self, name: &str) -> Result<(), UnknownPlugin> {
+    /// Kills a worker's `runs` if it is connected, disconnects it, and deletes the files that were fetched from it. The
+    /// ends of those runs are not reported: they are lost, and their owners did not cancel them.
+    pub async fn remove_worker(&self, name: &str, runs: &[RunKey]) -> Result<(), UnknownPlugin> {
         let plugin = worker_plugin(name);
-        let files = self.adapter(&plugin)?.unit.setting.files_dir.clone();
+        let adapter = self.adapter(&plugin)?;
+        adapter.unit.is_muted.store(true, Ordering::Release);
+        if adapter.connection().is_some() {
+            futures::future::join_all(runs.iter().map(|key| adapter.cancel(*key, 0))).await;
+        }
         self.remove(&plugin).await?;
-        let _ = tokio::fs::remove_dir_all(files).await;
+        let _ = tokio::fs::remove_dir_all(&adapter.unit.setting.files_dir).await;
         Ok(())
     }
 

@@ -55,6 +55,8 @@ pub(super) struct Unit {
     pub(super) reset: Notify,
     pub(super) events: broadcast::Sender<RunEvent>,
     pub(super) fetched: Fetched,
+    /// Its run events are dropped, because it is being removed.
+    pub(super) is_muted: AtomicBool,
     /// The serving process of each replica, if any.
     live: watch::Sender<Vec<Option<Arc<Instance>>>>,
     /// Calls take the read lock; a swap of an exclusive backend takes the write lock.
@@ -91,6 +93,7 @@ impl Unit {
             gate: RwLock::new(()),
             swapping: tokio::sync::Mutex::new(()),
             handovers: Mutex::default(),
+            is_muted: AtomicBool::new(false),
             wanted: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
             numbers: AtomicU64::new(0),

@@ -2,7 +2,6 @@
 
 use super::roster::Record;
 use super::{Worker, Workers, key_of};
-use adapter_contract::contract::Adapter as _;
 use adapter_contract::sync::lock;
 use adapter_host::enrolment::worker_plugin;
 use consensus_core::negotiation::LeasePhase;
@@ -90,10 +89,7 @@ impl Workers {
         let plugin = worker_plugin(name);
         self.rows.delete_row(tables::WORKERS, name).await.map_err(unstored)?;
         lock(&self.workers).remove(name);
-        if worker.adapter.connection().is_some() {
-            futures::future::join_all(runs.iter().map(|key| worker.adapter.cancel(*key, 0))).await;
-        }
-        let _ = self.host.remove_worker(name).await;
+        let _ = self.host.remove_worker(name, &runs).await;
         tracing::info!(worker = name, "worker removed");
         let Some(authority) = self.host.authority() else { return Ok(()) };
         let revoked = tokio::task::spawn_blocking(move || authority.revoke(&plugin)).await.map_err(unstored)?;

@@ -130,9 +130,16 @@ impl Adapter for Workers {
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
-        let Some(worker) = self.worker_of(key).await? else { return Ok(None) };
-        reachable(&worker)?;
-        worker.adapter.status(key).await
+        match self.worker_of(key).await? {
+            Some(worker) => {
+                reachable(&worker)?;
+                worker.adapter.status(key).await
+            }
+            None if lock(&self.runs).contains_key(&key) => {
+                Err(AdapterError::fatal(ReasonCode::RunLost, "the run's worker was removed"))
+            }
+            None => Ok(None),
+        }
     }
 
     /// Omits the runs of offline workers. The monitor removes their orphans when they return.
