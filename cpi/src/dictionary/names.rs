@@ -31,6 +31,8 @@ const MORE_NUMBERS: &[(&str, &[&str])] = &[
     ("HWA910B3", &["910B"]),
     ("HWA910B4", &["910B"]),
     ("HWA910C", &["9109381", "9109382", "9109391", "9109392"]),
+    ("NVGRACE", &["GRACE"]),
+    ("AWTRN1", &["TRAINIUM"]),
     ("AMMI250X", &["MI250XMI250"]),
     ("AMMI250", &["MI250XMI250"]),
 ];

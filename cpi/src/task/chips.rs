@@ -7,7 +7,7 @@ use crate::units::Decimal;
 
 impl ChipRequest {
     /// Parses `MODEL:COUNT`, `MODEL` (one chip) or `COUNT` (GPUs of any model). The model may be a kind (`NPU:2`), and
-    /// the count a fraction (`0.5`). Slurm's `gpu:a100:8` and `8xA100` are accepted too.
+    /// the count a fraction (`0.5`). Slurm's `gpu:a100:8`, `8xA100` and `A100x8` are accepted too.
     ///
     /// # Errors
     /// A message for the user. Validation checks the model against the dictionary.
@@ -29,6 +29,7 @@ impl ChipRequest {
             (Some((kind, _)), _) if kind_of(kind).is_some() => (text, "1"),
             (Some(_), _) => return Err(invalid()),
             (None, Some((count, name))) if is_count(count) => (name, count),
+            (None, Some((name, count))) if is_count(count) && !is_model(text) => (name, count),
             (None, _) => (text, "1"),
         };
         let name = name.split_once(':').filter(|(kind, _)| kind_of(kind).is_some()).map_or(name, |(_, model)| model);

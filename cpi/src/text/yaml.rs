@@ -105,6 +105,10 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Content {
         Some("null") => Content::Scalar { text: String::new(), is_plain: true },
         Some("str") => Content::Scalar { text, is_plain: false },
         Some("binary") => Content::Scalar { text: binary().unwrap_or(text), is_plain: false },
+        // Some encoders write a choice as a bare tag: `objective: !cost`.
+        None if text.is_empty() && tag.is_some() => {
+            Content::Scalar { text: tag.map_or("", Tag::suffix).replace('!', ""), is_plain: false }
+        }
         _ => Content::Scalar { text, is_plain: style == ScalarStyle::Plain },
     }
 }
@@ -143,6 +147,10 @@ fn explain(scan: &ScanError, text: &str) -> SyntaxError {
     let cause = match scan.kind() {
         K::RecursionLimitExceeded => return too_deep(at),
         _ if line.starts_with('\t') => TAB,
+        _ if line.starts_with("```") => "remove the ``` lines around the document",
+        K::ExpectedBlockMappingKey if line.contains("] ") || line.contains("} ") => {
+            "text follows a closing bracket; put the whole value in quotes, or check the indentation"
+        }
         K::TabInBlockIndentation | K::TabInIndentation | K::TabAtBlockScalarStart | K::TabInPlainScalar => TAB,
         K::TabNotAllowed | K::InvalidBlockEntryWhitespace | K::InvalidMappingValueWhitespace => {
             "a tab stands where YAML needs a space"

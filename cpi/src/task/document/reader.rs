@@ -114,7 +114,8 @@ impl Reader {
             Shape::Amount(convert) => amount(node, field, convert),
             Shape::Name(convert) => convert(self.text(node, field)?).map_err(|why| invalid(node.at, field.name, &why)),
             Shape::Choice(choices) => {
-                let text = node.text().unwrap_or_default().trim().replace('-', "_");
+                let key = if let [only] = node.entries() { Some(only.key.as_str()) } else { None };
+                let text = node.text().or(key).unwrap_or_default().trim().replace('-', "_");
                 let choice = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&text));
                 let unknown = || invalid(node.at, field.name, &format!("write one of {}", choices.join(", ")));
                 choice.map(|choice| json!(choice)).ok_or_else(unknown)

@@ -79,6 +79,9 @@ pub(super) fn convert(parts: &Parts<'_>, layout: &Layout, draft: &mut Draft) -> 
     if let Some((number, _)) = code().find(|(_, line)| SHARED_FOLDERS.iter().any(|folder| line.contains(folder))) {
         draft.note(*number, "paths on the cluster", "a run has only workdir and inputs; also check the later lines");
     }
+    if let Some((number, _)) = code().find(|(_, line)| line.contains('\u{a0}')) {
+        draft.note(*number, "a non-breaking space", "kept, but it does not separate words; also check the later lines");
+    }
     let mut body: Vec<String> = parts.body.iter().map(|(_, line)| (*line).to_owned()).collect();
     if !is_shell {
         let mut end = "END_OF_JOB".to_owned();
