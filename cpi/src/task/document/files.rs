@@ -29,7 +29,11 @@ impl Reader {
             }
             (Some(target), _) => folder_path(target),
             (None, Some(from)) if default_path(from).contains("CAUSEWAY_ARRAY_") => {
-                return Err(invalid(node.at, field.name, "give this input a `path`, because its name differs by element"));
+                return Err(invalid(
+                    node.at,
+                    field.name,
+                    "give this input a `path`, because its name differs by element",
+                ));
             }
             (None, Some(from)) => default_path(from),
             (None, None) => return Err(invalid(node.at, field.name, "an input needs `from`, or `path` and `digest`")),
