@@ -1,7 +1,7 @@
-//! Folders, patterns, links and pipes as inputs and outputs, through the CLI and two regions.
+//! Folders, patterns, links and pipes as inputs and outputs, through the CLI and three regions.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit, until};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -79,14 +79,14 @@ fn is_executable(path: &Path) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_travel_to_another_region_and_back() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
-    a_project_arrives_as_it_is_and_only_changes_are_sent_again(&ring);
+    let ring = Ring::start(RingOptions::default()).await.unwrap();
+    a_project_arrives_as_it_is_and_only_changes_are_sent_again(&ring).await;
     folders_and_patterns_come_back_also_after_a_failure(&ring);
     links_that_leave_are_refused(&ring);
     an_uploaded_folder_is_not_trusted(&ring).await;
 }
 
-fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
+async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
     let user = User::new(
         ring,
         "project",
@@ -94,14 +94,14 @@ fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
         printf '#!/bin/sh\\necho ran\\n' | tee run.sh > ../single.sh; chmod 750 run.sh ../single.sh
         printf 'data/\\r\\n*.log\\r\\nmany/\\r\\n' > .gitignore; echo '!keep.log' > .causewayignore
         echo 1 | tee a.log keep.log data/set.csv config > /dev/null; echo 2 > ../config
-        head -c 600000 /dev/urandom > large; chmod +x large
+        head -c 600000 /dev/urandom > large; chmod 751 large
         for n in $(seq 1100); do echo $n > many/$n.txt; done; echo > many/other",
     );
     let script =
         "[ $(./run.sh) = ran ]; [ $(./single) = ran ]; [ $(stat -c %a run.sh) = 750 ]; [ -d empty ]; [ -L link ]
-        [ -x large ]; [ ! -e .git ]; [ ! -e a.log ]; [ ! -e many ]; [ $(ls texts | wc -l) = 1100 ]
+        [ $(stat -c %a large) = 751 ]; [ ! -e .git ]; [ ! -e a.log ]; [ ! -e many ]; [ $(ls texts | wc -l) = 1100 ]
         cat link keep.log data/set.csv config piped > out; sha256sum < large >> out";
-    let fields = json!({ "workdir": ".", "inputs": [
+    let fields = json!({ "workdir": ".", "durability": "quorum", "inputs": [
         { "path": "data", "from": "data" },
         { "path": "texts", "from": "many/*.txt" },
         { "path": "single", "from": "../single.sh" },
@@ -116,11 +116,15 @@ fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring) {
     let is_part = |path: &&PathBuf| path.metadata().unwrap().len() > 4096;
     let parts = |data_dir: &Path| files_below(&data_dir.join("artifacts/sha256")).iter().filter(is_part).count();
     let stored = || ring.nodes.iter().map(|node| parts(&node.data_dir));
+    // The third region is a custodian.
+    let is_copied = || std::future::ready(stored().min() == stored().max());
+    until(WAIT_TIMEOUT, is_copied).await.unwrap();
     let before: Vec<usize> = stored().collect();
     user.shell("echo new > many/500.txt");
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
-    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [1, 1]);
+    until(WAIT_TIMEOUT, is_copied).await.unwrap();
+    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [1, 1, 1]);
 
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "absent.txt" }] }), "").expect(2, "absent.txt");
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "many/*.csv" }] }), "").expect(2, "many/*.csv");

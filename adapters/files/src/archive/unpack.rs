@@ -4,9 +4,9 @@
 //! has real folders above it. Such a link goes up through real folders and then only down, so no chain of them can
 //! leave the root, whatever their order and whichever archive made them. Folders are never replaced or moved.
 
-use super::tree::{Folder, Resolved, kind};
+use super::tree::{Folder, Resolved};
 use super::{ArchiveError, Limits};
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -94,7 +94,7 @@ pub fn unpack_only(
             EntryType::Directory if path == into => {}
             EntryType::Directory => writer.folder_entry(&path, mode)?,
             EntryType::Symlink => writer.link(&path, &target)?,
-            EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?))?,
+            EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?), mode)?,
             EntryType::XGlobalHeader => {}
             _ => return Err(ArchiveError::Unsafe { path, why: "is a device or another special file" }),
         }
@@ -250,7 +250,8 @@ impl<'a> Writer<'a> {
         draft.rename(name).map_err(|error| ArchiveError::io(path, error))
     }
 
-    fn hard_link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
+    /// Also sets the mode, so that a link from a file to itself gives one to a file that was placed earlier.
+    fn hard_link(&mut self, path: &Path, target: &Path, mode: u32) -> Result<(), ArchiveError> {
         let refused = || ArchiveError::Unsafe { path: path.to_owned(), why: "is a hard link to no file in the folder" };
         let Ok(Resolved::Leaf(from, source)) = self.root.resolve(target) else { return Err(refused()) };
         let (parent, name) = self.parent_of(path)?;
@@ -258,8 +259,9 @@ impl<'a> Writer<'a> {
         let draft = Draft::new(&parent);
         rustix::fs::linkat(from.file(), &source, parent.file(), &draft.name, AtFlags::empty())
             .map_err(|error| failed(error.into()))?;
-        if kind(&parent.stat(OsStr::new(&draft.name)).map_err(failed)?) != FileType::RegularFile {
-            return Err(refused());
+        let (file, _) = parent.open(OsStr::new(&draft.name)).map_err(|_| refused())?;
+        if !self.options.apply_umask {
+            file.set_permissions(Permissions::from_mode((mode & 0o777) | 0o400)).map_err(failed)?;
         }
         // Renaming onto another name of the same file leaves both, so let the draft remove its own.
         rustix::fs::renameat(parent.file(), &draft.name, parent.file(), name).map_err(|error| failed(error.into()))

@@ -88,6 +88,8 @@ pub enum EntryKind {
     Link(PathBuf),
     /// A regular file.
     File(SourceFile),
+    /// The mode of a file that is a part of its own, written as a hard link to itself.
+    Mode,
 }
 
 impl Entry {
@@ -136,6 +138,7 @@ impl Content {
             let appended = match &entry.kind {
                 EntryKind::Folder => tar.append_data(&mut header(EntryType::Directory), &entry.path, io::empty()),
                 EntryKind::Link(target) => tar.append_link(&mut header(EntryType::Symlink), &entry.path, target),
+                EntryKind::Mode => tar.append_link(&mut header(EntryType::Link), &entry.path, &entry.path),
                 EntryKind::File(file) => {
                     // Only the header; the content follows directly, so that its errors name the file.
                     let appended = tar.append_data(&mut header(EntryType::Regular), &entry.path, io::empty());
@@ -212,6 +215,7 @@ pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part
             let (digest, size_bytes, executable) = (part.digest, part.size_bytes, entry.mode & 0o100 != 0);
             files.push(FilePart { path: path.to_owned(), digest, size_bytes, executable });
             parts.push(part);
+            small.push(Entry { path: entry.path.clone(), mode: entry.mode, kind: EntryKind::Mode });
         } else {
             small.push(entry.clone());
         }

@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 fn whole(folder: &Path) -> Selection<'_> {
@@ -94,6 +95,7 @@ fn the_parts_of_a_random_tree_rebuild_it() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         random_tree(from.path(), seed);
         write(from.path(), "large", vec![seed as u8; 300_000]);
+        fs::set_permissions(from.path().join("large"), PermissionsExt::from_mode(0o751)).unwrap();
         let (manifest, parts) = parts_of(from.path());
         let manifest = bytes_of(&manifest);
         assert!(Manifest::is_manifest(&manifest));

@@ -16,6 +16,7 @@ pub(crate) const ARTIFACTS: &[Column] = &[
     column("PATH", "path", Kind::Text),
     column("SIZE", "size_bytes", Kind::Bytes),
     column("DIGEST", "digest", Kind::Text),
+    column("ARCHIVE OF", "archive_of", Kind::Text),
 ];
 
 /// Names shown in a message; the rest are counted.

@@ -28,6 +28,14 @@ pub(crate) fn is_stdout(target: &Path) -> bool {
     target == Path::new("-") || target == Path::new("/dev/stdout")
 }
 
+/// Fails if `--output` names a file.
+pub(crate) fn check_target(target: &Path) -> Result<(), CliError> {
+    if !is_stdout(target) && target.metadata().is_ok_and(|meta| !meta.is_dir()) {
+        return Err(CliError::usage(format!("--output {}: not a folder; `--output -` prints a file", target.display())));
+    }
+    Ok(())
+}
+
 /// Downloads a task's outputs into the folder `target`, however the task ended. `name` selects one output, or a file or
 /// folder inside one. If `target` is `-`, the selected file or tar archive goes to standard output.
 ///
@@ -39,6 +47,7 @@ pub(crate) async fn fetch_outputs(
     name: Option<&str>,
     target: &Path,
 ) -> Result<(), CliError> {
+    check_target(target)?;
     let task = client.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
     let page = arrived_outputs(client, output, id).await?;
     if page.items.is_empty() {
