@@ -5,7 +5,7 @@ mod download;
 mod inputs;
 mod upload;
 
-pub(crate) use download::{fetch_archive, fetch_outputs, is_stdout};
+pub(crate) use download::{check_target, fetch_archive, fetch_outputs, is_stdout};
 pub(crate) use inputs::read_inputs;
 
 use crate::output::{Column, Kind, Output, column};

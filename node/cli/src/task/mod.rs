@@ -25,7 +25,7 @@ use cpi::task::job::TaskDocument;
 use diff::diff;
 use document::read_task;
 use failover::{TaskClient, awaits_adoption};
-use files::{ARTIFACTS, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
+use files::{ARTIFACTS, check_target, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
 use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::auth::OPERATOR;
@@ -453,6 +453,7 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>) -> Result<(), CliError> {
 async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
     let output = &context.output;
     let (mut spec, _) = read_task(&arguments.file, context).await?;
+    arguments.output.as_deref().map(check_target).transpose()?;
     let inputs = read_inputs(&mut spec, &arguments.file, output)?;
     let client = context.client()?;
     let origin = own_member(&client).await?;
