@@ -31,7 +31,10 @@ pub(crate) fn is_stdout(target: &Path) -> bool {
 /// Fails if `--output` names a file.
 pub(crate) fn check_target(target: &Path) -> Result<(), CliError> {
     if !is_stdout(target) && target.metadata().is_ok_and(|meta| !meta.is_dir()) {
-        return Err(CliError::usage(format!("--output {}: not a folder; `--output -` prints a file", target.display())));
+        return Err(CliError::usage(format!(
+            "--output {}: not a folder; `--output -` prints a file",
+            target.display()
+        )));
     }
     Ok(())
 }
