@@ -7,7 +7,7 @@ use crate::run_peers::{RunPeers, RunStatus, decode, encode, not_bound};
 use adapter_contract::job::RunSecrets;
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::negotiation::{Attempt, RunNote, read_document};
+use consensus_core::negotiation::{Attempt, RunNote, TaskState, read_document};
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use ed25519_dalek::SigningKey;
@@ -108,29 +108,32 @@ impl SecretDelivery {
         let (origin, minutes) = (self.peers.members.region(task.custody.origin), WAIT_MAX.as_secs() / 60);
         let detail = format!("only {origin} has the task's secrets; this attempt waits up to {minutes} minutes for it");
         let note = RunNote::Waiting(Reason::new(ReasonCode::OriginUnreachable, detail));
+        if task.summary.state == TaskState::Running {
+            // A restarted provider asks again for a run that has started. Nothing would clear the reason.
+            return Ok(true);
+        }
         Ok(RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound
             && self.peers.record(&task, from, run, note).await)
     }
 
-    /// Reports the wait to each custodian until one has recorded it.
-    async fn report_wait(&self, lease: &RunLease) -> bool {
-        for member in lease.readers() {
-            let request = encode(&Request::Waiting(lease.key));
-            if self.peers.call::<bool>(member, RegistryTopic::Secrets, request).await == Some(true) {
-                return true;
+    /// Once the wait is long enough to show, reports it to the custodians until one has recorded it.
+    async fn report_wait(&self, lease: &RunLease) {
+        loop {
+            tokio::time::sleep(WAIT_SHOWN_AFTER).await;
+            for member in lease.readers() {
+                let request = encode(&Request::Waiting(lease.key));
+                if self.peers.call::<bool>(member, RegistryTopic::Secrets, request).await == Some(true) {
+                    return;
+                }
             }
         }
-        false
     }
-}
 
-#[async_trait]
-impl SecretSource for SecretDelivery {
-    async fn fetch(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
+    async fn request(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
         let (document, key) = (ContentDigest::of(&lease.document), self.key.verifying_key().to_bytes());
         let request = encode(&Request::Secrets { run: lease.key, document, key });
         // The lease's origin is the custodian that placed the task, which need not be the one with the secrets.
-        let (begun, mut pause, mut origin, mut is_shown) = (Instant::now(), PAUSE.0, None, false);
+        let (begun, mut pause, mut origin) = (Instant::now(), PAUSE.0, None);
         while begun.elapsed() < WAIT_MAX {
             for member in origin.map_or_else(|| lease.readers(), |origin| vec![origin]) {
                 match self.peers.call(member, RegistryTopic::Secrets, request.clone()).await {
@@ -146,15 +149,23 @@ impl SecretSource for SecretDelivery {
                     None => {}
                 }
             }
-            if !is_shown && begun.elapsed() >= WAIT_SHOWN_AFTER {
-                is_shown = self.report_wait(lease).await;
-            }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE.1);
         }
         let (origin, minutes) = (self.peers.members.region(origin.unwrap_or(lease.origin)), WAIT_MAX.as_secs() / 60);
         let detail = format!("only {origin} has the task's secrets, and it did not send them within {minutes} minutes");
         Err(Reason::new(ReasonCode::OriginUnreachable, detail))
+    }
+}
+
+#[async_trait]
+impl SecretSource for SecretDelivery {
+    async fn fetch(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
+        let mut request = std::pin::pin!(self.request(lease));
+        tokio::select! {
+            secrets = &mut request => secrets,
+            () = self.report_wait(lease) => request.await,
+        }
     }
 }
 

@@ -42,7 +42,7 @@ async fn a_task_resumes_elsewhere_and_its_last_checkpoint_can_be_downloaded() {
     (task["outputs"], task["max_runtime"]) = (json!([]), json!("10m"));
     let origin = ring.client(0).unwrap();
     let id = submit(&origin, &task, "training").await.unwrap()["id"].as_str().unwrap().to_owned();
-    saved(&ring, 0, &id, "r1", 3).await;
+    saved(&ring, 0, &id, "r1", 2).await;
 
     lose(&mut ring, 1, 0);
     // Only the latest checkpoint is kept, and it counts towards the project's quota.

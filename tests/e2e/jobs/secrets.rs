@@ -14,7 +14,7 @@ const CANARIES: [&str; 3] = ["canary-5c1e9a70", "canary-83d2b6f4", "canary-unuse
 
 /// Three regions whose leases expire, and whose tasks are adopted, within seconds.
 pub(super) fn impatient_ring() -> RingOptions {
-    let leases = "lease_ttl_ms = 5000\nlease_renew_ms = 1000";
+    let leases = "lease_ttl_ms = 5000\nlease_renew_ms = 1000\ndigest_interval_ms = 300\nretry_ms_max = 1000";
     let custody = "custody_orphan_after_ms = 2000\ncustody_return_after_ms = 1000";
     RingOptions { nodes: 3, extra: format!("[negotiation]\n{leases}\n{custody}\n"), ..RingOptions::default() }
 }

@@ -197,7 +197,7 @@ impl TaskCheckpoints {
     pub(crate) async fn download(&self, task: &TaskEntry) -> Result<TaskCheckpointView, ApiError> {
         let (id, me) = (task.record.task, self.peers.mesh.me());
         let own = || self.record(id).map_err(|error| ApiError::new(Code::Internal, error));
-        let mut records = self.read_records(id, None, &mut CustodianSet::of(&task.custody)).await;
+        let mut records = self.read_records(id, None, &mut CustodianSet::of(&task.custody), false).await;
         records.insert(me, own()?);
         let (Some(found), sources) = best_stored(&records) else {
             return Err(match records.values().any(|record| record.latest.is_some()) {

@@ -23,6 +23,8 @@ use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use node_api::tasks::checkpoint::TaskCheckpointView;
 use node_api::time::rfc3339;
 use node_artifacts::ArtifactFetcher;
@@ -30,11 +32,16 @@ use node_membership::known::KnownMembers;
 use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
-use protocol::{CustodianSet, Stage};
+use protocol::{CustodianSet, Restore, Stage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a search waits for further custodians after a majority has responded. One of them may have a later
+/// checkpoint that was not saved yet.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 
 /// The encoding is positional, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
@@ -68,26 +75,32 @@ impl TaskCheckpoints {
         self.peers.call(to, RegistryTopic::Checkpoints, encode(&request)).await
     }
 
-    /// Reads the records of the custodians that respond, and updates `custodians` from the responses.
+    /// Reads the records of the custodians that respond, and updates `custodians` from the responses. Unless
+    /// `waits_for_all` is set, a lost custodian delays it only briefly if the others' responses suffice.
     async fn read_records(
         &self,
         task: TaskId,
         fence: Option<Fence>,
         custodians: &mut CustodianSet,
+        waits_for_all: bool,
     ) -> BTreeMap<MemberId, CheckpointRecord> {
         let ask = |member| async move {
-            Some((
-                member,
-                self.call::<(CheckpointRecord, CustodianSet)>(member, Request::Latest { task, fence }).await?,
-            ))
+            (member, self.call::<(CheckpointRecord, CustodianSet)>(member, Request::Latest { task, fence }).await)
         };
-        let responses = futures::future::join_all(custodians.members().into_iter().map(ask)).await;
+        let mut requests: FuturesUnordered<_> = custodians.members().into_iter().map(ask).collect();
         let mut records = BTreeMap::new();
-        for (member, (record, theirs)) in responses.into_iter().flatten() {
-            records.insert(member, record);
-            custodians.update(theirs);
+        loop {
+            let is_enough = matches!(protocol::restore(custodians, &records, false), Restore::Start { lost: None, .. });
+            let next = match is_enough && !waits_for_all {
+                true => tokio::time::timeout(STRAGGLER_WAIT, requests.next()).await.ok().flatten(),
+                false => requests.next().await,
+            };
+            let Some((member, response)) = next else { return records };
+            if let Some((record, theirs)) = response {
+                records.insert(member, record);
+                custodians.update(theirs);
+            }
         }
-        records
     }
 
     /// Logs a note, and sends it to each of `members` until the task's holder has it.

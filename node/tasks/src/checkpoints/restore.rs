@@ -27,7 +27,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
     let mut unusable = BTreeSet::new();
     loop {
         let has_waited = begun.elapsed() >= WAIT_MAX;
-        let mut records = service.read_records(run.task, Some(run.fence), &mut custodians).await;
+        let mut records = service.read_records(run.task, Some(run.fence), &mut custodians, !unusable.is_empty()).await;
         for (member, record) in &mut records {
             record.stored = record.stored.filter(|stored| !unusable.contains(&(*member, *stored)));
         }
