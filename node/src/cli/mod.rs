@@ -120,6 +120,8 @@ enum Command {
     /// Alerts about security, budgets, invoices and partners: list, show, acknowledge, remove.
     #[command(subcommand)]
     Alert(node_cli::alert::AlertCommand),
+    /// Runs a command as a task, with the current folder, and follows it.
+    Run(Box<task::command::CommandArgs>),
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskCommand),
@@ -272,6 +274,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Adapter(command) => block_on(adapter::run(command, context)),
         Command::Resource(command) => block_on(resource::run(command, context)),
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),
+        Command::Run(arguments) => block_on(task::command::run(*arguments, context)),
         Command::Task(command) => block_on(task::run(command, context)),
         Command::Project(command) => block_on(project::run(command, context)),
         Command::User(command) => block_on(user::run(command, context)),

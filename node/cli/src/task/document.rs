@@ -1,5 +1,6 @@
 //! Reads task documents from files and validates them against the newest available dictionary.
 
+use super::env::EnvArgs;
 use crate::exit::CliError;
 use crate::output::{self, print};
 use crate::{Context, read_text};
@@ -24,20 +25,22 @@ fn parse(file: &str) -> Result<ParsedTask, CliError> {
         .map_err(|error| CliError::usage(format!("{file}: {error}")))
 }
 
-/// Reads and validates a document, and returns the dictionary release used.
-pub(crate) async fn read_task(file: &str, context: &Context) -> Result<(TaskDocument, u32), CliError> {
-    check_task(file, parse(file)?, context).await
+/// Reads a document, adds the variables of the command line and validates it.
+pub(super) async fn read_task(file: &str, env: &EnvArgs, context: &Context) -> Result<TaskDocument, CliError> {
+    let mut parsed = parse(file)?;
+    parsed.document.env.extend(env.variables()?);
+    check_task(file, parsed, context).await
 }
 
-/// Validates a parsed document, and returns the dictionary release used. `source` names the document in messages.
+/// Validates a parsed document. `source` names the document in messages.
 pub(crate) async fn check_task(
     source: &str,
     mut parsed: ParsedTask,
     context: &Context,
-) -> Result<(TaskDocument, u32), CliError> {
-    let (errors, release) = field_errors(source, &mut parsed, context).await;
+) -> Result<TaskDocument, CliError> {
+    let (errors, _) = field_errors(source, &mut parsed, context).await;
     if errors.is_empty() {
-        Ok((parsed.document, release))
+        Ok(parsed.document)
     } else {
         Err(wrong_document(source, &errors, &parsed.places))
     }

@@ -2,8 +2,10 @@
 
 mod arrays;
 pub(crate) mod checkpoint;
+pub mod command;
 mod diff;
 mod document;
+mod env;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
@@ -11,32 +13,29 @@ mod import;
 pub(crate) mod logs;
 pub(crate) mod places;
 pub(crate) mod show;
+pub(crate) mod submit;
 mod tickets;
 
 use crate::billing::add_cost;
-use crate::client::{Client, EmptyBody, Extra, encode};
+use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, column, items, print, wide};
 use crate::{Context, ListArgs, Reply, confirm};
 use clap::{Args, Subcommand};
 use cpi::ids::ContentDigest;
-use cpi::task::TaskSpec;
-use cpi::task::job::TaskDocument;
 use diff::diff;
 use document::read_task;
 use failover::{TaskClient, awaits_adoption};
-use files::{ARTIFACTS, check_target, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
+use files::{ARTIFACTS, fetch_outputs, read_inputs, warn_of_missing};
 use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::auth::OPERATOR;
-use node_api::members::MemberView;
-use node_api::problem::Code;
-use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
-use node_api::tasks::{ExplainView, PlanView, TaskView, key_for_origin};
+use node_api::tasks::ticket::TicketView;
+use node_api::tasks::{ExplainView, PlanView, TaskView};
 use places::{audit, places, verify};
-use reqwest::Method;
 use show::{explain_text, plan_text, runs_text};
 use std::path::PathBuf;
+pub use submit::RunArgs;
 use std::time::{Duration, Instant};
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -274,32 +273,8 @@ pub enum TaskCommand {
 pub struct PlanArgs {
     /// The document, YAML or JSON, or `-`.
     file: String,
-}
-
-/// Arguments of `task run`.
-#[derive(Debug, Args)]
-pub struct RunArgs {
-    /// The document, YAML or JSON, or `-`.
-    file: String,
-    /// Place the task exactly as in this plan, or not at all.
-    #[arg(long, value_name = "ID")]
-    plan: Option<String>,
-    /// Wait for the task to end; exit code 7 if it fails.
-    #[arg(long)]
-    wait: bool,
-    /// With --wait, stream the task's standard output.
-    #[arg(long, requires = "wait")]
-    logs: bool,
-    /// With --wait, download the outputs into this folder, also those of a task that fails.
-    #[arg(long, value_name = "DIR", requires = "wait")]
-    output: Option<PathBuf>,
-    /// Validate and plan only; nothing is submitted.
-    #[arg(long)]
-    dry_run: bool,
-    /// Repeating a submission with the same key at the same node returns the same task. A key of the form
-    /// `origin:REGION:TEXT` is refused by all other nodes.
-    #[arg(long, value_name = "KEY")]
-    idempotency_key: Option<String>,
+    #[command(flatten)]
+    env: env::EnvArgs,
 }
 
 /// Runs a subcommand.
@@ -311,8 +286,8 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Import(arguments) => return import::import(output, arguments),
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
-        TaskCommand::Plan(PlanArgs { file }) => return plan(context, &file).await,
-        TaskCommand::Run(arguments) => return submit(context, *arguments).await,
+        TaskCommand::Plan(PlanArgs { file, env }) => return plan(context, &file, &env).await,
+        TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List { state, name, placed_in, user, array, list } => {
             let mut query = list.query();
             query.extend([("state", state), ("name", name), ("region", placed_in), ("project", context.project())]);
@@ -425,8 +400,8 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
     print(&format!("{}\n", ticket.ticket))
 }
 
-async fn plan(context: &Context, file: &str) -> Result<Exit, CliError> {
-    let (mut spec, _) = read_task(file, context).await?;
+async fn plan(context: &Context, file: &str, env: &env::EnvArgs) -> Result<Exit, CliError> {
+    let mut spec = read_task(file, env, context).await?;
     let inputs = read_inputs(&mut spec, file, &context.output)?;
     let client = context.client()?;
     inputs.report_missing(&client, &context.output).await;
@@ -448,127 +423,6 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>) -> Result<(), CliError> {
         Format::Table | Format::Wide => {}
     }
     print(&plan_text(output, plan)?)
-}
-
-async fn submit(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
-    let output = &context.output;
-    let (mut spec, _) = read_task(&arguments.file, context).await?;
-    arguments.output.as_deref().map(check_target).transpose()?;
-    let inputs = read_inputs(&mut spec, &arguments.file, output)?;
-    let client = context.client()?;
-    let origin = own_member(&client).await?;
-    if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
-        output.say(warning);
-    }
-    if arguments.dry_run {
-        let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
-        show_plan(output, &plan)?;
-        return Ok(Exit::Ok);
-    }
-    inputs.upload(&client, output).await?;
-    let key = arguments.idempotency_key.unwrap_or_else(|| new_key(origin.as_ref()));
-    let mut task = post_task(&client, &spec, arguments.plan, &key).await.inspect_err(|error| {
-        if may_be_taken(error) {
-            output.say(format!(
-                "the node may still have accepted the task: repeat the command with --idempotency-key {key} to find it; \
-                 without the key, a second task may be created"
-            ));
-        }
-    })?;
-    let id = task.id.clone();
-    let client = TaskClient::new(client, output, &id);
-    // The ticket is a secret, so it must not be printed with the task.
-    client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
-    if !arguments.wait {
-        output.one(&task.json, STATUS, "id")?;
-        let verb = if task.array.is_some() { "wait" } else { "logs -f" };
-        output.next(format!("causeway task {verb} {id}"));
-        return Ok(Exit::Ok);
-    }
-    output.say(format!("task {id} accepted by {}", task.origin));
-    if arguments.logs && task.array.is_some() {
-        output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
-    }
-    let task = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await?;
-    if let Some(folder) = &arguments.output
-        && (task.state == "succeeded" || !task.artifacts.is_empty() || task.array.is_some())
-    {
-        match client.call(async |client| fetch_outputs(client, output, &id, None, folder).await).await {
-            // The task's own failure decides the exit code.
-            Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
-            fetched => fetched?,
-        }
-    }
-    warn_of_missing(output, &task);
-    match output.format {
-        _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
-        Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
-        _ => output.one(&task.json, STATUS, "id")?,
-    }
-    verdict(&task)
-}
-
-/// This node's own member. `None` until the node has learned of its admission.
-async fn own_member(client: &Client) -> Result<Option<MemberView>, CliError> {
-    let page =
-        reconnecting(|| client.list_as::<MemberView>("/v1/members", vec![("limit", Some("1000".to_owned()))], true))
-            .await?;
-    Ok(page.items.iter().find(|member| member.connection == "self").cloned())
-}
-
-/// Residency rules do not apply to the origin, so warn before uploading anything to an origin outside the allowed
-/// areas.
-fn residency_warning(spec: &TaskSpec, origin: &MemberView) -> Option<String> {
-    let MemberView { id, region, country, city, .. } = origin;
-    let residency = &spec.placement.residency;
-    (!cpi::residency::admits(residency, id.parse().ok()?, country, city)).then(|| {
-        let areas = residency.join(", ");
-        format!("warning: {region} lies outside the task's residency ({areas}), but as the origin it stores the task's inputs and results")
-    })
-}
-
-/// Generates an idempotency key that only this origin accepts. It contains the member id, which is never reused.
-pub(super) fn new_key(origin: Option<&MemberView>) -> String {
-    let key = node_telemetry::trace::TraceId::random().to_string();
-    origin.map(|origin| key_for_origin(&origin.id, &key)).unwrap_or(key)
-}
-
-/// Submits a task. Retries after a lost connection use the same key, so they cannot create a duplicate.
-async fn post_task(
-    client: &Client,
-    spec: &TaskDocument,
-    plan: Option<String>,
-    key: &str,
-) -> Result<Reply<TaskView>, CliError> {
-    let extra = || Extra {
-        query: vec![("plan", plan.clone())],
-        headers: vec![("idempotency-key", key.to_owned()), (TICKET_HEADER, "true".to_owned())],
-        ..Extra::json(spec)
-    };
-    reconnecting(|| client.call_as(Method::POST, "/v1/tasks", extra())).await
-}
-
-/// Makes an idempotent call, and retries up to three times if the node is unreachable.
-async fn reconnecting<T, F: Future<Output = Result<T, CliError>>>(call: impl Fn() -> F) -> Result<T, CliError> {
-    let mut attempt = 0;
-    loop {
-        match call().await {
-            Err(CliError::Connect { .. }) if attempt < 3 => {
-                attempt += 1;
-                tokio::time::sleep(Duration::from_millis(250 << attempt)).await;
-            }
-            other => return other,
-        }
-    }
-}
-
-/// Whether the node may have stored the submission despite this error.
-pub(super) fn may_be_taken(error: &CliError) -> bool {
-    match error {
-        CliError::Connect { .. } | CliError::TimedOut { .. } => true,
-        CliError::Problem(problem) => problem.code == Code::Timeout.text(),
-        _ => false,
-    }
 }
 
 /// Prints a task's status and, if it had several runs, their outcomes.

@@ -264,14 +264,14 @@ fn a_timed_out_submission_may_be_accepted_but_a_refused_one_is_not() {
     use node_api::problem::{ApiError, Code};
     let problem =
         |code| CliError::Problem(Box::new(ApiError::new(code, "x").into_problem("/", String::new(), "beijing")));
-    assert!(task::may_be_taken(&CliError::TimedOut { what: "the request".to_owned(), limit: Duration::from_secs(35) }));
-    assert!(task::may_be_taken(&problem(Code::Timeout)));
-    assert!(!task::may_be_taken(&problem(Code::Busy)) && !task::may_be_taken(&problem(Code::DiskFull)));
+    assert!(task::submit::may_be_taken(&CliError::TimedOut { what: "the request".to_owned(), limit: Duration::from_secs(35) }));
+    assert!(task::submit::may_be_taken(&problem(Code::Timeout)));
+    assert!(!task::submit::may_be_taken(&problem(Code::Busy)) && !task::submit::may_be_taken(&problem(Code::DiskFull)));
 }
 
 #[test]
 fn a_generated_idempotency_key_names_its_origin() {
-    let key = || task::new_key(Some(&complete(json!({ "id": "m7", "region": "dalian" }))));
+    let key = || task::submit::new_key(Some(&complete(json!({ "id": "m7", "region": "dalian" }))));
     assert!(key().starts_with("origin:m7:"), "{}", key());
     assert_ne!(key(), key());
 }

@@ -1,0 +1,173 @@
+//! `causeway run`: runs a command as a task, without a document.
+
+use super::document::check_task;
+use super::env::EnvArgs;
+use super::submit::{SubmitOptions, submit};
+use crate::Context;
+use crate::exit::{CliError, Exit};
+use crate::output::print;
+use clap::Args;
+use cpi::task::{Format, ParsedTask, Places};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+/// Arguments of `causeway run`. Values are written as in a task document.
+#[derive(Debug, Args)]
+#[command(after_help = "The current folder is sent as the run's directory. The exit code is 7 if the task fails.\n\n\
+    Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
+    causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
+pub struct CommandArgs {
+    /// The task's name. Default: the program's.
+    #[arg(long)]
+    name: Option<String>,
+    /// Container image.
+    #[arg(long)]
+    image: Option<String>,
+    /// Accelerators: a number, a model, or both as in A100:8.
+    #[arg(long, visible_alias = "chips", alias = "gpu", value_name = "MODEL:N")]
+    gpus: Option<String>,
+    /// Cores. Default 1.
+    #[arg(long, alias = "cpus", value_name = "N")]
+    cpu: Option<String>,
+    /// Memory, as in 16G. Default 256 MiB.
+    #[arg(long, alias = "mem", value_name = "SIZE")]
+    memory: Option<String>,
+    /// Scratch storage. Default 1 GiB.
+    #[arg(long, value_name = "SIZE")]
+    storage: Option<String>,
+    /// Time limit, as in 30m or 1-00:00:00. Default 1h.
+    #[arg(long, visible_alias = "time", value_name = "TIME")]
+    max_runtime: Option<String>,
+    /// Time between SIGTERM and SIGKILL.
+    #[arg(long, value_name = "TIME")]
+    grace_period: Option<String>,
+    #[command(flatten)]
+    env: EnvArgs,
+    /// Pass this secret of the project as a variable.
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
+    /// Send this folder as the run's directory, instead of the current one.
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<String>,
+    /// Start in an empty directory.
+    #[arg(long, conflicts_with = "workdir")]
+    no_workdir: bool,
+    /// Another input: a file, folder, pattern, URL or `task:TASK/OUTPUT`.
+    #[arg(long, value_name = "SOURCE")]
+    input: Vec<String>,
+    /// Bring back this file, folder or pattern of the run's directory.
+    #[arg(long, value_name = "PATH")]
+    fetch: Vec<String>,
+    /// Download into this folder. Default: the current one.
+    #[arg(long, value_name = "DIR", requires = "fetch", conflicts_with = "detach")]
+    output: Option<PathBuf>,
+    /// Save this folder periodically, and restore it if the task runs again.
+    #[arg(long, value_name = "DIR")]
+    checkpoint: Option<String>,
+    /// Run once for each index, as in 0-99 or 0-99%10.
+    #[arg(long, value_name = "INDICES")]
+    array: Option<String>,
+    /// Start after this task has succeeded.
+    #[arg(long, value_name = "TASK")]
+    after: Vec<String>,
+    /// Run only in one of these comma-separated regions.
+    #[arg(long = "in", value_name = "REGIONS", value_delimiter = ',')]
+    regions: Vec<String>,
+    /// Return once the task is accepted, instead of following it.
+    #[arg(short, long)]
+    detach: bool,
+    /// Show where it would run; nothing is submitted.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the equivalent task document; nothing is submitted.
+    #[arg(long, conflicts_with = "dry_run")]
+    print: bool,
+    /// The program and its arguments. No shell reads them.
+    #[arg(trailing_var_arg = true, required_unless_present = "image", value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Runs the command.
+pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
+    if let Some(file) = arguments.command.first()
+        && [".yaml", ".yml", ".json"].iter().any(|suffix| file.ends_with(suffix))
+    {
+        let hint = Some(format!("causeway task run {file} --wait --logs"));
+        return Err(CliError::Usage { message: format!("{file} looks like a task document, not a program"), hint });
+    }
+    let document = arguments.document()?;
+    let mut parsed = ParsedTask::parse(document.to_string().as_bytes(), Format::Json)
+        .map_err(|error| CliError::usage(without_line(&error.to_string())))?;
+    // The user never saw the document, so its line numbers would only confuse.
+    parsed.places = Places::default();
+    parsed.warnings.iter_mut().for_each(|warning| *warning = without_line(warning).to_owned());
+    let task = check_task("causeway run", parsed, context).await?;
+    if arguments.print {
+        print(&context.output.document(&document)?)?;
+        return Ok(Exit::Ok);
+    }
+    let wait = !arguments.detach;
+    let output = (wait && !arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
+    let options = SubmitOptions { wait, logs: wait, output, dry_run: arguments.dry_run, ..SubmitOptions::default() };
+    submit(context, task, "", options).await
+}
+
+impl CommandArgs {
+    /// The task document that the arguments stand for.
+    fn document(&self) -> Result<Value, CliError> {
+        let mut document = json!({
+            "name": self.name.clone().unwrap_or_else(|| self.default_name()),
+            "image": self.image,
+            "command": self.command,
+            "workdir": self.workdir()?,
+            "resources": { "gpus": self.gpus, "cpu": self.cpu, "memory": self.memory, "storage": self.storage },
+            "max_runtime": self.max_runtime,
+            "grace_period": self.grace_period,
+            "secrets": self.secret,
+            "inputs": self.input,
+            "outputs": self.fetch,
+            "checkpoint": self.checkpoint,
+            "array": self.array,
+            "after": self.after,
+            "placement": { "regions": self.regions },
+            "env": self.env.variables()?,
+        });
+        remove_empty_fields(&mut document);
+        Ok(document)
+    }
+
+    /// The last part of the program's or the image's path.
+    fn default_name(&self) -> String {
+        let path = self.command.first().or(self.image.as_ref()).map_or("", String::as_str);
+        let last = path.rsplit('/').next().unwrap_or_default();
+        let name: String = last.chars().filter(|c| !c.is_control()).take(64).collect();
+        if name.is_empty() { "run".to_owned() } else { name }
+    }
+
+    /// The folder to send. A home folder holds keys, so it is sent only if it is named.
+    fn workdir(&self) -> Result<Option<&str>, CliError> {
+        if self.no_workdir || self.workdir.is_some() {
+            return Ok(self.workdir.as_deref());
+        }
+        let current = std::env::current_dir()?;
+        let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+        if current == Path::new("/") || home.is_some_and(|home| home.starts_with(&current)) {
+            return Err(CliError::Usage {
+                message: format!("this would send all of {}, with your home folder", current.display()),
+                hint: Some("change to the project's folder, or pass --workdir DIR or --no-workdir".to_owned()),
+            });
+        }
+        Ok(Some("."))
+    }
+}
+
+/// Removes the fields that are null, an empty list or an empty map. Empty text stays.
+fn remove_empty_fields(value: &mut Value) {
+    let Value::Object(fields) = value else { return };
+    fields.values_mut().for_each(remove_empty_fields);
+    fields.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!({}));
+}
+
+fn without_line(message: &str) -> &str {
+    message.strip_prefix("line 1: ").unwrap_or(message)
+}

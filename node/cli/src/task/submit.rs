@@ -1,0 +1,188 @@
+//! `task run`: uploads a task's inputs, submits it and optionally follows it to its end.
+
+use super::document::read_task;
+use super::env::EnvArgs;
+use super::failover::TaskClient;
+use super::files::{check_target, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
+use super::follow::wait_for_end;
+use super::{COLUMNS, STATUS, show_plan, verdict};
+use crate::client::{Client, Extra};
+use crate::exit::{CliError, Exit};
+use crate::output::Format;
+use crate::{Context, Reply};
+use clap::Args;
+use cpi::task::{TaskDocument, TaskSpec};
+use node_api::members::MemberView;
+use node_api::problem::Code;
+use node_api::tasks::ticket::TICKET_HEADER;
+use node_api::tasks::{PlanView, TaskView, key_for_origin};
+use reqwest::Method;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Arguments of `task run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// The document, YAML or JSON, or `-`.
+    file: String,
+    #[command(flatten)]
+    env: EnvArgs,
+    #[command(flatten)]
+    options: SubmitOptions,
+}
+
+/// How to submit a task, and what to do afterwards.
+#[derive(Debug, Default, Args)]
+pub(super) struct SubmitOptions {
+    /// Place the task exactly as in this plan, or not at all.
+    #[arg(long, value_name = "ID")]
+    pub plan: Option<String>,
+    /// Wait for the task to end; exit code 7 if it fails.
+    #[arg(long)]
+    pub wait: bool,
+    /// With --wait, stream the task's standard output and standard error.
+    #[arg(long, requires = "wait")]
+    pub logs: bool,
+    /// With --wait, download the outputs into this folder, also those of a task that fails.
+    #[arg(long, value_name = "DIR", requires = "wait")]
+    pub output: Option<PathBuf>,
+    /// Validate and plan only; nothing is submitted.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Repeating a submission with the same key at the same node returns the same task. A key of the form
+    /// `origin:REGION:TEXT` is refused by all other nodes.
+    #[arg(long, value_name = "KEY")]
+    pub idempotency_key: Option<String>,
+}
+
+/// `task run`.
+pub(super) async fn run(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
+    let spec = read_task(&arguments.file, &arguments.env, context).await?;
+    submit(context, spec, &arguments.file, arguments.options).await
+}
+
+/// Uploads the inputs, which are relative to the document `file`, and submits the task.
+pub(super) async fn submit(
+    context: &Context,
+    mut spec: TaskDocument,
+    file: &str,
+    arguments: SubmitOptions,
+) -> Result<Exit, CliError> {
+    let output = &context.output;
+    arguments.output.as_deref().map(check_target).transpose()?;
+    let inputs = read_inputs(&mut spec, file, output)?;
+    let client = context.client()?;
+    let origin = own_member(&client).await?;
+    if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
+        output.say(warning);
+    }
+    if arguments.dry_run {
+        let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
+        show_plan(output, &plan)?;
+        return Ok(Exit::Ok);
+    }
+    inputs.upload(&client, output).await?;
+    let key = arguments.idempotency_key.unwrap_or_else(|| new_key(origin.as_ref()));
+    let mut task = post_task(&client, &spec, arguments.plan, &key).await.inspect_err(|error| {
+        if may_be_taken(error) {
+            output.say(format!(
+                "the node may still have accepted the task: repeat the command with --idempotency-key {key} to find it; \
+                 without the key, a second task may be created"
+            ));
+        }
+    })?;
+    let id = task.id.clone();
+    let client = TaskClient::new(client, output, &id);
+    // The ticket is a secret, so it must not be printed with the task.
+    client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
+    if !arguments.wait {
+        output.one(&task.json, STATUS, "id")?;
+        let verb = if task.array.is_some() { "wait" } else { "logs -f" };
+        output.next(format!("causeway task {verb} {id}"));
+        return Ok(Exit::Ok);
+    }
+    output.say(format!("task {id} accepted by {}", task.origin));
+    if arguments.logs && task.array.is_some() {
+        output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
+    }
+    let task = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await?;
+    if let Some(folder) = &arguments.output
+        && (task.state == "succeeded" || !task.artifacts.is_empty() || task.array.is_some())
+    {
+        match client.call(async |client| fetch_outputs(client, output, &id, None, folder).await).await {
+            // The task's own failure decides the exit code.
+            Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
+            fetched => fetched?,
+        }
+    }
+    warn_of_missing(output, &task);
+    match output.format {
+        _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
+        Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
+        _ => output.one(&task.json, STATUS, "id")?,
+    }
+    verdict(&task)
+}
+
+/// This node's own member. `None` until the node has learned of its admission.
+async fn own_member(client: &Client) -> Result<Option<MemberView>, CliError> {
+    let page =
+        reconnecting(|| client.list_as::<MemberView>("/v1/members", vec![("limit", Some("1000".to_owned()))], true))
+            .await?;
+    Ok(page.items.iter().find(|member| member.connection == "self").cloned())
+}
+
+/// Residency rules do not apply to the origin, so warn before uploading anything to an origin outside the allowed
+/// areas.
+fn residency_warning(spec: &TaskSpec, origin: &MemberView) -> Option<String> {
+    let MemberView { id, region, country, city, .. } = origin;
+    let residency = &spec.placement.residency;
+    (!cpi::residency::admits(residency, id.parse().ok()?, country, city)).then(|| {
+        let areas = residency.join(", ");
+        format!("warning: {region} lies outside the task's residency ({areas}), but as the origin it stores the task's inputs and results")
+    })
+}
+
+/// Generates an idempotency key that only this origin accepts. It contains the member id, which is never reused.
+pub(crate) fn new_key(origin: Option<&MemberView>) -> String {
+    let key = node_telemetry::trace::TraceId::random().to_string();
+    origin.map(|origin| key_for_origin(&origin.id, &key)).unwrap_or(key)
+}
+
+/// Submits a task. Retries after a lost connection use the same key, so they cannot create a duplicate.
+async fn post_task(
+    client: &Client,
+    spec: &TaskDocument,
+    plan: Option<String>,
+    key: &str,
+) -> Result<Reply<TaskView>, CliError> {
+    let extra = || Extra {
+        query: vec![("plan", plan.clone())],
+        headers: vec![("idempotency-key", key.to_owned()), (TICKET_HEADER, "true".to_owned())],
+        ..Extra::json(spec)
+    };
+    reconnecting(|| client.call_as(Method::POST, "/v1/tasks", extra())).await
+}
+
+/// Makes an idempotent call, and retries up to three times if the node is unreachable.
+async fn reconnecting<T, F: Future<Output = Result<T, CliError>>>(call: impl Fn() -> F) -> Result<T, CliError> {
+    let mut attempt = 0;
+    loop {
+        match call().await {
+            Err(CliError::Connect { .. }) if attempt < 3 => {
+                attempt += 1;
+                tokio::time::sleep(Duration::from_millis(250 << attempt)).await;
+            }
+            other => return other,
+        }
+    }
+}
+
+/// Whether the node may have stored the submission despite this error.
+pub(crate) fn may_be_taken(error: &CliError) -> bool {
+    match error {
+        CliError::Connect { .. } | CliError::TimedOut { .. } => true,
+        CliError::Problem(problem) => problem.code == Code::Timeout.text(),
+        _ => false,
+    }
+}
