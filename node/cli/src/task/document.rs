@@ -39,11 +39,7 @@ pub(crate) async fn check_task(
     context: &Context,
 ) -> Result<TaskDocument, CliError> {
     let (errors, _) = field_errors(source, &mut parsed, context).await;
-    if errors.is_empty() {
-        Ok(parsed.document)
-    } else {
-        Err(wrong_document(source, &errors, &parsed.places))
-    }
+    if errors.is_empty() { Ok(parsed.document) } else { Err(wrong_document(source, &errors, &parsed.places)) }
 }
 
 /// `task validate`. With `-o json` or `-o yaml` it prints the result, also for an invalid document.

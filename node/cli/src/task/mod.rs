@@ -35,8 +35,8 @@ use node_api::tasks::{ExplainView, PlanView, TaskView};
 use places::{audit, places, verify};
 use show::{explain_text, plan_text, runs_text};
 use std::path::PathBuf;
-pub use submit::RunArgs;
 use std::time::{Duration, Instant};
+pub use submit::RunArgs;
 
 pub(crate) const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),

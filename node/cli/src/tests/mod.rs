@@ -264,7 +264,10 @@ fn a_timed_out_submission_may_be_accepted_but_a_refused_one_is_not() {
     use node_api::problem::{ApiError, Code};
     let problem =
         |code| CliError::Problem(Box::new(ApiError::new(code, "x").into_problem("/", String::new(), "beijing")));
-    assert!(task::submit::may_be_taken(&CliError::TimedOut { what: "the request".to_owned(), limit: Duration::from_secs(35) }));
+    assert!(task::submit::may_be_taken(&CliError::TimedOut {
+        what: "the request".to_owned(),
+        limit: Duration::from_secs(35)
+    }));
     assert!(task::submit::may_be_taken(&problem(Code::Timeout)));
     assert!(!task::submit::may_be_taken(&problem(Code::Busy)) && !task::submit::may_be_taken(&problem(Code::DiskFull)));
 }
