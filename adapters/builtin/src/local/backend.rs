@@ -107,8 +107,8 @@ impl Backend for LocalBackend {
         local.isolation_required = config.isolation_required;
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
-        let mut options = LocalOptions::default();
-        options.networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
+        let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
+        let mut options = LocalOptions { networks, ..LocalOptions::default() };
         options.accelerators.detect = config.detect_chips.unwrap_or(true);
         options.accelerators.models = config.chip_models;
         options.accelerators.tools_dir = config.chip_tools_dir;
