@@ -19,6 +19,7 @@ use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Firmness;
+use cpi::task::job::JobFeatures;
 
 /// Retry-budget cost of a hedged ask. Each first ask earns 1, which limits hedges to a tenth of first asks.
 const HEDGE_COST: u32 = 10;
@@ -111,7 +112,7 @@ impl Origin {
 
     /// Takes the next step of a round: award, ask the next wave, wait or give up.
     pub(crate) fn advance(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), compare, failed_at, .. }) = self.tasks.get(&id).map(Box::as_ref)
+        let Some(Task { phase: Phase::Placing(round), compare, failed_at, features, .. }) = self.tasks.get(&id).map(Box::as_ref)
         else {
             return;
         };
@@ -147,7 +148,13 @@ impl Origin {
             let timeout = silent.then(|| ReasonCode::PeerTimeout.into());
             let reason = round.obstacle().or(timeout).or_else(|| round.closest_decline());
             let reason = reason.unwrap_or_else(|| ReasonCode::NoCapacityNow.into());
-            self.give_up(now, id, reason, out);
+            // Digests do not show which job features a pool has, so only the declines reveal that none has these.
+            let lacks = |one: &Ranked| matches!(&one.answer, Answer::Declined(why) if why.code == ReasonCode::BackendUnsupported);
+            if *features != JobFeatures::NONE && round.candidates.iter().all(lacks) && !reason.code.is_retryable() {
+                self.end_without_run(now, id, reason, out);
+            } else {
+                self.give_up(now, id, reason, out);
+            }
             return;
         };
         let silent = round.asked.values().any(|a| a.standing == Standing::Silent);

@@ -112,7 +112,15 @@ impl Provider {
             first = ask.targets.first().map_or(Ok(()), |target| self.supports(&target.pool, features));
             ask.targets.retain(|target| self.supports(&target.pool, features).is_ok());
         }
-        if ask.targets.is_empty() { first } else { Ok(()) }
+        match first {
+            Err((why, _)) if ask.targets.is_empty() => {
+                // The origin names only pools with free capacity, so another pool may take the task later.
+                let is_elsewhere = self.book.specs().any(|pool| self.job_features(&pool.name).contains(features));
+                let detail = format!("{}, and the pools that do cannot take the task now", why.detail);
+                Err(if is_elsewhere { (Reason::new(ReasonCode::Busy, detail), 1_000) } else { (why, 0) })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn answer(&mut self, now: Now, from: MemberId, mut ask: Ask, rng: &mut ChaCha8Rng, out: &mut Outbox) {

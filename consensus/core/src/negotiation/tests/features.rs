@@ -84,6 +84,23 @@ fn a_task_that_no_pool_supports_fails_and_names_the_feature() {
 }
 
 #[test]
+fn a_task_waits_for_a_closed_pool_that_supports_it() {
+    let mut net = regions(&[JobFeatures::NONE], true);
+    let mut pools = vec![net.nodes[1].pools[0].clone(); 2];
+    (pools[1].spec.name, pools[1].spec.cordoned) = ("q".to_owned(), true);
+    let job_features = [("p".to_owned(), JobFeatures::URLS), ("q".to_owned(), JobFeatures::SECRETS)].into();
+    net.feed(1, Input::Pools(pools));
+    net.feed(1, Input::Restrict(Restrictions { job_features, ..Restrictions::default() }));
+    net.gossip();
+    assert_eq!((submit_with_secret(&mut net), net.end(0, task_id(1))), (None, None));
+    net.feed(1, Input::Cordon { pool: "q".to_owned(), cordoned: false });
+    net.gossip();
+    net.wait(5_000);
+    net.settle();
+    assert_eq!(net.nodes[1].disk.leases.values().map(|lease| lease.target.pool.as_str()).collect::<Vec<_>>(), ["q"]);
+}
+
+#[test]
 fn an_older_member_is_no_custodian_of_a_task_with_features() {
     let now = Now { mono: Monotonic(0), wall: Timestamp(0) };
     let mut custodian = Custodian::new(MemberId(1), CustodyConfig::default(), 1);
