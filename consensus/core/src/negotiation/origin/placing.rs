@@ -112,7 +112,8 @@ impl Origin {
 
     /// Takes the next step of a round: award, ask the next wave, wait or give up.
     pub(crate) fn advance(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), compare, failed_at, features, .. }) = self.tasks.get(&id).map(Box::as_ref)
+        let Some(Task { phase: Phase::Placing(round), compare, failed_at, features, .. }) =
+            self.tasks.get(&id).map(Box::as_ref)
         else {
             return;
         };
