@@ -89,12 +89,15 @@ impl TaskService {
             tokio::task::coop::consume_budget().await;
             self.await_results(task).await?;
             for output in self.get(task)?.artifacts {
-                let ArtifactView { path, digest, size_bytes, archive_of, unpack_into, executable, .. } = output;
+                let ArtifactView { path, digest, archive_of, unpack_into, executable, .. } = output;
                 if !input.output.is_empty() && !is_same(archive_of.as_ref().unwrap_or(&path), &input.output) {
                     continue;
                 }
                 let digest = digest.parse().ok().filter(|digest| self.parts.store.has(digest));
-                let digest = digest.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
+                // The stored length, not the provider's figure: with it, an "archive" that is a manifest of other projects'
+                // artifacts fails the size check of folders.
+                let stored = digest.and_then(|digest| Some((digest, self.parts.store.size(&digest)?)));
+                let (digest, size_bytes) = stored.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
                 let kind = if unpack_into.is_some() { PartKind::Archive } else { PartKind::File { executable } };
                 let path = if is_single { ".".to_owned() } else { join(&folder, &unpack_into.unwrap_or(path)) };
                 parts.push(Part { path, digest, size_bytes, kind });
