@@ -97,7 +97,8 @@ impl TaskService {
                 // The stored length, not the provider's figure: with it, an "archive" that is a manifest of other projects'
                 // artifacts fails the size check of folders.
                 let stored = digest.and_then(|digest| Some((digest, self.parts.store.size(&digest)?)));
-                let (digest, size_bytes) = stored.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
+                let (digest, size_bytes) =
+                    stored.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
                 let kind = if unpack_into.is_some() { PartKind::Archive } else { PartKind::File { executable } };
                 let path = if is_single { ".".to_owned() } else { join(&folder, &unpack_into.unwrap_or(path)) };
                 parts.push(Part { path, digest, size_bytes, kind });
