@@ -108,12 +108,9 @@ impl SecretDelivery {
         let (origin, minutes) = (self.peers.members.region(task.custody.origin), WAIT_MAX.as_secs() / 60);
         let detail = format!("only {origin} has the task's secrets; this attempt waits up to {minutes} minutes for it");
         let note = RunNote::Waiting(Reason::new(ReasonCode::OriginUnreachable, detail));
-        if task.summary.state == TaskState::Running {
-            // A restarted provider asks again for a run that has started. Nothing would clear the reason.
-            return Ok(true);
-        }
-        Ok(RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound
-            && self.peers.record(&task, from, run, note).await)
+        let is_bound = RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound;
+        // A restarted provider also asks for a run that has started. Nothing would clear the reason of that one.
+        Ok(is_bound && (task.summary.state == TaskState::Running || self.peers.record(&task, from, run, note).await))
     }
 
     /// Once the wait is long enough to show, reports it to the custodians until one has recorded it.
