@@ -1,0 +1,124 @@
+"""Finds the node and the credential, and makes requests with retries."""
+
+import json
+import os
+import ssl
+import time
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from .errors import ApiError, CausewayError, Unreachable
+from .models import Json
+
+RETRY_SECONDS = 30.0
+LOOPBACK = ("127.0.0.1", "localhost", "::1")
+
+
+def _url(address: str) -> httpx.URL:
+    if "://" in address:
+        return httpx.URL(address.rstrip("/"))
+    plain = httpx.URL(f"http://{address}")
+    return plain if plain.host in LOOPBACK else httpx.URL(f"https://{address}")
+
+
+def _saved_login(address: str | None) -> Json:
+    """The context of `causeway login` for `address`, or else the selected one. Empty if there is none."""
+    path = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "causeway/contexts.toml"
+    try:
+        saved = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        raise CausewayError(f"cannot read the saved logins in {path}: {error}") from error
+    contexts: dict[str, Json] = saved.get("contexts", {})
+    selected = contexts.get(os.environ.get("CAUSEWAY_CONTEXT") or saved.get("current", ""), {})
+    if address is None:
+        return selected
+    # A saved token goes only to the address for which it was saved.
+    return next((one for one in [selected, *contexts.values()] if one and _url(one["address"]) == _url(address)), {})
+
+
+class Connection:
+    """An authenticated connection to one node."""
+
+    def __init__(self, address: str | None, token: str | None, project: str | None, ca_file: str | None) -> None:
+        address = address or os.environ.get("CAUSEWAY_ADDR") or None
+        token = token or os.environ.get("CAUSEWAY_TOKEN")
+        login = {} if token else _saved_login(address)
+        address, token = address or login.get("address"), token or login.get("token")
+        if not address or not token:
+            raise CausewayError("no node or no token: run `causeway login`, or set CAUSEWAY_ADDR and CAUSEWAY_TOKEN")
+        headers = {"Authorization": f"Bearer {token.strip()}"}
+        if project := project or os.environ.get("CAUSEWAY_PROJECT") or login.get("project"):
+            headers["X-Project"] = project
+        ca_file = ca_file or os.environ.get("CAUSEWAY_CA_FILE") or login.get("ca_file")
+        url = _url(address)
+        self.http = httpx.Client(
+            base_url=url,
+            headers=headers,
+            verify=ssl.create_default_context(cafile=ca_file),
+            timeout=httpx.Timeout(120, connect=10),
+            trust_env=url.host not in LOOPBACK,
+        )
+
+    @contextmanager
+    def open(self, method: str, path: str, **options: Any) -> Iterator[httpx.Response]:
+        """Yields a successful response with an unread body. The request must be safe to repeat."""
+        request = self.http.build_request(method, path, **options)
+        deadline = time.monotonic() + RETRY_SECONDS
+        try:
+            while (response := self.http.send(request, stream=True)).is_error:
+                is_json = "json" in response.headers.get("content-type", "")
+                body = response.read()
+                problem: Json = json.loads(body) if is_json else {}
+                delay = problem.get("retry_after_s")
+                if response.status_code not in (429, 503) or delay is None or time.monotonic() + delay > deadline:
+                    raise ApiError(response.status_code, problem)
+                time.sleep(delay)
+            try:
+                yield response
+            finally:
+                response.close()
+        except httpx.TransportError as error:
+            raise Unreachable(f"the connection to {self.http.base_url} failed: {error}") from error
+
+    def call(self, method: str, path: str, **options: Any) -> Json:
+        """Returns the JSON response. Tries again, a few times, if the connection fails."""
+        delays = [2.0, 1.0, 0.5]
+        while True:
+            try:
+                with self.open(method, path, **options) as response:
+                    result: Json = json.loads(response.read())
+                    return result
+            except Unreachable:
+                if not delays:
+                    raise
+                time.sleep(delays.pop())
+
+    def events(self, path: str, params: Mapping[str, Any]) -> Iterator[tuple[str, Json]]:
+        """Yields the kind and data of server-sent events, and resumes after a broken connection."""
+        headers = {"Accept": "text/event-stream"}
+        deadline = time.monotonic() + RETRY_SECONDS
+        while True:
+            try:
+                with self.open("GET", path, params=params, headers=headers) as response:
+                    fields: dict[str, str] = {}
+                    for line in response.iter_lines():
+                        if line:
+                            name, _, value = line.partition(":")
+                            fields[name] = value.removeprefix(" ")
+                            continue
+                        if "data" in fields:
+                            yield fields.get("event", "message"), json.loads(fields["data"])
+                        if "id" in fields:
+                            headers["Last-Event-ID"] = fields["id"]
+                        fields, deadline = {}, time.monotonic() + RETRY_SECONDS
+            except Unreachable:
+                if time.monotonic() > deadline:
+                    raise
+            time.sleep(0.5)

@@ -1,0 +1,37 @@
+"""The SDK's exceptions."""
+
+from .models import Json, Task
+
+
+class CausewayError(Exception):
+    """The base of all errors of this package, and the error for unusable settings and files."""
+
+
+class Unreachable(CausewayError):
+    """The node could not be reached, or the connection broke."""
+
+
+class ApiError(CausewayError):
+    """The node refused a request."""
+
+    def __init__(self, status: int, problem: Json) -> None:
+        self.status = status
+        self.problem = problem
+        self.code: str = problem.get("code", "")
+        self.reason: str | None = problem.get("reason")
+        lines: list[str] = [problem.get("detail", f"HTTP status {status}")]
+        fields = [f"{error['field']}: {error['message']}" for error in problem.get("field_errors", [])]
+        lines += [line for line in [*fields, problem.get("hint", "")] if line not in lines[0]]
+        super().__init__("\n".join(lines))
+
+
+class TaskFailed(CausewayError):
+    """A task failed or was cancelled."""
+
+    def __init__(self, task: Task) -> None:
+        self.task = task
+        super().__init__(f"task {task.id} ended as {task.state}: {task.reason}")
+
+
+class WaitTimeout(CausewayError, TimeoutError):
+    """A task did not end in time. It continues."""

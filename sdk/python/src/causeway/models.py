@@ -1,0 +1,126 @@
+"""Typed views of the API's responses. `raw` has the whole response, as /v1/openapi.json describes it."""
+
+from base64 import b64decode
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Literal, Self
+
+Json = dict[str, Any]
+Stream = Literal["stdout", "stderr"]
+
+
+@dataclass(frozen=True)
+class Reason:
+    """Why a task waits, was declined or failed."""
+
+    code: str
+    sentence: str
+    detail: str
+    next_step: str
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["code"], raw["sentence"], raw.get("detail", ""), raw["next_step"])
+
+    def __str__(self) -> str:
+        return f"{self.sentence} ({self.detail})" if self.detail else self.sentence
+
+
+def _reason(raw: Json) -> Reason | None:
+    return Reason.parse(raw["reason"]) if raw.get("reason") else None
+
+
+@dataclass(frozen=True)
+class Task:
+    """The status of a task or an array at one moment."""
+
+    id: str
+    name: str
+    state: str
+    reason: Reason | None
+    region: str | None
+    exit_code: int | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        region = (raw.get("place") or {}).get("region")
+        return cls(raw["id"], raw["name"], raw["state"], _reason(raw), region, raw.get("exit_code"), raw)
+
+    @property
+    def ended(self) -> bool:
+        return self.state in ("succeeded", "failed", "cancelled")
+
+
+@dataclass(frozen=True)
+class Offer:
+    """A region's offer. Amounts are in millionths of the currency."""
+
+    region: str
+    pool: str
+    price_hour_micro: int
+    cost_max_micro: int
+    currency: str
+    chosen: bool
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(
+            raw["region"], raw["pool"], raw["price_hour_micro"], raw["cost_max_micro"], raw["currency"], raw["chosen"]
+        )
+
+
+@dataclass(frozen=True)
+class Refusal:
+    """A region that would not run a task."""
+
+    region: str
+    reason: Reason
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Where a task would run. The chosen offer is held for a minute."""
+
+    id: str
+    feasible: bool
+    reason: Reason | None
+    offers: list[Offer]
+    refusals: list[Refusal]
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        offers = [Offer.parse(offer) for offer in raw["offers"]]
+        refusals = [Refusal(refusal["region"], Reason.parse(refusal["reason"])) for refusal in raw["refusals"]]
+        return cls(raw["id"], raw["feasible"], _reason(raw), offers, refusals, raw)
+
+
+@dataclass(frozen=True)
+class Artifact:
+    """An output. If `unpack_into` is set, it is the tar archive of a folder or a pattern."""
+
+    path: str
+    digest: str
+    size_bytes: int
+    executable: bool
+    unpack_into: str | None
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["path"], raw["digest"], raw["size_bytes"], raw.get("executable", False), raw.get("unpack_into"))
+
+
+@dataclass(frozen=True)
+class LogEntry:
+    """Bytes that a task wrote. An entry may begin or end within a line or a character."""
+
+    stream: Stream
+    at: datetime | None
+    data: bytes
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(
+            raw["stream"], datetime.fromisoformat(raw["at"]) if raw.get("at") else None, b64decode(raw["base64"])
+        )

@@ -1,0 +1,102 @@
+"""Tests against a running node, which tests/e2e/jobs/python.rs starts and names in CAUSEWAY_ADDR and CAUSEWAY_TOKEN."""
+
+import os
+
+import pytest
+
+from causeway import ApiError, CausewayError, Client, TaskFailed, WaitTimeout
+
+
+@pytest.fixture
+def client():
+    with Client() as client:
+        yield client
+
+
+def test_a_project_folder_goes_there_and_outputs_come_back(client, tmp_path):
+    project = tmp_path / "project"
+    (project / "数据").mkdir(parents=True)
+    (project / "数据/big.bin").write_bytes(b"x" * 300_000)
+    (project / "数据/big.bin").chmod(0o755)
+    (project / "big").symlink_to("数据/big.bin")
+    (project / ".gitignore").write_text("*.key\n")
+    (project / "private.key").write_text("not sent")
+    (tmp_path / "a.txt").write_text("a")
+    (project / "main.sh").write_text(
+        "#!/bin/sh -e\ntest ! -e private.key; test -x big; mkdir out; wc -c < big > out/size; ln -s size out/link\n"
+        "cat texts/a.txt one.txt > all.json; echo 好; echo warning >&2\n"
+    )
+    (project / "main.sh").chmod(0o755)
+    document = """name: sdk
+workdir: .
+run: ./main.sh
+inputs: [{path: texts, from: "../*.txt"}, {path: one.txt, from: ../a.txt}]
+outputs: [out/, "*.json"]
+"""
+    (project / "task.yaml").write_text(document, encoding="utf-16", newline="\r\n")
+
+    plan = client.plan(project / "task.yaml")
+    assert plan.feasible
+    task = client.submit(project / "task.yaml", plan=plan)
+    assert sorted("".join(client.follow(task)).split()) == ["warning", "好"]
+    assert client.wait("sdk", timeout=60).region == next(offer.region for offer in plan.offers if offer.chosen)
+    assert client.logs(task, stream="stdout") == "好\n"
+    written = client.outputs(task, tmp_path / "results")
+    assert {path.name: path.read_text().strip() for path in written} == {
+        "size": "300000",
+        "link": "300000",
+        "all.json": "aa",
+    }
+
+
+def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
+    document = {"name": "fails", "run": "seq 5; echo r > report; exit 3", "outputs": ["report"]}
+    task = client.submit(document, idempotency_key="once")
+    assert client.submit(document, idempotency_key="once").id == task.id
+    with pytest.raises(TaskFailed) as failure:
+        client.wait(task, timeout=60)
+    assert (failure.value.task.exit_code, failure.value.task.reason.code) == (3, "exit_nonzero")
+    assert client.logs(task, tail=2) == "4\n5\n"
+    assert client.outputs(task, tmp_path) == [tmp_path / "report"]
+
+
+def test_an_array_has_a_folder_for_each_index(client, tmp_path):
+    run = "mkdir o; echo $CAUSEWAY_ARRAY_INDEX > o/i"
+    client.outputs(client.wait(client.submit({"name": "a", "array": "1-2", "run": run, "outputs": ["o/"]})), tmp_path)
+    assert [(tmp_path / index / "o/i").read_text() for index in "12"] == ["1\n", "2\n"]
+
+
+def test_waiting_times_out_and_cancelling_ends_the_task(client):
+    task = client.submit({"name": "long", "command": ["sleep", "600"]})
+    with pytest.raises(WaitTimeout):
+        client.wait(task, timeout=0.1)
+    client.cancel(task)
+    assert client.wait(task, timeout=60, check=False).state == "cancelled"
+
+
+def test_errors_name_their_cause(client, tmp_path):
+    with pytest.raises(ApiError, match="ranks"):
+        client.submit({"name": "x", "run": "true", "num_nodes": 2})
+    with pytest.raises(CausewayError, match=r"absent\.txt"):
+        client.submit({"name": "x", "run": "true", "inputs": [tmp_path / "absent.txt"]})
+    (tmp_path / "outside").symlink_to("..")
+    with pytest.raises(CausewayError, match="points outside"):
+        client.submit({"name": "x", "run": "true", "workdir": tmp_path})
+    plan = client.plan({"name": "x", "run": "true", "resources": {"cpu": 99_999}})
+    assert not plan.feasible
+    assert {refusal.reason.code for refusal in plan.refusals} == {"shape_too_large"}
+    with pytest.raises(ApiError) as refused:
+        Client(token="wrong").get("x")
+    assert refused.value.status == 401
+
+
+def test_a_saved_login_is_used_for_its_own_address_only(tmp_path, monkeypatch):
+    (tmp_path / "causeway").mkdir()
+    login = f'address = "{os.environ["CAUSEWAY_ADDR"]}"\ntoken = "{os.environ["CAUSEWAY_TOKEN"]}"'
+    (tmp_path / "causeway/contexts.toml").write_text(f'current = "a"\n[contexts.a]\n{login}\n')
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("CAUSEWAY_ADDR")
+    monkeypatch.delenv("CAUSEWAY_TOKEN")
+    assert Client().plan({"name": "x", "run": "true"}).feasible
+    with pytest.raises(CausewayError, match="no token"):
+        Client("node.invalid:7480")
