@@ -11,7 +11,9 @@ CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20 --seconds 50
-LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh packaging/postinst packaging/prerm
+LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	scripts/python.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm
+LINTED_PYTHON := sdk/python examples
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
@@ -34,7 +36,7 @@ PYTHON ?= python3.12
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench evaluate sim sim-long fuzz chaos sdk backends \
-	backends-down upgrade-test schemathesis focus portal test-portal clean
+	backends-down upgrade-test schemathesis focus wheel examples portal test-portal clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,6 +50,7 @@ tools: setup $(PORTAL) ## install everything else that `make test` and `make che
 	@scripts/seaweedfs.sh >/dev/null
 	@scripts/setup.sh lint
 	@$(NPM) >/dev/null
+	@scripts/python.sh >/dev/null
 
 build: setup ## all programs, with light optimisation
 	$(CARGO) build --workspace --bins
@@ -70,6 +73,7 @@ test: setup ## all tests, the simulator's fault scenarios and the portal's brows
 	@scripts/setup.sh test
 	@scripts/seaweedfs.sh >/dev/null
 	@$(NPM) >/dev/null
+	@scripts/python.sh >/dev/null
 	$(CARGO) test --workspace --no-fail-fast
 	$(SWEEP)
 	@$(MAKE) --no-print-directory test-portal
@@ -94,12 +98,15 @@ check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	$(CARGO) fmt --all --check
 	shellcheck $(LINTED_SCRIPTS)
 	modules=$$($(NPM))/node_modules && cd tests/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
+	tools=$$(scripts/python.sh) && $$tools/ruff format --check --no-cache $(LINTED_PYTHON) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
+		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples
 	cd portal && npm run typecheck && npm run lint
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
 fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 	cd portal && npm run format
+	$$(scripts/python.sh)/ruff format --no-cache $(LINTED_PYTHON)
 	$(CARGO) fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
@@ -139,6 +146,13 @@ focus: build ## check the FOCUS export with the FinOps Foundation's validator (n
 	$(PYTHON) -m venv $(CARGO_TARGET_DIR)/focus
 	$(CARGO_TARGET_DIR)/focus/bin/pip install --quiet focus-validator==2.2.1 'pyarrow<22'
 	FOCUS_VENV=$(CARGO_TARGET_DIR)/focus $(CARGO) test --workspace --test e2e -- --ignored --nocapture settlement::
+
+wheel: ## the Python SDK as a wheel, in dist/
+	$$(scripts/python.sh)/pip wheel --quiet --no-deps --no-build-isolation --wheel-dir dist sdk/python
+
+examples: build ## run examples/ on three local regions (needs root and conda; slow). EXAMPLES=sweep selects one
+	@scripts/setup.sh test
+	examples/run.sh $(EXAMPLES)
 
 sdk: build ## run the commands of docs/write-an-adapter.md, in Rust and in Python
 	$(CARGO) test --workspace --test e2e -- --include-ignored sdk::

@@ -61,7 +61,8 @@ case ${1:-} in
   package) want dpkg-dev   "builds the .deb"                      command -v dpkg-shlibdeps ;;
 esac
 case ${1:-} in
-  test | lint) want nodejs "the portal, test fixtures and ESLint" command -v node
+  test | lint) want python3-venv "the Python SDK's tests, ruff and mypy" python3 -c 'import ensurepip'
+               want nodejs "the portal, test fixtures and ESLint" command -v node
                want npm    "installs them"                            command -v npm ;;
 esac
 # Not through apt-get install: see that script.

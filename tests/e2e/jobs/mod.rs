@@ -3,10 +3,12 @@
 mod accelerators;
 mod arrays;
 mod checkpoints;
+mod command;
 mod containers;
 mod documents;
 mod files;
 mod logs;
 mod machines;
 mod object_storage;
+mod python;
 mod secrets;
