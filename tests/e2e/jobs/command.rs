@@ -8,7 +8,8 @@ async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
     let home = tempfile::tempdir().unwrap();
     let project = home.path().join("project");
     std::fs::create_dir(&project).unwrap();
-    std::fs::write(project.join("main.sh"), "echo \"$A $B $1\"; mkdir out; echo kept > out/result; exit $CODE").unwrap();
+    std::fs::write(project.join("main.sh"), "echo \"$A $B $1\"; mkdir out; echo kept > out/result; exit $CODE")
+        .unwrap();
     std::fs::write(project.join("task.yaml"), "{name: t, run: 'echo $A$B', env: {A: document, B: document}}").unwrap();
     let run = |folder: &std::path::Path, line: &str| {
         let mut command = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
