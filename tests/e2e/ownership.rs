@@ -134,6 +134,18 @@ async fn artifact_looks_absent(user: &Client, digest: &str) {
     looks_absent(digest, &absent, 422, async |digest| user.post("/v1/tasks", document(digest)).await).await;
     let plan = user.post("/v1/plans", document(digest)).await.unwrap();
     assert_eq!(plan["offers"][0]["data_bytes"], 0, "a plan must not reveal the size: {plan}");
+    // Nor does it help to list the artifact in a folder's manifest. The size is that of the private input.
+    let in_folder = async |digest: &str| {
+        let file = json!({ "path": "in", "digest": digest, "size_bytes": 13 });
+        let manifest = json!({ "causeway_folder": 1, "files": [file] }).to_string();
+        let (mut folder, mut document) = (input(user, ".", manifest.as_bytes()).await.unwrap(), document(digest));
+        (folder["folder"], folder["size_bytes"]) = (json!(true), json!(manifest.len() + 13));
+        document["inputs"] = json!([folder]);
+        user.post("/v1/tasks", document).await
+    };
+    looks_absent(digest, &absent, 422, in_folder).await;
+    let missing = user.post("/v1/artifacts:missing", json!({ "digests": [digest] })).await.unwrap();
+    assert_eq!(missing["missing"], json!([digest]));
     // Without the content, an upload is refused as if nothing were stored.
     let put = async |digest: &str| user.call(Method::PUT, &format!("/v1/artifacts/{digest}"), Extra::default()).await;
     looks_absent(digest, &absent, 422, put).await;
