@@ -29,7 +29,7 @@ impl ChipRequest {
             (Some((kind, _)), _) if kind_of(kind).is_some() => (text, "1"),
             (Some(_), _) => return Err(invalid()),
             (None, Some((count, name))) if is_count(count) => (name, count),
-            (None, Some((name, count))) if is_count(count) && !is_model(text) => (name, count),
+            (None, Some((name, count))) if is_count(count) && is_model(name) && !is_model(text) => (name, count),
             (None, _) => (text, "1"),
         };
         let name = name.split_once(':').filter(|(kind, _)| kind_of(kind).is_some()).map_or(name, |(_, model)| model);

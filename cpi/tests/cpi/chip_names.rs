@@ -63,6 +63,7 @@ fn requests_have_a_short_form() {
         ("8xA100", r#"{"model":"A100","count":8}"#),
         ("A100 x 2", r#"{"model":"A100","count":2}"#),
         ("mlu370-x8", r#"{"model":"mlu370-x8","count":1}"#),
+        ("rtx2080", r#"{"model":"rtx2080","count":1}"#),
         ("gpu:a100:2", r#"{"model":"a100","count":2}"#),
         ("gpu:a100", r#"{"model":"a100","count":1}"#),
         ("10de:2330", r#"{"model":"10de:2330","count":1}"#),
