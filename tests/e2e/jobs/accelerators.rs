@@ -105,7 +105,7 @@ async fn detected_gpus_are_offered_and_each_run_opens_only_its_own() {
     for name in ["half", "other-half"] {
         assert_eq!(hold(&ring, name, Some("0.5")).await.1, with("nvidia1", "GPU-c"));
     }
-    ok(&ring, 0, &format!("task cancel {first}"));
+    ok(&ring, 0, &format!("task cancel {first} --yes"));
     ended(&ring.client(0).unwrap(), &first, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(hold(&ring, "next", Some("H800:1")).await.1, with("nvidia2", "GPU-a"));
 }

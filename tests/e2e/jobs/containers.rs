@@ -161,7 +161,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     printed(&ring, &lasting).await;
     ring.kill_and_restart(0).await.unwrap();
     for id in [&waiting, &lasting] {
-        ok(&ring, 0, &format!("task cancel {id}"));
+        ok(&ring, 0, &format!("task cancel {id} --yes"));
         assert_eq!(end(&ring, id).await["state"], "cancelled");
     }
     until(WAIT_TIMEOUT, || async { printed(&ring, &lasting).await == "up\nsaved\n" }).await.unwrap();
