@@ -53,7 +53,7 @@ SCRIPT
   cw member invite --for dalian -q >"$work/dalian.token"
   start_region dalian --join "$work/dalian.token"
   cw member invite --for jinhua -q >"$work/jinhua.token"
-  until_true 120 causeway --data-dir "$work/dalian" member approve jinhua --yes &
+  until_true 120 causeway --data-dir "$work/dalian" member approve jinhua &
   start_region jinhua --join "$work/jinhua.token"
   cw member list
 }
