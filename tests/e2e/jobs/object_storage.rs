@@ -27,7 +27,7 @@ firmness = "held"
 name = "std-8"
 cpu_model = "INX8480P"
 servers = 1
-per_server = { cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 214748364800 }
+per_server = { cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 214748364800, chip_milli = 0 }
 "#;
 
 struct S3Server {
