@@ -169,7 +169,9 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     let keys = (0..SHARDS).map(|shard| format!("shards/{shard}")).chain(ODD_KEYS.map(String::from));
     let put = |key: String| {
         let server = &server;
-        async move { assert!(server.put(&format!("corpus/2026/{key}"), content(&key)).await, "{key}") }
+        // The server can refuse a write while it allocates a new bucket's volumes.
+        let (path, content) = (format!("corpus/2026/{key}"), content(&key));
+        async move { until(WAIT_TIMEOUT, || server.put(&path, content.clone())).await.unwrap() }
     };
     futures::stream::iter(keys).for_each_concurrent(8, put).await;
 
