@@ -54,6 +54,7 @@ impl S3Server {
             ["s3", "filer", "master", "volume"].map(|name| [format!("{name}.port"), format!("{name}.port.grpc")]);
         let process = Command::new(String::from_utf8(found.stdout).unwrap().trim())
             .args("-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false".split(' '))
+            .arg("-filer.saveToFilerLimit=1024")
             .args("-s3 -s3.port.iceberg=0 -s3.config=s3.json -master.volumeSizeLimitMB=64 -volume.max=100".split(' '))
             .args(names.iter().flatten().zip(&ports).map(|(name, port)| format!("-{name}={}", port.number)))
             .current_dir(folder.path())

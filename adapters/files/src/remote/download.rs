@@ -44,16 +44,18 @@ async fn file(session: &Session<'_>, download: &Download) -> Result<(), Reason> 
     let file = create_file(session.root, &download.path, download.executable)?;
     if !download.from.starts_with("s3://") {
         let invalid = |error| Reason::new(ReasonCode::ObjectMissing, format!("not a valid URL: {error}"));
-        return fetch(session, Source::Web(Url::parse(&download.from).map_err(invalid)?), download.digest, file).await;
+        let url = Url::parse(&download.from).map_err(invalid)?;
+        return fetch(session, Source::Web(url), download.digest, file).await.map(drop);
     }
     let (store, key) = Store::open(&download.from, session.settings)?;
     let fetched = fetch(session, Source::Object(&store, key), download.digest, file).await;
-    if fetched.as_ref().is_err_and(|reason| reason.code == ReasonCode::ObjectMissing)
+    // A server that stores real folders may return one as an empty object.
+    if matches!(fetched, Ok(0) | Err(Reason { code: ReasonCode::ObjectMissing, .. }))
         && store.list(&session.http, &format!("{key}/"), None).await.is_ok_and(|page| !page.contents.is_empty())
     {
         return Err(Reason::new(ReasonCode::ObjectMissing, "this is a prefix: end the URL with / to fetch a folder"));
     }
-    fetched
+    fetched.map(drop)
 }
 
 async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason> {
@@ -102,7 +104,8 @@ async fn object(
     if path.ends_with('/') {
         return create_folder(session.root, &path).map(drop);
     }
-    fetch(session, Source::Object(store, key), None, create_file(session.root, &path, download.executable)?).await
+    let file = create_file(session.root, &path, download.executable)?;
+    fetch(session, Source::Object(store, key), None, file).await.map(drop)
 }
 
 fn outside(path: &str) -> Reason {

@@ -18,13 +18,13 @@ pub(super) enum Source<'a> {
     Object(&'a Store<'a>, &'a str),
 }
 
-/// Writes the content of `source` to the empty `file`.
+/// Writes the content of `source` to the empty `file`, and returns its length.
 pub(super) async fn fetch(
     session: &Session<'_>,
     source: Source<'_>,
     digest: Option<ContentDigest>,
     file: File,
-) -> Result<(), Reason> {
+) -> Result<u64, Reason> {
     let mut fetch = Fetch { session, source, digest, file, written: 0, length: None, version: None, checksum: None };
     let (mut failures, mut furthest) = (0, 0);
     while let Err(failure) = fetch.attempt().await {
@@ -35,7 +35,7 @@ pub(super) async fn fetch(
         session.http.back_off(failure, &mut failures).await?;
     }
     session.files.update(|files| files + 1);
-    Ok(())
+    Ok(fetch.written)
 }
 
 struct Fetch<'a> {
