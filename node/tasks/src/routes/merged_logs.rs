@@ -128,6 +128,13 @@ fn view(entry: &Entry) -> LogEntry {
     }
 }
 
+/// Returns an entry as a line of JSON. No field needs escaping, and checking that would be most of a download's work.
+fn line(entry: &Entry) -> String {
+    let LogEntry { stream, at, offset, base64 } = view(entry);
+    let at = serde_json::Value::from(at);
+    format!("{{\"stream\":\"{stream}\",\"at\":{at},\"offset\":{offset},\"base64\":\"{base64}\"}}\n")
+}
+
 struct Reader {
     service: Arc<TaskService>,
     task: TaskId,
@@ -176,12 +183,7 @@ impl Reader {
                 Ok(Step::End) => return Ok(None),
                 Ok(Step::Run(_)) => return Err(io::Error::other("another run took over while the log was read")),
                 Ok(Step::Entries(entries)) if !entries.is_empty() => {
-                    let mut lines = Vec::new();
-                    for entry in &entries {
-                        serde_json::to_writer(&mut lines, &view(entry))?;
-                        lines.push(b'\n');
-                    }
-                    return Ok(Some(lines));
+                    return Ok(Some(entries.iter().map(line).collect::<String>().into_bytes()));
                 }
                 Err(error) if !may_pass(&error) => return Err(io::Error::other(error.detail)),
                 _ => tokio::time::sleep(pause).await,
