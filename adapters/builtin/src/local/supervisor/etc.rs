@@ -16,8 +16,6 @@ use std::time::{Duration, Instant, SystemTime};
 pub(super) const ETC: &str = "/etc";
 /// The copy is updated at this interval, and before a run if an entry of `/etc` itself was added or replaced.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// The first update waits for this long or for a run, so that it does not delay the node's start.
-const FIRST_REFRESH: Duration = Duration::from_secs(1);
 /// A larger file is not configuration.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Prefixes of paths in `/etc` that configure the machine's services, and often hold credentials whatever their mode.
@@ -65,7 +63,7 @@ impl Etc {
             granted: readable.iter().filter_map(|path| path.canonicalize().ok()).collect(),
             public: Vec::new(),
             copied: None,
-            refresh_at: Instant::now() + FIRST_REFRESH,
+            refresh_at: Instant::now(),
         }
     }
 

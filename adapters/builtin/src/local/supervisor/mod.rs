@@ -90,7 +90,9 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
     let Some(first) = lines.read_blocking(&mut socket)? else { return Ok(()) };
     let settings: LaunchSettings = serde_json::from_str(&first).map_err(io::Error::other)?;
     let controllers = Controllers::detect(&settings.cgroup_parent);
-    let sandbox = sandbox::Sandbox::prepare(&settings, runs_dir);
+    let mut sandbox = sandbox::Sandbox::prepare(&settings, runs_dir);
+    // The first copy is slow, and must not use up the lease of the first run.
+    sandbox.etc.refresh();
     let mut notes = vec![controllers.describe()];
     notes.extend(sandbox.describe());
     if let Some(group) = controllers.group_of(".supervisors") {
