@@ -32,7 +32,8 @@ fn serve() -> mpsc::Receiver<String> {
             let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut text).unwrap();
             let length = if text.contains("/slow") { 9 } else { 4 };
-            let response = format!("HTTP/1.1 200 OK\r\nconnection: close\r\netag: x\r\ncontent-length: {length}\r\n\r\ndata");
+            let response =
+                format!("HTTP/1.1 200 OK\r\nconnection: close\r\netag: x\r\ncontent-length: {length}\r\n\r\ndata");
             requests.send(text).unwrap();
             stream.get_mut().write_all(response.as_bytes()).unwrap();
             stalled.push(stream);
