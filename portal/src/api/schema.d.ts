@@ -150,6 +150,14 @@ export interface paths {
 		};
 		get: operations["tasks_datum_places"];
 	};
+	"/v1/artifacts:missing": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["artifacts_missing"];
+	};
 	"/v1/audit": {
 		parameters: {
 			query?: never;
@@ -1290,6 +1298,23 @@ export interface paths {
 		};
 		post: operations["scheduling_reset"];
 	};
+	"/v1/secrets": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["secrets_list"];
+	};
+	"/v1/secrets/{secret}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["secrets_set"];
+		delete: operations["secrets_delete"];
+	};
 	"/v1/sessions": {
 		parameters: {
 			query?: never;
@@ -1429,6 +1454,14 @@ export interface paths {
 		};
 		post: operations["tasks_cancel"];
 	};
+	"/v1/tasks/{id}/checkpoint": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_checkpoint"];
+	};
 	"/v1/tasks/{id}/cost": {
 		parameters: {
 			query?: never;
@@ -1469,6 +1502,14 @@ export interface paths {
 		};
 		get: operations["tasks_logs"];
 	};
+	"/v1/tasks/{id}/logs:merged": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_merged_logs"];
+	};
 	"/v1/tasks/{id}/logs:size": {
 		parameters: {
 			query?: never;
@@ -1484,6 +1525,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["tasks_places"];
+	};
+	"/v1/tasks/{id}/retry": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_retry"];
 	};
 	"/v1/tasks/{id}/ticket": {
 		parameters: {
@@ -1586,6 +1635,47 @@ export interface paths {
 		};
 		get: operations["sessions_whoami"];
 	};
+	"/v1/workers": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["workers_list"];
+	};
+	"/v1/workers/{worker}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["workers_show"];
+		delete: operations["workers_remove"];
+	};
+	"/v1/workers/{worker}/drain": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workers_drain"];
+	};
+	"/v1/workers/{worker}/uncordon": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workers_uncordon"];
+	};
+	"/v1/workers:invite": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workers_invite"];
+	};
 	"/version": {
 		parameters: {
 			query?: never;
@@ -1685,10 +1775,28 @@ export interface components {
 		ApproveRequest: {
 			request: string;
 		};
+		ArrayElementView: {
+			array: string;
+			index: number;
+		};
+		ArrayView: {
+			concurrency: number;
+			failed_indices?: string | null;
+			indices: string;
+			states: {
+				[key: string]: number;
+			};
+			summary: string;
+			total: number;
+		};
 		ArtifactView: {
+			archive_of?: string | null;
 			digest: string;
+			executable?: boolean;
+			expired?: boolean;
 			path: string;
 			size_bytes: number;
+			unpack_into?: string | null;
 		};
 		AttemptView: {
 			at: string;
@@ -1938,6 +2046,10 @@ export interface components {
 			checked_by?: string | null;
 			text: string;
 		};
+		Checkpoint: {
+			every?: components["schemas"]["DurationText"];
+			path: string;
+		};
 		CheckpointView: {
 			path: string;
 		};
@@ -2157,6 +2269,9 @@ export interface components {
 		DevicePoll: {
 			handle: string;
 		};
+		DigestList: {
+			digests: string[];
+		};
 		DisputeKind: "chip_not_observed" | "probe_failed";
 		DisputeView: {
 			awarded_at?: string | null;
@@ -2359,6 +2474,7 @@ export interface components {
 		InputFile: {
 			digest?: components["schemas"]["ContentDigest"] | null;
 			executable?: boolean;
+			folder?: boolean;
 			from?: string | null;
 			path: string;
 			size_bytes?: number | null;
@@ -2376,6 +2492,11 @@ export interface components {
 		InviteRequest: {
 			enterprises?: string[];
 			region?: string | null;
+			ttl_s?: number | null;
+		};
+		InviteWorker: {
+			address?: string | null;
+			pool: string;
 			ttl_s?: number | null;
 		};
 		InvoiceState: "open" | "overdue" | "settled" | "credit_note" | "internal";
@@ -2441,10 +2562,20 @@ export interface components {
 			city: string;
 			country: string;
 		};
+		LogEntry: {
+			at?: string | null;
+			base64: string;
+			offset: number;
+			stream: string;
+		};
 		LogEvent: {
 			base64: string;
 			fence?: string | null;
 			offset: number;
+			region: string;
+		};
+		LogRun: {
+			fence?: string | null;
 			region: string;
 		};
 		LogSizes: {
@@ -2534,6 +2665,9 @@ export interface components {
 			state: string;
 			version?: string | null;
 		};
+		MergedLogEvent: components["schemas"]["LogEntry"] | components["schemas"]["LogRun"] | {
+			complete: boolean;
+		};
 		MeteredView: {
 			chip_milli: number;
 			chip_ms: number;
@@ -2549,6 +2683,9 @@ export interface components {
 			storage_bytes: number;
 			storage_gib_ms: number;
 			until: string;
+		};
+		MissingArtifacts: {
+			missing: string[];
 		};
 		MissingOutputView: {
 			detail: string;
@@ -2799,6 +2936,7 @@ export interface components {
 		OutputFile: {
 			optional?: boolean;
 			path: string;
+			to?: string;
 		};
 		Page_AdapterView: {
 			items: {
@@ -2863,9 +3001,13 @@ export interface components {
 		};
 		Page_ArtifactView: {
 			items: {
+				archive_of?: string | null;
 				digest: string;
+				executable?: boolean;
+				expired?: boolean;
 				path: string;
 				size_bytes: number;
+				unpack_into?: string | null;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -3484,6 +3626,16 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_SecretView: {
+			items: {
+				name: string;
+				project: string;
+				updated_at: string;
+				updated_by: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ServerView: {
 			items: {
 				chip_model?: string | null;
@@ -3576,12 +3728,15 @@ export interface components {
 		};
 		Page_TaskView: {
 			items: {
+				array?: components["schemas"]["ArrayView"] | null;
 				artifacts: components["schemas"]["ArtifactView"][];
 				cancel_requested: boolean;
 				carbon?: components["schemas"]["CarbonView"] | null;
+				checkpoint?: components["schemas"]["TaskCheckpointView"] | null;
 				custodians: string[];
 				decided_ms?: number | null;
 				durability: string;
+				element?: components["schemas"]["ArrayElementView"] | null;
 				ended_at?: string | null;
 				ended_runs?: components["schemas"]["RunView"][];
 				exit_code?: number | null;
@@ -3597,6 +3752,7 @@ export interface components {
 				project?: string;
 				reason?: components["schemas"]["ReasonView"] | null;
 				runs: number;
+				short_id?: string;
 				signal?: number | null;
 				started_at?: string | null;
 				state: string;
@@ -3693,6 +3849,26 @@ export interface components {
 				id: string;
 				pool: string;
 				size_bytes: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_WorkerView: {
+			items: {
+				address?: string | null;
+				capacity?: components["schemas"]["QuantityView"] | null;
+				chip_model?: string | null;
+				class?: string | null;
+				drained: boolean;
+				joined_at: string;
+				name: string;
+				notes: string[];
+				pool: string;
+				runs: number;
+				runs_images: boolean;
+				server?: number | null;
+				state: components["schemas"]["WorkerState"];
+				version?: string | null;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4114,7 +4290,7 @@ export interface components {
 			code: components["schemas"]["ReasonCode"];
 			detail: string;
 		};
-		ReasonCode: "invalid_task" | "not_permitted" | "member_suspended" | "residency_violated" | "region_excluded" | "filter_mismatch" | "chip_unavailable" | "shape_too_large" | "backend_unsupported" | "policy_refused" | "budget_exceeded" | "quota_exceeded" | "deadline_too_soon" | "pool_cordoned" | "region_draining" | "no_capacity_now" | "fragmented" | "chips_held" | "contended" | "busy" | "staging_full" | "adapter_down" | "hold_lost" | "offer_expired" | "plan_changed" | "fenced" | "peer_unreachable" | "peer_timeout" | "origin_unreachable" | "no_quorum" | "no_candidates" | "waiting_for_inputs" | "input_lost" | "input_corrupt" | "start_failed" | "exit_nonzero" | "killed_by_signal" | "oom" | "time_limit" | "output_missing" | "cancelled" | "deadline_passed" | "run_lost" | "attempts_exhausted" | "disk_full" | "internal" | "queued";
+		ReasonCode: "invalid_task" | "not_permitted" | "member_suspended" | "residency_violated" | "region_excluded" | "filter_mismatch" | "chip_unavailable" | "shape_too_large" | "backend_unsupported" | "policy_refused" | "budget_exceeded" | "quota_exceeded" | "deadline_too_soon" | "pool_cordoned" | "region_draining" | "no_capacity_now" | "fragmented" | "chips_held" | "contended" | "busy" | "staging_full" | "adapter_down" | "hold_lost" | "offer_expired" | "plan_changed" | "fenced" | "peer_unreachable" | "peer_timeout" | "origin_unreachable" | "no_quorum" | "no_candidates" | "waiting_for_inputs" | "input_lost" | "input_corrupt" | "start_failed" | "exit_nonzero" | "killed_by_signal" | "oom" | "time_limit" | "output_missing" | "cancelled" | "deadline_passed" | "run_lost" | "attempts_exhausted" | "disk_full" | "internal" | "queued" | "image_missing" | "object_missing" | "secret_missing" | "transfer_failed" | "waiting_for_tasks" | "dependency_failed" | "unsafe_path";
 		ReasonView: {
 			code: string;
 			detail: string;
@@ -4390,6 +4566,15 @@ export interface components {
 			path: string;
 			size: components["schemas"]["ByteSize"];
 		};
+		SecretValue: {
+			value: string;
+		};
+		SecretView: {
+			name: string;
+			project: string;
+			updated_at: string;
+			updated_by: string;
+		};
 		ServerAttributes: {
 			cores: number;
 			cpu_model: components["schemas"]["Named"];
@@ -4577,6 +4762,18 @@ export interface components {
 			text: string;
 			time_zone: string;
 		};
+		TaskArray: {
+			concurrency?: number | null;
+			indices: string;
+		};
+		TaskCheckpointView: {
+			digest: string;
+			fence: string;
+			region: string;
+			saved_at: string;
+			sequence: number;
+			size_bytes: number;
+		};
 		TaskCostView: {
 			totals: components["schemas"]["CostView"][];
 		};
@@ -4603,14 +4800,19 @@ export interface components {
 			until?: string | null;
 		};
 		TaskSpec: {
+			after?: string[];
+			array?: components["schemas"]["TaskArray"] | null;
 			budget?: components["schemas"]["Budget"] | null;
+			checkpoint?: components["schemas"]["Checkpoint"] | null;
 			command?: string[];
 			deadline?: components["schemas"]["DurationText"] | null;
 			durability?: components["schemas"]["Durability"] | null;
 			env?: {
 				[key: string]: string;
 			};
+			grace_period?: components["schemas"]["DurationText"] | null;
 			image?: string | null;
+			image_pull_secret?: string | null;
 			inputs?: components["schemas"]["InputFile"][];
 			max_runtime?: components["schemas"]["DurationText"];
 			name: string;
@@ -4622,16 +4824,21 @@ export interface components {
 			ranks?: number;
 			resources?: components["schemas"]["Resources"];
 			retry?: components["schemas"]["Retry"];
+			secrets?: string[];
 			variants?: components["schemas"]["Variant"][];
 			volumes?: components["schemas"]["ScratchVolume"][];
+			workdir?: string | null;
 		};
 		TaskView: {
+			array?: components["schemas"]["ArrayView"] | null;
 			artifacts: components["schemas"]["ArtifactView"][];
 			cancel_requested: boolean;
 			carbon?: components["schemas"]["CarbonView"] | null;
+			checkpoint?: components["schemas"]["TaskCheckpointView"] | null;
 			custodians: string[];
 			decided_ms?: number | null;
 			durability: string;
+			element?: components["schemas"]["ArrayElementView"] | null;
 			ended_at?: string | null;
 			ended_runs?: components["schemas"]["RunView"][];
 			exit_code?: number | null;
@@ -4647,6 +4854,7 @@ export interface components {
 			project?: string;
 			reason?: components["schemas"]["ReasonView"] | null;
 			runs: number;
+			short_id?: string;
 			signal?: number | null;
 			started_at?: string | null;
 			state: string;
@@ -4799,6 +5007,30 @@ export interface components {
 		Webhook: {
 			secret: string;
 			url: string;
+		};
+		WorkerInvitation: {
+			address: string;
+			command: string;
+			expires_at: string;
+			pool: string;
+			token: string;
+		};
+		WorkerState: "ready" | "not_ready" | "draining" | "drained" | "offline";
+		WorkerView: {
+			address?: string | null;
+			capacity?: components["schemas"]["QuantityView"] | null;
+			chip_model?: string | null;
+			class?: string | null;
+			drained: boolean;
+			joined_at: string;
+			name: string;
+			notes: string[];
+			pool: string;
+			runs: number;
+			runs_images: boolean;
+			server?: number | null;
+			state: components["schemas"]["WorkerState"];
+			version?: string | null;
 		};
 	};
 	responses: {
@@ -5682,6 +5914,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	artifacts_missing: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DigestList"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MissingArtifacts"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	audit_list: {
@@ -11361,6 +11628,97 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	secrets_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_SecretView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	secrets_set: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				secret: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["SecretValue"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SecretView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	secrets_delete: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				secret: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	sessions_create: {
 		parameters: {
 			query?: never;
@@ -11810,6 +12168,7 @@ export interface operations {
 				q?: string;
 				submitted_after?: string;
 				submitted_before?: string;
+				array?: string;
 				limit?: number;
 				page_token?: string;
 			};
@@ -11980,6 +12339,35 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	tasks_checkpoint: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskCheckpointView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	billing_cost: {
 		parameters: {
 			query?: never;
@@ -12140,6 +12528,43 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_merged_logs: {
+		parameters: {
+			query?: {
+				stream?: string;
+				run?: number;
+				tail?: number;
+				follow?: boolean;
+			};
+			header?: {
+				"Last-Event-ID"?: string | null;
+			};
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/x-ndjson": components["schemas"]["LogEntry"];
+					"text/event-stream": components["schemas"]["MergedLogEvent"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_log_sizes: {
 		parameters: {
 			query?: {
@@ -12200,6 +12625,43 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_retry: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	tasks_ticket: {
 		parameters: {
 			query?: never;
@@ -12248,6 +12710,7 @@ export interface operations {
 				q?: string;
 				submitted_after?: string;
 				submitted_before?: string;
+				array?: string;
 			};
 			header?: never;
 			path?: never;
@@ -12722,6 +13185,200 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	workers_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_WorkerView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workers_show: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkerView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workers_remove: {
+		parameters: {
+			query?: {
+				force?: boolean;
+			};
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workers_drain: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkerView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workers_uncordon: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkerView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workers_invite: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["InviteWorker"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkerInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	node_version: {

@@ -47,7 +47,7 @@ export const admin: Section = {
     {
       path: '/admin/projects',
       label: ['Projects and quotas', '项目与配额'],
-      allowed: holds('view', 'directory', 'users', 'quotas'),
+      allowed: holds('view', 'directory', 'users', 'quotas', 'secrets'),
       component: lazy(() => import('./access/Projects')),
     },
     {

@@ -18,16 +18,25 @@ const ADVICE: Partial<Record<string, Pair>> = {
   contended: RETRIES,
   deadline_passed: ['Set a later deadline.', '请放宽截止时间。'],
   deadline_too_soon: ['Set a later deadline.', '请放宽截止时间。'],
+  dependency_failed: ['Fix that task, then submit both again.', '请先修复该任务，再重新提交这两个任务。'],
   disk_full: ASK_OPERATOR,
   exit_nonzero: READ_LOG,
   filter_mismatch: ['Relax the filter.', '请放宽筛选条件。'],
   fragmented: ['Request less per server, or wait.', '请减少单台服务器的资源申请量，或继续等待。'],
   hold_lost: RETRIES,
+  image_missing: [
+    "Check the image's name and tag. A private registry needs image_pull_secret.",
+    '请核对镜像名称和标签；私有仓库需要设置 image_pull_secret。',
+  ],
   input_lost: ['Submit the task again with its inputs.', '请重新上传输入文件并提交。'],
   internal: ASK_OPERATOR,
   killed_by_signal: READ_LOG,
   no_candidates: ['Relax the constraint that excludes the most regions.', '请放宽排除区域最多的那项约束。'],
   no_capacity_now: ['The task starts when a server is free.', '有空闲服务器后任务即会启动。'],
+  object_missing: [
+    "Check the URL, and the storage credentials in the project's secrets.",
+    '请核对 URL 以及项目密钥中的存储凭据。',
+  ],
   offer_expired: PLAN_AGAIN,
   oom: ['Request more memory.', '请申请更多内存。'],
   output_missing: [
@@ -42,10 +51,20 @@ const ADVICE: Partial<Record<string, Pair>> = {
   quota_exceeded: ['Wait for other tasks to end, or ask for a higher quota.', '请等待其他任务结束，或申请提高配额。'],
   region_excluded: ['Allow more regions or cities.', '请放宽对区域或城市的限制。'],
   residency_violated: ['Widen the permitted residency.', '请扩大允许的数据驻留范围。'],
+  secret_missing: [
+    'Set the secret in the project, then submit the task again.',
+    '请在项目中设置该密钥，然后重新提交任务。',
+  ],
   shape_too_large: ['Request fewer resources, or split the task.', '请减少资源申请量或拆分任务。'],
   staging_full: ['Send smaller inputs, or wait.', '请减小输入文件，或继续等待。'],
   start_failed: ['Check that the command exists and is executable.', '请确认命令存在且可执行。'],
   time_limit: ['Raise the time limit.', '请延长运行时限。'],
+  transfer_failed: ['Check that the region can reach the server.', '请确认该区域能够访问目标服务器。'],
+  unsafe_path: [
+    'Replace the link with a copy, or with a relative link inside the folder.',
+    '请将链接替换为副本，或改为文件夹内的相对链接。',
+  ],
+  waiting_for_tasks: ['It starts when they have succeeded.', '这些任务成功后即会启动。'],
 };
 
 export function advice(code: string): string | undefined {

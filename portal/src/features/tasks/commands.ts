@@ -8,13 +8,19 @@ export function mayCancel(access: Access, task: Task): boolean {
   return !hasEnded(task) && access.can('cancel', task.project);
 }
 
-/** Another region's task belongs to no project here. */
+/** Another region's task belongs to no project here, and an element runs again through its array. */
 export function mayRerun(access: Access, task: Task): boolean {
-  return task.origin === access.region && access.can('submit', task.project);
+  return !task.element && task.origin === access.region && access.can('submit', task.project);
 }
 
 export function cancel(task: Task): Promise<unknown> {
   return http.POST('/v1/tasks/{id}/cancel', { params: { path: { id: task.id } }, body: {} });
+}
+
+/** Runs an array's failed and cancelled elements again. */
+export function retry(task: Task, key: string): Promise<unknown> {
+  const headers = { 'Idempotency-Key': key };
+  return http.POST('/v1/tasks/{id}/retry', { params: { path: { id: task.id } }, headers, body: {} });
 }
 
 /** Calls with the same `key` create one task. */

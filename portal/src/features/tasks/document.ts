@@ -2,7 +2,7 @@
 
 import { useQuery } from '@tanstack/react-query';
 import { stringify } from 'yaml';
-import { body, http } from '@/api/client';
+import { body, http, type Schema } from '@/api/client';
 import type { Query } from '@/ui/states';
 
 /** Long values stay on one line. */
@@ -13,6 +13,22 @@ type Units = Record<string, number>;
 const BYTES: Units = { TiB: 2 ** 40, TB: 1e12, GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 2 ** 10 };
 const SECONDS: Units = { d: 86_400, h: 3600, m: 60, s: 1 };
 
+const DURATIONS = ['deadline', 'max_runtime', 'grace_period', 'every'];
+
+/** The node stores `run: SCRIPT` as this command, followed by the script. */
+const LAUNCHER = [
+  '/bin/sh',
+  '-c',
+  'command -v bash >/dev/null && exec bash -e -o pipefail -c "$1" run; exec /bin/sh -e -c "$1" run',
+  'run',
+];
+
+function withScript(document: Schema['TaskSpec']): object {
+  const { name, command = [], ...rest } = document;
+  const isScript = JSON.stringify(command.slice(0, -1)) === JSON.stringify(LAUNCHER);
+  return isScript ? { name, run: command.at(-1), ...rest } : { name, command: document.command, ...rest };
+}
+
 /** In the largest unit that loses nothing. */
 function exact(value: number, units: Units, space: string): string | number {
   const [unit, size] = Object.entries(units).find(([, candidate]) => value % candidate === 0) ?? [];
@@ -21,7 +37,7 @@ function exact(value: number, units: Units, space: string): string | number {
 
 function readable(key: string, value: unknown): unknown {
   if (typeof value === 'number' && ['memory', 'storage', 'size'].includes(key)) return exact(value, BYTES, ' ');
-  if (typeof value === 'number' && ['deadline', 'max_runtime'].includes(key)) return exact(value, SECONDS, '');
+  if (typeof value === 'number' && DURATIONS.includes(key)) return exact(value, SECONDS, '');
   return key === 'placement' && JSON.stringify(value) === '{}' ? undefined : value;
 }
 
@@ -31,7 +47,7 @@ export function useDocument(id: string): Query<string> {
     queryFn: async () => {
       const { document } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }));
       // The node's parser reads words such as `no` and `on` as booleans, as YAML 1.1 does.
-      return stringify(document, readable, { ...YAML_STYLE, compat: 'yaml-1.1' });
+      return stringify(withScript(document), readable, { ...YAML_STYLE, compat: 'yaml-1.1' });
     },
     staleTime: Infinity,
   });

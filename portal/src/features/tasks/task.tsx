@@ -5,7 +5,7 @@ import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
 import { poolPath } from '@/features/resources/usage';
 import { labels } from '@/i18n';
-import { duration } from '@/ui/format';
+import { duration, number } from '@/ui/format';
 import { Status, type Tone } from '@/ui/Status';
 
 export type Task = Schema['TaskView'];
@@ -38,11 +38,28 @@ export function hasEnded(task: Task): boolean {
   return ENDED.split(',').includes(task.state);
 }
 
+/** Whether it is an array, or has not got past waiting for other tasks. Neither has a placement of its own. */
+export function isDeferred({ array, reason }: Task): boolean {
+  return Boolean(array) || ['waiting_for_tasks', 'dependency_failed'].includes(reason?.code ?? '');
+}
+
 /** The number of tasks that a `state` filter selects. */
 export function countOf(counts: Schema['TaskCounts'], filter: string): number {
   if (!filter) return counts.total;
   const states = filter.replace('open', `pending,${ACTIVE}`).replace('ended', ENDED).split(',');
   return Object.entries(counts.states).reduce((sum, [state, count]) => sum + (states.includes(state) ? count : 0), 0);
+}
+
+/** An array's elements have its name, and are told apart by their index. */
+export function nameOf({ name, element }: Task): string {
+  return element ? `${name}[${element.index}]` : name;
+}
+
+/** As in `Running 2 · Succeeded 8`. */
+export function elementCounts({ states }: Schema['ArrayView']): string {
+  return Object.entries(states)
+    .map(([state, count]) => `${stateLabel(state)} ${number(count)}`)
+    .join(' · ');
 }
 
 export function taskPath(id: string, search = ''): string {

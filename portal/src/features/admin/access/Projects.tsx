@@ -15,6 +15,7 @@ import { UrlTabs } from '@/ui/UrlTabs';
 import { Described } from '../parts';
 import { DescriptionField, NameField, w } from './fields';
 import { quotaColumns, SetQuota } from './quotas';
+import { Secrets } from './Secrets';
 
 const t = texts({
   title: ['Projects and quotas', '项目与配额'],
@@ -23,6 +24,7 @@ const t = texts({
     '任务及其数据归属于项目。表中为当前用量及其上限（如有）。',
   ],
   projects: ['Projects', '项目'],
+  secrets: ['Secrets', '密钥'],
   regions: ['Quotas of regions', '区域配额'],
   regionsAbout: ["What each region may use of this region's pools.", '各区域可使用本区域资源池的额度。'],
   fallback: ['Tasks that name no project', '未指定项目的任务'],
@@ -128,7 +130,7 @@ function RegionQuotas(): ReactNode {
 }
 
 export default function Projects(): ReactNode {
-  const { can } = useAccess();
+  const { can, canAnywhere } = useAccess();
   const add = can('users') && (
     <DialogButton<Schema['NewProject'], unknown>
       label={t.add}
@@ -148,6 +150,7 @@ export default function Projects(): ReactNode {
       <UrlTabs
         tabs={[
           { key: 'projects', label: t.projects, children: <ProjectList /> },
+          canAnywhere('secrets') && { key: 'secrets', label: t.secrets, children: <Secrets /> },
           can('inspect') && { key: 'regions', label: t.regions, children: <RegionQuotas /> },
         ]}
       />

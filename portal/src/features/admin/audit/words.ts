@@ -63,6 +63,7 @@ const word = labels({
   logs: ['Log', '日志'],
   mail: ['Mail', '邮件'],
   members: ['Member', '成员'],
+  missing: ['Missing parts', '缺失部分'],
   operations: ['Machine operation', '主机操作'],
   'order-templates': ['Work order template', '工单模板'],
   orders: ['Work order', '工单'],
@@ -86,6 +87,7 @@ const word = labels({
   reports: ['Report', '报表'],
   roles: ['Role', '角色'],
   'scheduling-policy': ['Scheduling policy', '调度策略'],
+  secrets: ['Secret', '项目密钥'],
   snapshots: ['Snapshot', '快照'],
   statements: ['Statement', '对账单'],
   tariffs: ['Tariff', '资费'],
@@ -95,6 +97,7 @@ const word = labels({
   users: ['User', '用户'],
   watch: ['Event stream', '事件流'],
   whoami: ['Own account', '本人账号'],
+  workers: ['Worker', '工作节点'],
 });
 
 /** Last words of routes that say what is done, in place of the method. */
@@ -118,6 +121,7 @@ const verbs = enumeration({
   expel: ['Expel', '除名'],
   forget: ['Forget', '清除'],
   import: ['Import', '导入'],
+  invite: ['Invite', '邀请'],
   location: ['Correct location', '更正位置'],
   look: ['Poll', '查询状态'],
   preview: ['Preview', '预览'],
@@ -128,6 +132,7 @@ const verbs = enumeration({
   resolve: ['Resolve', '解析'],
   resume: ['Resume', '恢复'],
   retire: ['Retire', '注销'],
+  retry: ['Retry', '重试'],
   revoke: ['Revoke', '撤销'],
   rollback: ['Roll back', '回滚'],
   rotate: ['Rotate', '轮换'],

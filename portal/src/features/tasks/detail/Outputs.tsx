@@ -16,6 +16,8 @@ const t = texts({
   title: ['Outputs', '输出文件'],
   file: ['File', '文件'],
   digest: ['SHA-256', 'SHA-256'],
+  archive: ['tar archive', 'tar 归档'],
+  expired: ['Expired', '已过期'],
   size: ['Size', '大小'],
   missing: ['Optional, and not returned:', '未返回的可选输出：'],
 });
@@ -23,12 +25,13 @@ const t = texts({
 type Output = Schema['ArtifactView'];
 
 /** The browser streams the file to disk. It would not say why a download failed, so the file is requested first. */
-async function save({ path, digest }: Output): Promise<void> {
+async function save({ path, digest, archive_of }: Output): Promise<void> {
   const url = `/v1/artifacts/${encodeURIComponent(digest)}`;
   await (await send(url)).body?.cancel();
   const link = document.createElement('a');
   link.href = url;
-  link.download = path.split('/').at(-1) ?? path;
+  const name = path.split('/').at(-1) ?? path;
+  link.download = archive_of ? name.replace(/\.causeway\.tar$/, '.tar') : name;
   link.click();
 }
 
@@ -45,7 +48,14 @@ export function Outputs({ task }: { task: Task }): ReactNode {
         rowKey={(output) => output.path}
         empty={null}
         columns={[
-          { title: t.file, cell: ({ path }) => <span className="output-path">{path}</span> },
+          {
+            title: t.file,
+            cell: ({ path, archive_of }) => (
+              <span className="output-path">
+                {archive_of ?? path} {archive_of && <small className="muted">{t.archive}</small>}
+              </span>
+            ),
+          },
           {
             title: t.digest,
             secondary: true,
@@ -64,10 +74,11 @@ export function Outputs({ task }: { task: Task }): ReactNode {
               <Button
                 size="small"
                 icon={<DownloadOutlined aria-hidden />}
-                aria-label={`${common.download} ${output.path}`}
+                aria-label={`${common.download} ${output.archive_of ?? output.path}`}
+                disabled={output.expired}
                 onClick={() => download.run(output)}
               >
-                {common.download}
+                {output.expired ? t.expired : common.download}
               </Button>
             ),
           },

@@ -35,6 +35,7 @@ const t = texts({
   custodians: ['Stored in', '托管区域'],
   holder: ['Managed by', '当前管理方'],
   inputs: ['Inputs', '输入文件'],
+  checkpoint: ['Latest checkpoint', '最新检查点'],
   usage: ['Usage', '资源用量'],
   wall: ['Program time', '程序运行时间'],
   cpu: ['Processor time', 'CPU 时间'],
@@ -114,8 +115,8 @@ function Figures({ task }: { task: Task }): ReactNode {
   );
 }
 
-function About({ task }: { task: Task }): ReactNode {
-  const { place, project = '' } = task;
+export function About({ task }: { task: Task }): ReactNode {
+  const { place, checkpoint, project = '' } = task;
   return (
     <Panel title={common.details}>
       <Facts
@@ -132,6 +133,10 @@ function About({ task }: { task: Task }): ReactNode {
           [t.custodians, task.custodians.join(', ')],
           [t.holder, task.holder !== task.origin && task.holder],
           [t.inputs, task.inputs_kept !== 'none' && inputsKept(task.inputs_kept)],
+          [
+            t.checkpoint,
+            checkpoint && [dateTime(checkpoint.saved_at), bytes(checkpoint.size_bytes), checkpoint.region].join(' · '),
+          ],
         ]}
       />
     </Panel>

@@ -10,11 +10,12 @@ import { Page } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
-import { cancel, mayCancel, mayRerun, rerun } from '../commands';
+import { cancel, mayCancel, mayRerun, rerun, retry } from '../commands';
 import { Logs } from '../logs/Logs';
 import { Placement } from '../placement/Placement';
 import { ReasonAlert } from '../ReasonAlert';
-import { taskPath, TaskStatus, type Task } from '../task';
+import { isDeferred, nameOf, taskPath, TaskStatus, type Task } from '../task';
+import { ArraySummary } from './ArraySummary';
 import './detail.css';
 import { Residency } from './Residency';
 import { Summary } from './Summary';
@@ -38,6 +39,8 @@ const t = texts({
     'A new task is submitted in the same project, with the same document and inputs, and is charged at current prices.',
     '将以相同的文档和输入在原项目中提交一个新任务，并按当前价格计费。',
   ],
+  retry: ['Retry elements', '重试子任务'],
+  retryWhat: ['The failed and cancelled elements run again.', '失败和已取消的子任务将重新运行。'],
   submitted: ['Task submitted', '任务已提交'],
   edit: ['Edit and rerun', '修改后运行'],
   why: ['See why it is not placed', '查看未能调度的原因'],
@@ -50,6 +53,14 @@ function Actions({ task }: { task: Task }): ReactNode {
   const edit = `/tasks/new?${new URLSearchParams({ from: task.id, project: task.project ?? '' })}`;
   return (
     <>
+      {mayRerun(access, task) && Boolean(task.array?.states.failed ?? task.array?.states.cancelled) && (
+        <DialogButton
+          label={t.retry}
+          title={t.retry}
+          description={t.retryWhat}
+          onSubmit={() => retry(task, idempotencyKey())}
+        />
+      )}
       {mayRerun(access, task) && (
         <>
           <Button onClick={() => void navigate(edit)}>{t.edit}</Button>
@@ -79,12 +90,15 @@ function Actions({ task }: { task: Task }): ReactNode {
 function Details({ task }: { task: Task }): ReactNode {
   const { can } = useAccess();
   const [{ tab }] = useQueryParams();
-  const isUnplaced = task.runs === 0 || task.state === 'pending';
+  const isUnplaced = !isDeferred(task) && (task.runs === 0 || task.state === 'pending');
+  // Also true of a task that was cancelled while it waited for others, which has no residency record.
+  const neverLeft = task.runs === 0 && task.durability === 'local' && task.inputs_kept === 'origin_only';
+  const summary = task.array ? <ArraySummary task={task} array={task.array} /> : <Summary task={task} />;
   return (
     <Page
-      title={task.name}
+      title={nameOf(task)}
       badge={<TaskStatus task={task} />}
-      back={{ to: '/tasks', label: t.tasks }}
+      back={task.element ? { to: taskPath(task.element.array), label: task.name } : { to: '/tasks', label: t.tasks }}
       description={
         <span className="row">
           <code>{task.id}</code> <CopyButton text={task.id} />
@@ -103,11 +117,11 @@ function Details({ task }: { task: Task }): ReactNode {
       )}
       <UrlTabs
         tabs={[
-          { key: 'summary', label: t.summary, children: <Summary task={task} /> },
-          can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
-          { key: 'placement', label: t.placement, children: <Placement task={task} /> },
+          { key: 'summary', label: t.summary, children: summary },
+          !task.array && can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
+          !isDeferred(task) && { key: 'placement', label: t.placement, children: <Placement task={task} /> },
           { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
-          { key: 'residency', label: t.residency, children: <Residency task={task} /> },
+          !neverLeft && { key: 'residency', label: t.residency, children: <Residency task={task} /> },
         ]}
       />
     </Page>

@@ -8,7 +8,7 @@ import { Loaded } from '@/ui/states';
 import { LogTail } from '../logs/LogTail';
 import { WhyNotPlaced } from '../placement/Placement';
 import { ReasonAlert } from '../ReasonAlert';
-import { taskPath, TaskStatus } from '../task';
+import { elementCounts, isDeferred, taskPath, TaskStatus } from '../task';
 
 const t = texts({
   task: ['Task', '任务'],
@@ -40,7 +40,8 @@ export function ReasonDrawer({ id, onClose }: { id: string; onClose: () => void 
           return (
             <div className="stack">
               {task.reason && <ReasonAlert reason={task.reason} failed={task.state === 'failed'} />}
-              {isUnplaced && <WhyNotPlaced task={task} />}
+              {task.array && <p>{elementCounts(task.array)}</p>}
+              {isUnplaced && !isDeferred(task) && <WhyNotPlaced task={task} />}
               {!isUnplaced &&
                 (can('logs', task.project) ? <LogTail task={task} /> : <p className="muted">{t.noLogs}</p>)}
             </div>

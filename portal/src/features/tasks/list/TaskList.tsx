@@ -17,7 +17,7 @@ import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
 import { detailOf } from '../advice';
 import { mayCancel, mayRerun } from '../commands';
-import { Elapsed, taskPath, TaskStatus, type Task } from '../task';
+import { Elapsed, elementCounts, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { useProjects, useRegions } from '../choices';
 import { BulkButton, BulkDialog, type Verb } from './BulkAction';
 import './list.css';
@@ -60,7 +60,7 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
       title: common.name,
       cell: (task) => (
         <Link className="truncate task-name" to={taskPath(task.id)} title={task.name}>
-          {task.name}
+          {nameOf(task)}
         </Link>
       ),
     },
@@ -69,6 +69,7 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
       cell: (task) => (
         <span className="task-state">
           <TaskStatus task={task} />
+          {task.array && <small className="muted">{elementCounts(task.array)}</small>}
           {task.reason && task.state !== 'cancelled' && (
             <button
               type="button"

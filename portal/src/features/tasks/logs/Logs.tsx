@@ -36,9 +36,9 @@ interface ViewerProps {
 function Viewer({ source, start, end, live, partial }: ViewerProps): ReactNode {
   const [params] = useQueryParams();
   const needle = (params.find ?? '').slice(0, NEEDLE_CHARS_MAX);
-  const { text, error } = useLog(source, start, end);
+  const { text, loaded, error } = useLog(source, start, end, live);
   const [firstEnd] = useState(end);
-  const isLoading = firstEnd - start - text.bytes > QUICK_BYTES;
+  const isLoading = firstEnd - loaded > QUICK_BYTES;
   const tail = useTail(source, firstEnd, isLoading).data;
   const preview = isLoading && !needle ? tail : undefined;
   const search = useSearch(text, needle);
@@ -86,7 +86,7 @@ function Viewer({ source, start, end, live, partial }: ViewerProps): ReactNode {
         </span>
         <span className="spacer" />
         <small className="muted">
-          {isLoading ? t.loaded(percent(text.bytes / (end - start))) : t.lines(number(text.lineCount))}
+          {isLoading ? t.loaded(percent((loaded - start) / (end - start))) : t.lines(number(text.lineCount))}
           {partial && ` · ${t.partOnly}`}
         </small>
         <Button
@@ -178,7 +178,7 @@ function Streams({
         )}
       </div>
       <Viewer
-        key={`${stream} ${part}`}
+        key={`${stream} ${part} ${parts > 1 && size.complete}`}
         source={source}
         start={start}
         end={end}

@@ -64,42 +64,68 @@ export function useTail(source: LogSource, size: number, enabled = true): Query<
   });
 }
 
-/** Appends the bytes up to `end` that `text` lacks. `text` starts at byte `start` of the log. */
-async function readInto(
-  text: LogText,
-  url: string,
-  start: number,
-  end: number,
-  signal: AbortSignal,
-  onProgress: () => void,
-) {
-  const offset = start + text.bytes;
+/** Bytes of a log, and the offset that follows them. */
+type Piece = [bytes: Uint8Array, next: number];
+
+/** Reads an ended run's log, which is a plain file. */
+async function* download(url: string, offset: number, end: number, signal: AbortSignal): AsyncGenerator<Piece> {
   const response = await send(`${url}&offset=${offset}&limit=${end - offset}`, { signal });
   const reader = response.body?.getReader();
-  const pace = pacer();
   for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
     for (let at = 0; at < chunk.value.length; at += PIECE_BYTES) {
-      signal.throwIfAborted();
-      text.append(chunk.value.subarray(at, at + PIECE_BYTES));
-      onProgress();
-      await pace();
+      const bytes = chunk.value.subarray(at, at + PIECE_BYTES);
+      offset += bytes.length;
+      yield [bytes, offset];
     }
   }
 }
 
-/** Loads bytes `start` to `end` of a log. Only `end` may change: give the component a key for the rest. */
-export function useLog(source: LogSource, start: number, end: number): { text: LogText; error: unknown } {
+/** Reads a log as events, whose offsets jump at the gap of a long log. The offset after its end is infinite. */
+async function* events(url: string, offset: number, end: number, signal: AbortSignal): AsyncGenerator<Piece> {
+  const response = await send(`${url}&offset=${offset}&follow=true`, { signal });
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  try {
+    for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
+      const lines = (rest + chunk.value).split('\n');
+      rest = lines.pop() ?? '';
+      for (const line of lines.filter((one) => one.startsWith('data:'))) {
+        const event = JSON.parse(line.slice('data:'.length)) as Partial<Schema['LogEvent']>;
+        const binary = atob(event.base64 ?? '');
+        const next = binary ? (event.offset ?? 0) + binary.length : Infinity;
+        yield [new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at)), next];
+        if (next >= end) return;
+      }
+    }
+  } finally {
+    await reader?.cancel();
+  }
+}
+
+/**
+ * Loads bytes `start` to `end` of a log; `loaded` is the offset reached. Only `end` and `live` may change: give the
+ * component a key for the rest.
+ */
+export function useLog(
+  source: LogSource,
+  start: number,
+  end: number,
+  live: boolean,
+): { text: LogText; loaded: number; error: unknown } {
+  const [wasLive] = useState(live);
   const [text] = useState(() => new LogText());
-  const [, setLoaded] = useState(0);
+  const [loaded, setLoaded] = useState(start);
+  const offset = useRef(start);
   const [error, setError] = useState<unknown>();
   const target = useRef(end);
   const wake = useRef<() => void>(undefined);
   const url = logUrl(source);
 
   useEffect(() => {
-    target.current = end;
+    // The size of an ended log leaves out its gap, so it is not an offset of the live one.
+    target.current = wasLive && !live ? Infinity : end;
     wake.current?.();
-  }, [end]);
+  }, [end, live, wasLive]);
 
   useEffect(() => {
     const stop = new AbortController();
@@ -107,27 +133,34 @@ export function useLog(source: LogSource, start: number, end: number): { text: L
     const onProgress = (): void => {
       if (performance.now() - renderedAt < RENDER_MS) return;
       renderedAt = performance.now();
-      setLoaded(text.bytes);
+      setLoaded(offset.current);
     };
     const follow = async (): Promise<void> => {
       while (!stop.signal.aborted) {
-        const before = text.bytes;
-        if (start + before >= target.current) {
+        const before = offset.current;
+        if (before >= target.current) {
           await new Promise<void>((resolve) => (wake.current = resolve));
           continue;
         }
         try {
-          await readInto(text, url, start, target.current, stop.signal, onProgress);
+          const pace = pacer();
+          for await (const [bytes, next] of (wasLive ? events : download)(url, before, target.current, stop.signal)) {
+            stop.signal.throwIfAborted();
+            text.append(bytes);
+            offset.current = next;
+            onProgress();
+            await pace();
+          }
         } catch (cause) {
           if (cause instanceof ApiError && !cause.retryable) return setError(cause);
         }
-        setLoaded(text.bytes);
-        if (text.bytes === before) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+        setLoaded(offset.current);
+        if (offset.current === before) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
       }
     };
     void follow();
     return () => stop.abort();
-  }, [text, url, start]);
+  }, [text, url, wasLive]);
 
-  return { text, error };
+  return { text, loaded, error };
 }

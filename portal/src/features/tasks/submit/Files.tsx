@@ -19,6 +19,8 @@ const t = texts({
   choose: ['Choose files, or drop them here', '选择文件，或将文件拖到此处'],
   inputPath: ['Path of the input', '输入文件路径'],
   outputPath: ['Path of the output', '输出文件路径'],
+  from: ['From', '来源：'],
+  to: ['To', '上传至：'],
   executable: ['Executable', '可执行'],
   optional: ['Optional', '可选'],
   addOutput: ['Add output', '添加输出文件'],
@@ -35,6 +37,7 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
   return draft.keys([list]).map((index) => {
     const field = `${list}[${index}]`;
     const [path, size] = [draft.string([list, index, 'path']), draft.string([list, index, 'size_bytes'])];
+    const remote = draft.string([list, index, list === 'inputs' ? 'from' : 'to']);
     return (
       <div key={index} data-field={field}>
         <div className="entry">
@@ -45,7 +48,7 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
             spellCheck={false}
             suffix={<small className="muted wide-only">{size && bytes(Number(size))}</small>}
             value={path}
-            onChange={(event) => set(`${field}.path`, event.target.value)}
+            onChange={(event) => set(`${field}.path`, event.target.value || (remote ? undefined : ''))}
           />
           <Checkbox
             checked={draft.string([list, index, flag]) === 'true'}
@@ -56,10 +59,15 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
           <Button
             type="text"
             icon={<DeleteOutlined aria-hidden />}
-            aria-label={`${common.remove} ${path}`}
+            aria-label={`${common.remove} ${path || remote}`}
             onClick={() => set(field, undefined)}
           />
         </div>
+        {remote && (
+          <small className="muted truncate" title={remote}>
+            {list === 'inputs' ? t.from : t.to} {remote}
+          </small>
+        )}
         <Problems field={field} />
       </div>
     );

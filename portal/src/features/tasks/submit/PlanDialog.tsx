@@ -21,6 +21,11 @@ const t = texts({
   back: ['Back to editing', '返回编辑'],
   runIn: [(region: string) => `Run in ${region}`, (region: string) => `在 ${region} 运行`],
   queue: ['Submit and wait', '仍然提交并排队'],
+  submit: ['Submit', '提交'],
+  deferred: [
+    'These are the offers for one run at present. Each run is placed when its turn comes.',
+    '以下是单次运行的当前报价。每次运行将在轮到它时另行调度。',
+  ],
   again: ['Ask again', '重新询价'],
   held: [(time: string) => `Held for ${time}`, (time: string) => `报价保留 ${time}`],
   expired: ['These offers have expired.', '这些报价已过期。'],
@@ -100,7 +105,11 @@ interface PlanDialogProps {
 
 export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
   const { plan, document, project, key } = proposal;
-  const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
+  // No offer is held for an array, or for a task that waits for others.
+  const isDeferred = Boolean(
+    document.array || document.after?.length || document.inputs?.some(({ from }) => from?.startsWith('task:')),
+  );
+  const best = !isDeferred && plan.feasible && plan.offers.find((offer) => offer.chosen);
   const run = useMutation({
     mutationFn: (id: string) => submit(document, project, key, best ? id : undefined),
     onSuccess: onSubmitted,
@@ -130,9 +139,9 @@ export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose 
           {t.again}
         </Button>
       )}
-      {!isVoid && (best || plan.reason?.retryable) && (
-        <Button type={best ? 'primary' : 'default'} loading={run.isPending || run.isSuccess} onClick={send}>
-          {best ? t.runIn(best.region) : t.queue}
+      {!isVoid && (plan.feasible || plan.reason?.retryable) && (
+        <Button type={plan.feasible ? 'primary' : 'default'} loading={run.isPending || run.isSuccess} onClick={send}>
+          {best ? t.runIn(best.region) : plan.feasible ? t.submit : t.queue}
         </Button>
       )}
     </div>
@@ -151,6 +160,7 @@ export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose 
       <div className="stack dialog" tabIndex={0}>
         <ErrorAlert error={asking.error ?? error} />
         {hasExpired && <Alert type="warning" showIcon title={t.expired} />}
+        {isDeferred && <Alert type="info" showIcon title={t.deferred} />}
         <Offers plan={plan} document={document} />
       </div>
     </Modal>

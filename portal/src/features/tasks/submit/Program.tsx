@@ -6,6 +6,7 @@ import { useState, type ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Panel } from '@/ui/Page';
+import type { Draft } from './draft';
 import { Field, Problems, TextField, useEditor, useTyped } from './fields';
 import { joinWords, splitWords } from './words';
 
@@ -16,7 +17,7 @@ const t = texts({
   kind: ['Kind of command', '命令形式'],
   script: ['Shell script', 'Shell 脚本'],
   command: ['Command', '命令'],
-  scriptHint: ['Runs with sh in a directory that holds the input files.', '由 sh 执行，工作目录中只有输入文件。'],
+  scriptHint: ['Runs in a directory that holds the input files.', '工作目录中只有输入文件。'],
   commandHint: [
     'Runs without a shell. Quote arguments that contain spaces; call an input file as ./name.',
     '不经过 Shell 直接执行。含空格的参数请加引号；调用输入文件请写作 ./文件名。',
@@ -24,21 +25,33 @@ const t = texts({
   addVariable: ['Add environment variable', '添加环境变量'],
   variable: ['Variable', '变量名'],
   value: ['Value', '值'],
+  inYaml: ['Edit these environment variables in YAML.', '请在 YAML 中编辑这些环境变量。'],
   twice: ['A name appears twice; its last value counts.', '变量名重复，以最后一个值为准。'],
 });
 
+/** The command, or the nearest equivalent of `run`. */
+function wordsOf(draft: Draft): string[] {
+  const script = draft.string(['run']);
+  return script ? ['sh', '-ec', script] : draft.strings(['command']);
+}
+
 function Command({ asScript }: { asScript: boolean }): ReactNode {
-  const { draft, set } = useEditor();
-  const words = draft.strings(['command']);
+  const { draft, edit } = useEditor();
+  const words = wordsOf(draft);
+  // A script stays in the field that has it, because only `run` stops at the first failure.
+  const field = asScript && draft.keys(['command']).length === 0 ? 'run' : 'command';
   const [text, setText] = useTyped(asScript ? (words[2] ?? '') : joinWords(words), (typed) =>
     asScript ? typed : joinWords(splitWords(typed)),
   );
   const type = (typed: string): void => {
     setText(typed);
-    set('command', typed === '' ? undefined : asScript ? ['sh', '-c', typed] : splitWords(typed));
+    const value = field === 'run' ? typed : asScript ? ['sh', '-c', typed] : splitWords(typed);
+    edit((before) =>
+      before.with([field], typed === '' ? undefined : value).with([field === 'run' ? 'command' : 'run'], undefined),
+    );
   };
   return (
-    <Field field="command" label={asScript ? t.script : t.command} hint={asScript ? t.scriptHint : t.commandHint}>
+    <Field field={field} label={asScript ? t.script : t.command} hint={asScript ? t.scriptHint : t.commandHint}>
       {(control) => (
         <Input.TextArea
           {...control}
@@ -129,7 +142,7 @@ export function Program(): ReactNode {
           <TextField field="image" label={t.image} placeholder={t.optional} />
         </div>
         <Command key={`${asScript}`} asScript={asScript} />
-        <Environment />
+        {draft.isFlat(['env']) ? <Environment /> : <small className="muted">{t.inYaml}</small>}
       </div>
     </Panel>
   );

@@ -39,8 +39,8 @@ const t = texts({
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
   more: [
-    'Variants, volumes and the other fields are set in YAML. The form keeps them.',
-    '备选配置、存储卷等其他字段请在 YAML 中设置，表单会保留这些字段。',
+    'Arrays, secrets, checkpoints and the other fields are set in YAML. The form keeps them.',
+    '任务数组、密钥、检查点等其他字段请在 YAML 中设置，表单会保留这些字段。',
   ],
 });
 
@@ -100,8 +100,9 @@ function Chips(): ReactNode {
   const { draft, edit, set } = useEditor();
   const chipName = useNames('chips');
   const classes = usePools().data?.flatMap((pool) => pool.classes) ?? [];
-  const [model = '', kind = '', count = '', milli = ''] = ['model', 'kind', 'count', 'milli'].map((key) =>
-    draft.string(['resources', 'chips', key]),
+  const key = ['gpus', 'accelerators'].find((name) => draft.keys(['resources', name]).length > 0) ?? 'chips';
+  const [model = '', kind = '', count = '', milli = ''] = ['model', 'kind', 'count', 'milli'].map((name) =>
+    draft.string(['resources', key, name]),
   );
   const offered = (own: string, all: (string | null | undefined)[]): string[] =>
     [...new Set([own, ...all])].filter((code): code is string => Boolean(code)).sort();
@@ -116,16 +117,16 @@ function Chips(): ReactNode {
     ).map((code) => ({ value: `model ${code}`, label: chipName(code) })),
   ];
   const choose = (choice?: string): void => {
-    const [key = '', code] = choice?.split(' ') ?? [];
+    const [by = '', code] = choice?.split(' ') ?? [];
     const amount = milli ? { milli: Number(milli) || 1000 } : { count: Number(count) || 1 };
-    set('resources.chips', choice ? { [key]: code, ...amount } : undefined);
+    set(`resources.${key}`, choice ? { [by]: code, ...amount } : undefined);
   };
   const resize = (thousandths: number | string | undefined): void => {
     const isWhole = typeof thousandths === 'number' && thousandths % 1000 === 0;
     edit((before) =>
       before
-        .with(['resources', 'chips', 'count'], isWhole ? thousandths / 1000 : undefined)
-        .with(['resources', 'chips', 'milli'], isWhole ? undefined : thousandths),
+        .with(['resources', key, 'count'], isWhole ? thousandths / 1000 : undefined)
+        .with(['resources', key, 'milli'], isWhole ? undefined : thousandths),
     );
   };
   return (
@@ -157,13 +158,16 @@ function Chips(): ReactNode {
 }
 
 export function Resources(): ReactNode {
+  const { draft } = useEditor();
+  // As in `gpus: "A100:2"`.
+  const short = ['gpus', 'accelerators', 'chips'].find((key) => draft.string(['resources', key]));
   return (
     <Panel title={t.resources} description={t.perServer}>
       <div className="task-fields">
         <TextField numeric field="resources.cpu" label={t.cpu} placeholder="1" />
         <TextField numeric field="resources.memory" label={t.memory} placeholder="256 MiB" />
         <TextField numeric field="resources.storage" label={t.storage} placeholder="1 GiB" />
-        <Chips />
+        {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
         <TextField numeric field="ranks" label={t.ranks} placeholder="1" />
       </div>
     </Panel>

@@ -3,7 +3,7 @@
  * the form lacks survive.
  */
 
-import { isCollection, isMap, isNode, isScalar, LineCounter, parseDocument, type Document } from 'yaml';
+import { isAlias, isCollection, isMap, isNode, isScalar, isSeq, LineCounter, parseDocument, type Document } from 'yaml';
 import { YAML_STYLE } from '../document';
 
 export type Path = (string | number)[];
@@ -16,9 +16,47 @@ export function pathOf(field: string): Path {
   return [...field.matchAll(/\[(\d+)\]|[^.[\]]+/g)].map(([key, index]) => (index ? Number(index) : key));
 }
 
+/** The lists that the form edits, each with the key that an entry stands for if it is only a text. */
+const LISTS: [field: string, key?: string][] = [
+  ['inputs', 'from'],
+  ['outputs', 'path'],
+  ['placement.regions'],
+  ['placement.exclude_regions'],
+  ['placement.residency'],
+];
+
+/** Replaces an alias with a copy of what it names, so that it can be edited alone. */
+function detach(document: Document, path: Path): void {
+  const node = document.getIn(path, true);
+  const copy = isAlias(node) && node.resolve(document)?.clone();
+  if (copy) document.setIn(path, Object.assign(copy, { anchor: undefined }));
+}
+
+/** Rewrites short forms such as `outputs: model.bin` as the long ones, which the form can edit. */
+function expand(document: Document): void {
+  const wrap = (path: Path, around: (node: unknown) => unknown): void => {
+    const node = document.getIn(path, true);
+    if (!isNode(node) || (isScalar(node) && node.value === null)) return;
+    document.setIn(path, Object.assign(document.createNode(around(node)), { range: node.range }));
+  };
+  for (const [field, key] of LISTS) {
+    const path = pathOf(field);
+    detach(document, path);
+    if (!isSeq(document.getIn(path, true))) wrap(path, (node) => [node]);
+    const list = document.getIn(path, true);
+    if (!key || !isSeq(list)) continue;
+    for (const index of list.items.keys()) {
+      detach(document, [...path, index]);
+      if (isScalar(list.items[index])) wrap([...path, index], (node) => ({ [key]: node }));
+    }
+  }
+}
+
 function parse(text: string, lineCounter?: LineCounter): Document {
   // Quotes words such as `no`, which some parsers read as booleans.
-  return parseDocument(text, { lineCounter, compat: 'yaml-1.1' });
+  const document = parseDocument(text, { lineCounter, compat: 'yaml-1.1' });
+  if (document.errors.length === 0 && isMap(document.contents)) expand(document);
+  return document;
 }
 
 export class Draft {
@@ -41,6 +79,12 @@ export class Draft {
   string(path: Path): string {
     const node = this.#document.getIn(path, true);
     return isScalar(node) && node.value !== null ? (node.source ?? `${node.value}`) : '';
+  }
+
+  /** Whether a field is absent, or a mapping of scalars. */
+  isFlat(path: Path): boolean {
+    const node = this.#document.getIn(path);
+    return node == null || (isMap(node) && node.items.every(({ value }) => value === null || isScalar(value)));
   }
 
   /** The keys of a mapping, or the indexes of a list. */
@@ -84,6 +128,7 @@ export class Draft {
     } else {
       for (let length = 1; length < path.length; length += 1) {
         const parent = path.slice(0, length);
+        detach(document, parent);
         if (document.hasIn(parent) && !isCollection(document.getIn(parent, true))) document.deleteIn(parent);
       }
       const [before, node] = [document.getIn(path, true), document.createNode(value)];

@@ -38,14 +38,17 @@ function post(file: File, project: string, signal: AbortSignal, onProgress: (sen
 function enter(draft: Draft, name: string, { digest, size_bytes }: Stored): Draft {
   const inputs = draft.keys(['inputs']);
   const value = (at: string | number, key: string): string => draft.string(['inputs', at, key]);
+  const local = inputs.filter((at) => !/^(task:|\w+:\/\/)/.test(value(at, 'from')) && value(at, 'folder') !== 'true');
   const index =
-    inputs.find((at) => value(at, 'from').split(/[/\\]/).at(-1) === name) ??
+    local.find((at) => value(at, 'from').split(/[/\\]/).at(-1) === name) ??
     inputs.find((at) => value(at, 'path') === name);
   if (index === undefined) return draft.with(['inputs', inputs.length], { path: name, digest, size_bytes });
-  return draft
+  const entered = draft
     .with(['inputs', index, 'digest'], digest)
     .with(['inputs', index, 'size_bytes'], size_bytes)
-    .with(['inputs', index, 'from'], undefined);
+    .with(['inputs', index, 'folder'], undefined);
+  // An input without a path gets one from its source.
+  return value(index, 'path') ? entered.with(['inputs', index, 'from'], undefined) : entered;
 }
 
 export interface Uploads {

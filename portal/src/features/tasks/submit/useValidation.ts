@@ -30,10 +30,8 @@ export interface Validation {
 }
 
 function describe({ field, message, line }: Schema['DocumentError'], draft: Draft): Problem {
-  if (line == null) {
-    const isMissing = /^inputs\[\d+\]\.digest$/.test(field) && !draft.string(pathOf(field));
-    return { field, message: isMissing ? documentTexts.notUploaded : message, line: draft.lineOf(pathOf(field)) };
-  }
+  if (message.startsWith('has no digest')) message = documentTexts.notUploaded;
+  if (line == null) return { field, message, line: draft.lineOf(pathOf(field)) };
   // The parser reports a line, and names only the last part of the field.
   const named = draft.fieldsOn(line).find((candidate) => message.includes(`\`${pathOf(candidate).at(-1)}\``));
   return { field: named ?? field, message: message.replace(/^line \d+: /, ''), line };

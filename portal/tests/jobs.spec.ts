@@ -1,0 +1,55 @@
+import { expect, expectAccessible, openAs, submit, test } from './fixtures';
+import { call } from './ring';
+
+test('an array with a secret survives the form, shows its elements, and can be edited again', async ({ page }) => {
+  await openAs(page, 'admin', '/admin/projects?tab=secrets');
+  await page.getByRole('button', { name: 'Set secret' }).click();
+  await page.getByRole('dialog').getByLabel('Name').fill('SWEEP_TOKEN');
+  await page.getByRole('dialog').getByLabel('Value').fill('open sesame');
+  await page.getByRole('dialog').getByRole('button', { name: 'Set secret' }).click();
+  await expect(page.getByRole('cell', { name: 'SWEEP_TOKEN' })).toBeVisible();
+
+  await page.goto('/tasks/new?mode=yaml');
+  const fields = ['name: sweep', 'run: exit 1', 'array: 0-1', 'secrets: SWEEP_TOKEN', 'env: [A=1]', 'outputs: out/'];
+  await page.getByLabel('Task document').fill([...fields, 'grace_period: 2 min'].join('\n'));
+  await page.getByText('Form', { exact: true }).click();
+  await expect(page.getByLabel('Path of the output')).toHaveValue('out/');
+  const script = 'mkdir out; test "$SWEEP_TOKEN $A" = "open sesame 1"; echo done > out/result';
+  await page.getByRole('textbox', { name: 'Shell script' }).fill(script);
+  await page.getByLabel('Memory').fill('1G');
+  await page.getByRole('button', { name: 'Get offers' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Submit', exact: true }).click();
+  await expect(page.locator('.page-header .status')).toHaveText('Succeeded');
+  await expectAccessible(page);
+
+  await page.getByRole('link', { name: 'sweep[1]' }).click();
+  const download = page.waitForEvent('download');
+  await page.getByRole('button', { name: 'Download out/' }).click();
+  expect((await download).suggestedFilename()).toBe('out.tar');
+  await page.getByRole('link', { name: 'sweep', exact: true }).click();
+  await expect(page.getByRole('link', { name: 'sweep[0]' })).toBeVisible();
+  await page.getByRole('button', { name: 'Edit and rerun' }).click();
+  await expect(page.getByRole('textbox', { name: 'Shell script' })).toHaveValue(script);
+  await page.getByText('YAML', { exact: true }).click();
+  for (const kept of [/indices: "?0-1/, /- SWEEP_TOKEN/, /grace_period: 2m/, /memory: 1 GiB/])
+    await expect(page.getByLabel('Task document')).toHaveValue(kept);
+  await page.goto('/tasks?q=sweep');
+  await expect(page.getByRole('row', { name: /sweep/ })).toContainText('Succeeded 2');
+});
+
+test('a live log shows its gap once, and a task that waits for it has a page', async ({ page }) => {
+  const id = await submit('chatty', "seq -f '%01023.0f' 73728; echo last; sleep 600");
+  const waiting = await submit('patient', 'true', { after: [id] });
+  await openAs(page, 'admin', `/tasks/${waiting}`);
+  await expect(page.getByRole('alert')).toContainText('The task waits for other tasks');
+  await expect(page.locator('.tab-links a')).toHaveText(['Summary', 'Logs', 'Document']);
+
+  await expect.poll(async () => (await call('GET', `/v1/tasks/${id}/logs:size`)).stdout_bytes).toBe((72 << 20) + 5);
+  await page.goto(`/tasks/${id}?tab=logs&find=last`);
+  await expect(page.locator('.log-row').last()).toHaveText('last', { timeout: 150_000 });
+  await call('POST', `/v1/tasks/${id}/cancel`, {});
+  await expect(page.locator('.page-header .status')).toHaveText('Cancelled');
+  await expect(page.locator('.log-tools [role=status]')).toHaveText('1 / 1');
+  await page.getByLabel('Search the log').fill('bytes are left out');
+  await expect(page.locator('.log-row', { has: page.locator('mark.current') })).toContainText('[causeway:');
+});
