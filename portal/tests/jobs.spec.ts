@@ -1,5 +1,5 @@
 import { expect, expectAccessible, openAs, submit, test } from './fixtures';
-import { call } from './ring';
+import { call, SHORT_LOGS } from './ring';
 
 test('an array with a secret survives the form, shows its elements, and can be edited again', async ({ page }) => {
   await openAs(page, 'admin', '/admin/projects?tab=secrets');
@@ -37,16 +37,18 @@ test('an array with a secret survives the form, shows its elements, and can be e
   await expect(page.getByRole('row', { name: /sweep/ })).toContainText('Succeeded 2');
 });
 
-test('a live log shows its gap once, and a task that waits for it has a page', async ({ page }) => {
-  const id = await submit('chatty', "seq -f '%01023.0f' 73728; echo last; sleep 600");
+test('a live log is shown across its gap, and a task that waits for it has a page', async ({ page }) => {
+  const id = await submit('chatty', "seq -f '%01023.0f' 4096; echo last; sleep 600", {
+    placement: { regions: [SHORT_LOGS] },
+  });
   const waiting = await submit('patient', 'true', { after: [id] });
   await openAs(page, 'admin', `/tasks/${waiting}`);
   await expect(page.getByRole('alert')).toContainText('The task waits for other tasks');
   await expect(page.locator('.tab-links a')).toHaveText(['Summary', 'Logs', 'Document']);
 
-  await expect.poll(async () => (await call('GET', `/v1/tasks/${id}/logs:size`)).stdout_bytes).toBe((72 << 20) + 5);
+  await expect.poll(async () => (await call('GET', `/v1/tasks/${id}/logs:size`)).stdout_bytes).toBe((4 << 20) + 5);
   await page.goto(`/tasks/${id}?tab=logs&find=last`);
-  await expect(page.locator('.log-row').last()).toHaveText('last', { timeout: 150_000 });
+  await expect(page.locator('.log-row').last()).toHaveText('last');
   await call('POST', `/v1/tasks/${id}/cancel`, {});
   await expect(page.locator('.page-header .status')).toHaveText('Cancelled');
   await expect(page.locator('.log-tools [role=status]')).toHaveText('1 / 1');

@@ -9,6 +9,8 @@ import { createInterface } from 'node:readline';
 
 export const PASSWORD = 'portal-test-1';
 export const HOME = 'beijing';
+/** The region that keeps only 1 MiB of a log. */
+export const SHORT_LOGS = 'dalian';
 
 function program() {
   if (!process.env.CAUSEWAY_BIN)
@@ -55,7 +57,8 @@ async function start() {
   cpSync('../configs/lab', folder, { recursive: true });
   const ports = await freePorts(20);
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.toml'))) {
-    const text = readFileSync(join(folder, name), 'utf8');
+    const limit = name === `${SHORT_LOGS}.toml` ? '\nlog_bytes_max = 1048576' : '';
+    const text = readFileSync(join(folder, name), 'utf8').replace(/^\[adapters\.local\]/m, `$&${limit}`);
     writeFileSync(
       join(folder, name),
       text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]),

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect, expectAccessible, MARKUP, openAs, submit, test } from './fixtures';
-import { call, cli } from './ring';
+import { call, cli, SHORT_LOGS } from './ring';
 
 test('a task is checked while typing, planned, submitted and followed to its output', async ({ page }) => {
   await openAs(page, 'submitter', '/tasks/new?mode=yaml');
@@ -65,7 +65,7 @@ test("markup in a task's name and log stays text", async ({ page }) => {
 });
 
 test('a 64 MiB log is searched whole, and only the visible lines are in the page', async ({ page }) => {
-  const id = await submit('long-log', "seq -f '%063.0f' 1048576");
+  const id = await submit('long-log', "seq -f '%063.0f' 1048576", { placement: { exclude_regions: [SHORT_LOGS] } });
   cli(['task', 'status', id, '--wait']);
   await openAs(page, 'viewer', `/tasks/${id}?tab=logs`);
   await page.evaluate(() => {
