@@ -30,6 +30,7 @@ const kindLabel = labels({
   bound: ['Placement recorded', '调度结果已确认'],
   staged: ['Inputs in place', '输入文件已就绪'],
   started: ['Program started', '程序已启动'],
+  progress: ['Progress', '进度'],
   frozen: ['Run frozen', '运行已冻结'],
   run_ended: ['Program ended', '程序已结束'],
   collected: ['Results collected', '结果已取回'],
