@@ -8,6 +8,7 @@ use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
+use std::cell::Cell;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
@@ -18,6 +19,8 @@ use tokio::sync::mpsc;
 const LARGE_BYTES: u64 = 4 << 20;
 const LARGE_FILES_MAX: usize = 1000;
 const CHUNK_BYTES: usize = 256 << 10;
+/// The headers of one entry of a provider's archive, including long names. The tar reader holds them in memory.
+const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 /// A result of another task.
 pub(super) struct Part {
@@ -99,7 +102,8 @@ fn pack(parts: &[Part], store: &ArtifactStore, runtime: &Handle, out: ChunkWrite
 
 /// Copies the entries of an archive into `folder` of another.
 fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) -> io::Result<()> {
-    for entry in tar::Archive::new(from).entries()? {
+    let allowance = Cell::new(HEADER_BYTES_MAX);
+    for entry in tar::Archive::new(Metered(from, &allowance)).entries()? {
         let entry = entry?;
         let (kind, path) = (entry.header().entry_type(), folder.join(entry.path()?));
         let mut header = header(kind, entry.header().mode()?, if kind.is_file() { entry.size() } else { 0 });
@@ -111,6 +115,7 @@ fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) ->
             (EntryType::Regular, _) => {
                 // A truncated entry would shift everything after it.
                 let size = entry.size();
+                allowance.set(size);
                 let mut content = entry.take(size);
                 to.append_data(&mut header, &path, &mut content)?;
                 if content.limit() > 0 {
@@ -119,8 +124,21 @@ fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) ->
             }
             _ => return Err(io::Error::other(format!("{} is no file, folder or link", path.display()))),
         }
+        allowance.set(HEADER_BYTES_MAX);
     }
     Ok(())
+}
+
+/// A reader that fails once the allowance is used up.
+struct Metered<'a, R>(R, &'a Cell<u64>);
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        let left = self.1.get().checked_sub(count as u64);
+        self.1.set(left.ok_or_else(|| io::Error::other("the headers of an entry are longer than 64 KiB"))?);
+        Ok(count)
+    }
 }
 
 fn header(kind: EntryType, mode: u32, size_bytes: u64) -> Header {
@@ -161,5 +179,21 @@ impl Write for ChunkWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_may_have_long_content_but_not_long_headers() {
+        let copied = |name: &str| {
+            let mut from = Builder::new(Vec::new());
+            from.append_data(&mut header(EntryType::Regular, 0o644, 100_000), name, io::repeat(1).take(100_000))?;
+            copy_entries(from.into_inner()?.as_slice(), Path::new("0"), &mut Builder::new(io::sink()))
+        };
+        copied("a").unwrap();
+        assert!(copied(&"a".repeat(100_000)).unwrap_err().to_string().contains("64 KiB"));
     }
 }
