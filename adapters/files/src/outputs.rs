@@ -21,6 +21,9 @@ use std::io::{self, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+/// What the headers of a run's archives may add to its files. Empty files with long paths cost the run no storage.
+const HEADER_BYTES_MAX: u64 = 2 << 30;
+
 /// The outputs of a run.
 #[derive(Debug, Default)]
 pub struct Collected {
@@ -46,7 +49,8 @@ impl Collected {
 /// The total length of the files, including holes, is limited to `bytes_max`. An output that would exceed it is left
 /// out and fails the run, optional or not.
 pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
-    let mut collector = Collector { work, archives, bytes_left: bytes_max, hashed: BTreeMap::new() };
+    let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
+    let mut collector = Collector { work, archives, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() };
     let mut all = Collected::default();
     let (mut missing, mut escaping) = (Vec::new(), Vec::new());
     for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
@@ -88,6 +92,8 @@ struct Collector<'a> {
     work: &'a Path,
     archives: &'a Path,
     bytes_left: u64,
+    /// What further archives may take, with their headers.
+    disk_left: u64,
     /// By inode: a file with several names is read and counted once.
     hashed: BTreeMap<(u64, u64), (ContentDigest, u64)>,
 }
@@ -109,7 +115,7 @@ impl Collector<'_> {
         let source = self.archives.join(format!("{index}.tar"));
         let limits = Limits::bytes(self.bytes_left);
         let (packed, digest, size_bytes) = to_file(&source, |out| {
-            let mut packer = Packer::new(out, limits);
+            let mut packer = Packer::new(Bounded { out, bytes_left: self.disk_left }, limits);
             let rest = split_pattern(declared).1;
             match literal {
                 Some(folder) if !is_pattern(declared) => packer.add_contents(&folder)?,
@@ -122,6 +128,7 @@ impl Collector<'_> {
             packer.finish()
         })?;
         self.bytes_left -= packed.bytes;
+        self.disk_left = self.disk_left.saturating_sub(size_bytes);
         let found = OutputFound { path: archive_name(declared), source, digest, size_bytes };
         Ok(((packed.entries > 0 || !is_pattern(declared)).then_some(found), packed.skipped))
     }
@@ -142,6 +149,27 @@ impl Collector<'_> {
         };
         let source = self.work.join(folder.path()).join(name);
         Ok(OutputFound { path: declared.to_owned(), source, digest, size_bytes })
+    }
+}
+
+/// A writer that fails instead of exceeding a length.
+struct Bounded<W> {
+    out: W,
+    bytes_left: u64,
+}
+
+impl<W: Write> Write for Bounded<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.len() as u64 > self.bytes_left {
+            return Err(io::Error::other("the outputs have too many files, or their paths are too long"));
+        }
+        let count = self.out.write(bytes)?;
+        self.bytes_left -= count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 

@@ -15,6 +15,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const ENTRIES_MAX: usize = 1_000_000;
 const DEPTH_MAX: usize = 64;
+/// The paths of all entries together. A listing is held in memory, outside the run's limit.
+const PATH_BYTES_MAX: usize = 128 << 20;
 /// An open file that has not changed for this long is not being written.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -82,7 +84,8 @@ impl Listing {
             Err(error) if error.raw_os_error() != Some(nix::libc::ELOOP) => return Err(error),
             _ => return Err(io::Error::other("`checkpoint.path` must be a folder, not a file or a link")),
         };
-        walk(&folder, Path::new(""), writers, &mut entries)?;
+        let mut path_bytes_left = PATH_BYTES_MAX;
+        walk(&folder, Path::new(""), writers, &mut entries, &mut path_bytes_left)?;
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(Self { folder: Some(folder), entries })
     }
@@ -157,16 +160,19 @@ fn open(folder: &File, path: &Path) -> io::Result<File> {
     })
 }
 
-fn walk(folder: &File, path: &Path, writers: &Writers, entries: &mut Vec<Entry>) -> io::Result<()> {
+fn walk(folder: &File, path: &Path, writers: &Writers, entries: &mut Vec<Entry>, path_bytes_left: &mut usize) -> io::Result<()> {
     if path.components().count() > DEPTH_MAX {
         return Err(io::Error::other(format!("it has more than {DEPTH_MAX} levels of folders")));
     }
     for found in std::fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))? {
         let found = found?;
         let name = PathBuf::from(found.file_name());
+        *path_bytes_left = path_bytes_left
+            .checked_sub(path.as_os_str().len() + name.as_os_str().len())
+            .ok_or_else(|| io::Error::other(format!("its paths are longer than {PATH_BYTES_MAX} bytes in total")))?;
         let listed = found.metadata().and_then(|meta| {
             if meta.is_dir() {
-                walk(&open(folder, &name)?, &path.join(&name), writers, entries)?;
+                walk(&open(folder, &name)?, &path.join(&name), writers, entries, path_bytes_left)?;
             }
             if meta.is_dir() || meta.is_file() || meta.is_symlink() {
                 entries.push(Entry::new(path.join(&name), meta, writers));

@@ -10,7 +10,10 @@ const LINE_BYTES_MIN: usize = 12;
 /// The masking state of one stream.
 #[derive(Clone)]
 pub(super) struct Masker {
+    /// Sorted. A task can have thousands, and must not keep its supervisor busy comparing each with its output.
     values: Vec<Vec<u8>>,
+    /// For each value, the ascending lengths of the values that it starts with, including itself.
+    prefixes: Vec<Vec<usize>>,
     /// Whether a value starts with this byte.
     starts: [bool; 256],
     /// The end of the input so far, if it may be the start of a value.
@@ -33,11 +36,26 @@ impl Masker {
         values.dedup();
         let mut starts = [false; 256];
         values.iter().for_each(|value| starts[usize::from(value[0])] = true);
-        Self { values, starts, held: Vec::new(), covered: 0 }
+        let mut chain: Vec<&[u8]> = Vec::new();
+        let mut prefixes = Vec::new();
+        for value in &values {
+            chain.retain(|shorter| value.starts_with(shorter));
+            chain.push(value);
+            prefixes.push(chain.iter().map(|prefix| prefix.len()).collect());
+        }
+        Self { values, prefixes, starts, held: Vec::new(), covered: 0 }
     }
 
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
+    }
+
+    /// The length of the longest value that `text` starts with. Any such value also begins the last one that is not
+    /// greater than `text`, which is the one before `next`.
+    fn longest_at(&self, text: &[u8], next: usize) -> Option<usize> {
+        let index = next.checked_sub(1)?;
+        let (value, lengths) = (&self.values[index], &self.prefixes[index]);
+        lengths[..lengths.partition_point(|length| text.starts_with(&value[..*length]))].last().copied()
     }
 
     /// Returns the masked output. Unless `is_last`, an end that may be the start of a value waits for the next call.
@@ -50,11 +68,12 @@ impl Masker {
         let mut end = input.len();
         for at in (0..input.len()).filter(|at| self.starts[usize::from(input[*at])]) {
             let rest = &input[at..];
-            if !is_last && self.values.iter().any(|value| value.len() > rest.len() && value.starts_with(rest)) {
+            let next = self.values.partition_point(|value| value.as_slice() <= rest);
+            if !is_last && self.values.get(next).is_some_and(|value| value.starts_with(rest)) {
                 end = at;
                 break;
             }
-            if let Some(length) = self.values.iter().filter(|value| rest.starts_with(value)).map(Vec::len).max() {
+            if let Some(length) = self.longest_at(rest, next) {
                 if at >= done {
                     output.extend_from_slice(&input[done..at]);
                     output.extend_from_slice(MASK);
@@ -65,5 +84,17 @@ impl Masker {
         output.extend_from_slice(&input[done.min(end)..end]);
         (self.held, self.covered) = (input[end..].to_vec(), done.saturating_sub(end));
         output
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Masker;
+
+    #[test]
+    fn the_longest_of_values_with_a_common_start_is_masked() {
+        let mut masker = Masker::new(["abcd", "abcd00", "abcd0011", "abcd5", "abce"]);
+        assert_eq!(masker.mask(b"abcd9 abcd002 abcd0011 abcc abcd0", false), b"***9 ***2 *** abcc ");
+        assert_eq!(masker.mask(b"0", true), b"***");
     }
 }
