@@ -160,7 +160,13 @@ fn open(folder: &File, path: &Path) -> io::Result<File> {
     })
 }
 
-fn walk(folder: &File, path: &Path, writers: &Writers, entries: &mut Vec<Entry>, path_bytes_left: &mut usize) -> io::Result<()> {
+fn walk(
+    folder: &File,
+    path: &Path,
+    writers: &Writers,
+    entries: &mut Vec<Entry>,
+    path_bytes_left: &mut usize,
+) -> io::Result<()> {
     if path.components().count() > DEPTH_MAX {
         return Err(io::Error::other(format!("it has more than {DEPTH_MAX} levels of folders")));
     }
