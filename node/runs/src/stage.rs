@@ -16,8 +16,9 @@ const INPUTS_AT_ONCE: usize = 4;
 
 /// Parses the task document of a lease.
 pub(super) fn read_document(lease: &RunLease) -> Result<TaskDocument, Reason> {
-    let mut spec = consensus_core::negotiation::read_document(&lease.document)
-        .map_err(|error| Reason::new(ReasonCode::InvalidTask, format!("the lease's task document is invalid: {error}")))?;
+    let mut spec = consensus_core::negotiation::read_document(&lease.document).map_err(|error| {
+        Reason::new(ReasonCode::InvalidTask, format!("the lease's task document is invalid: {error}"))
+    })?;
     // The origin is not trusted to have validated it, and neither a time limit nor a cancellation ends a grace period.
     if let Some(grace) = &mut spec.job.grace_period {
         grace.ms = grace.ms.min(cpi::task::GRACE_PERIOD_MS_MAX);
