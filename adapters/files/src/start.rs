@@ -6,6 +6,7 @@ use std::path::Path;
 
 const CRLF: &str = "convert its Windows line ends (CRLF) to LF, for example with dos2unix";
 const MODE: &str = "set `executable: true` on its input, or start it through its interpreter";
+const PYTHON: &str = "many systems have Python only as `python3`";
 /// ELF machine numbers, with the names of `std::env::consts::ARCH`.
 const MACHINES: [(u16, &str); 8] = [
     (3, "x86"),
@@ -25,6 +26,8 @@ pub fn explain(program: &str, folder: &Path, error: &io::Error) -> String {
         examine(&path)
     } else if path.is_file() {
         Some(format!("for the file in the run's folder, write `./{program}`"))
+    } else if program == "python" {
+        Some(PYTHON.to_owned())
     } else if program.contains(char::is_whitespace) {
         Some("`command` is a list of words; put a shell command line in `run`".to_owned())
     } else {
@@ -41,6 +44,8 @@ pub fn hint(exit_code: i32, output: &str) -> Option<String> {
     let carriage_returns = ["\\r': ", "\\r’: ", "\r: not found", "^M: bad interpreter", "\r: invalid option"];
     if carriage_returns.iter().any(|text| output.contains(text)) {
         Some(format!("a script cannot be read: {CRLF}"))
+    } else if exit_code == 127 && [" python: command not found", " python: not found"].iter().any(|text| output.contains(text)) {
+        Some(PYTHON.to_owned())
     } else if exit_code == 126 && output.contains("Permission denied") {
         Some(format!("a program is not executable: {MODE}"))
     } else {
@@ -133,6 +138,8 @@ mod tests {
         }
         assert!(explained("x").contains("write `./x`") && explained("python x").contains("`run`"));
         assert!(hint(127, "/usr/bin/env: ‘bash\\r’: No such file").is_some_and(|hint| hint.contains("CRLF")));
+        assert!(explained("python").contains("`python3`"));
+        assert_eq!(hint(127, "run: line 1: python: command not found").as_deref(), Some(PYTHON));
         assert_eq!(hint(1, "Permission denied"), None);
     }
 }
