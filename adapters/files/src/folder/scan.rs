@@ -36,13 +36,13 @@ pub struct Selection<'a> {
 pub struct Scan {
     /// Sorted by path; a folder comes before its contents.
     pub entries: Vec<Entry>,
-    /// What the ignore files left out, without the contents of folders.
+    /// Virtual environments and what the ignore files left out, without the contents of folders.
     pub ignored: Vec<PathBuf>,
     /// Sockets, FIFOs and devices, which are left out.
     pub special: Vec<PathBuf>,
 }
 
-/// Lists a selection. `.git` is left out. A link that leaves the folder is an error.
+/// Lists a selection. `.git` and Python virtual environments are left out. A link that leaves the folder is an error.
 pub fn scan(selection: &Selection<'_>) -> Result<Scan, ArchiveError> {
     let scan = Scanner::run(selection, true)?;
     let is_content = |entry: &Entry| {
@@ -114,7 +114,7 @@ impl<'a> Scanner<'a> {
             Some((pattern, next)) if pattern.is_match(next, meta.is_dir()) => self.add(path, source, meta, true),
             Some((_, next)) if meta.is_dir() => self.folder(path, Some(next)),
             Some(_) => Ok(()),
-            None => match self.verdict(&source, meta.is_dir()) {
+            None => match self.verdict(&source, meta.is_dir()).or_else(|| self.default_verdict(&source, &meta)) {
                 Some(false) => {
                     self.scan.ignored.push(path.to_owned());
                     Ok(())
@@ -132,6 +132,11 @@ impl<'a> Scanner<'a> {
             Match::None => None,
             found => Some(found.is_whitelist()),
         })
+    }
+
+    /// Excludes a Python virtual environment, which links to this machine's interpreter and works nowhere else.
+    fn default_verdict(&self, source: &Path, meta: &Metadata) -> Option<bool> {
+        (self.uses_ignore_files && meta.is_dir() && source.join("pyvenv.cfg").is_file()).then_some(false)
     }
 
     fn add(&mut self, path: &Path, source: PathBuf, mut meta: Metadata, is_match: bool) -> Result<(), ArchiveError> {

@@ -24,7 +24,7 @@ def _is_ignored(path: Path, is_folder: bool, rules: Rules) -> bool:
         verdict = spec.check_file(path.relative_to(folder).as_posix() + "/" * is_folder).include
         if verdict is not None:
             return verdict
-    return path.name in (".git", ".causeway")
+    return path.name in (".git", ".causeway") or (is_folder and (path / "pyvenv.cfg").is_file())
 
 
 def _walk(folder: Path, rules: Rules | None) -> Iterator[Path]:
