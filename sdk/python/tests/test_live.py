@@ -21,6 +21,9 @@ def test_a_project_folder_goes_there_and_outputs_come_back(client, tmp_path):
     (project / "big").symlink_to("数据/big.bin")
     (project / ".gitignore").write_text("*.key\n")
     (project / "private.key").write_text("not sent")
+    (project / "env").mkdir()
+    (project / "env/pyvenv.cfg").touch()
+    (project / "env/python").symlink_to("/bin/sh")
     (tmp_path / "a.txt").write_text("a")
     (project / "main.sh").write_text(
         "#!/bin/sh -e\ntest ! -e private.key; test -x big; mkdir out; wc -c < big > out/size; ln -s size out/link\n"
@@ -75,7 +78,7 @@ def test_waiting_times_out_and_cancelling_ends_the_task(client):
 
 
 def test_errors_name_their_cause(client, tmp_path):
-    with pytest.raises(ApiError, match="ranks"):
+    with pytest.raises(ApiError, match=r"^there is no field .*ranks"):
         client.submit({"name": "x", "run": "true", "num_nodes": 2})
     with pytest.raises(CausewayError, match=r"absent\.txt"):
         client.submit({"name": "x", "run": "true", "inputs": [tmp_path / "absent.txt"]})

@@ -147,7 +147,8 @@ class Client:
         if not parsed.get("document"):
             error = parsed["errors"][0]
             place = "" if isinstance(document, Mapping) else f"{document}: line {error.get('line')}: "
-            raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + error["message"]})
+            message = error["message"].removeprefix(f"line {error.get('line')}: ")
+            raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + message})
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(base, Path(scratch))
             yield inputs.resolve(parsed["document"]), inputs
