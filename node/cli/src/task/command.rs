@@ -101,6 +101,9 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     // The user never saw the document, so its line numbers would only confuse.
     parsed.places = Places::default();
     parsed.warnings.iter_mut().for_each(|warning| *warning = without_line(warning).to_owned());
+    if let Some(number) = arguments.max_runtime.as_ref().filter(|time| time.bytes().all(|b| b.is_ascii_digit())) {
+        parsed.warnings.push(format!("the time limit is {number} seconds; for minutes, as in Slurm, write {number}m"));
+    }
     let task = check_task("causeway run", parsed, context).await?;
     if arguments.print {
         print(&context.output.document(&document)?)?;
@@ -108,7 +111,8 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     }
     let wait = !arguments.detach;
     let output = (wait && !arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
-    let options = SubmitOptions { wait, logs: wait, output, dry_run: arguments.dry_run, ..SubmitOptions::default() };
+    let dry_run = arguments.dry_run;
+    let options = SubmitOptions { wait, logs: wait, output, dry_run, no_summary: true, ..SubmitOptions::default() };
     submit(context, task, "", options).await
 }
 

@@ -6,7 +6,7 @@ use crate::output::{self, print};
 use crate::{Context, read_text};
 use cpi::dictionary::Dictionary;
 use cpi::task::{
-    DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, resolve_chips, validate_task,
+    DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, TaskDocumentError, resolve_chips, script_of, validate_task,
 };
 use node_api::members::MemberView;
 use node_api::tasks::DocumentError;
@@ -21,8 +21,24 @@ pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
 
 fn parse(file: &str) -> Result<ParsedTask, CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    ParsedTask::parse(text.as_bytes(), Format::of_file(file))
-        .map_err(|error| CliError::usage(format!("{file}: {error}")))
+    parse_text(&text, file).map_err(|error| CliError::usage(format!("{file}: {error}")))
+}
+
+fn parse_text(text: &str, file: &str) -> Result<ParsedTask, TaskDocumentError> {
+    let mut parsed = ParsedTask::parse(text.as_bytes(), Format::of_file(file))?;
+    if let Some(line) = script_of(&parsed.document.command).and_then(|script| joined_script_line(text, script)) {
+        let advice = "YAML joins these lines into one command; write `run: |` to keep them apart";
+        parsed.warnings.push(format!("line {line}: `run`: {advice}"));
+    }
+    Ok(parsed)
+}
+
+/// The line of `run:`, if the script continues on the next lines without `|`, `>` or quotes.
+fn joined_script_line(text: &str, script: &str) -> Option<usize> {
+    let (index, rest) = text.lines().enumerate().find_map(|(index, line)| Some((index, line.strip_prefix("run:")?)))?;
+    let mut lines = std::iter::once(rest).chain(text.lines().skip(index + 1)).map(str::trim);
+    let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'))?;
+    script.strip_prefix(first)?.starts_with(' ').then_some(index + 1)
 }
 
 /// Reads a document, adds the variables of the command line and validates it.
@@ -56,7 +72,7 @@ pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliErr
         if is_data { print(&output.document(&result)?) } else { Ok(()) }
     };
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    let mut parsed = match ParsedTask::parse(text.as_bytes(), Format::of_file(file)) {
+    let mut parsed = match parse_text(&text, file) {
         Ok(parsed) => parsed,
         Err(error) => {
             report(vec![error.clone().into()], None)?;

@@ -53,6 +53,9 @@ pub(super) struct SubmitOptions {
     /// `origin:REGION:TEXT` is refused by all other nodes.
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
+    /// Leaves out the final table, so that standard output has only what the task wrote.
+    #[arg(skip)]
+    pub no_summary: bool,
 }
 
 /// `task run`.
@@ -118,6 +121,7 @@ pub(super) async fn submit(
     warn_of_missing(output, &task);
     match output.format {
         _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
+        Format::Table if task.array.is_none() && arguments.no_summary => {}
         Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
         _ => output.one(&task.json, STATUS, "id")?,
     }
