@@ -44,7 +44,9 @@ pub fn hint(exit_code: i32, output: &str) -> Option<String> {
     let carriage_returns = ["\\r': ", "\\r’: ", "\r: not found", "^M: bad interpreter", "\r: invalid option"];
     if carriage_returns.iter().any(|text| output.contains(text)) {
         Some(format!("a script cannot be read: {CRLF}"))
-    } else if exit_code == 127 && [" python: command not found", " python: not found"].iter().any(|text| output.contains(text)) {
+    } else if exit_code == 127
+        && [" python: command not found", " python: not found"].iter().any(|text| output.contains(text))
+    {
         Some(PYTHON.to_owned())
     } else if exit_code == 126 && output.contains("Permission denied") {
         Some(format!("a program is not executable: {MODE}"))

@@ -6,7 +6,8 @@ use crate::output::{self, print};
 use crate::{Context, read_text};
 use cpi::dictionary::Dictionary;
 use cpi::task::{
-    DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, TaskDocumentError, resolve_chips, script_of, validate_task,
+    DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, TaskDocumentError, resolve_chips,
+    script_of, validate_task,
 };
 use node_api::members::MemberView;
 use node_api::tasks::DocumentError;
