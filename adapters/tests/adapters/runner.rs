@@ -65,9 +65,16 @@ async fn is(gateway: &RunnerGateway, key: &RunKey, wanted: RunState) {
 }
 
 fn log(gateway: &RunnerGateway, key: &RunKey, stream: LogStream) -> String {
-    let chunk = gateway.logs(key, stream, 0, 1 << 20).expect("a log");
-    assert!(chunk.end, "{chunk:?}");
-    String::from_utf8(chunk.bytes).expect("text")
+    let (mut bytes, mut offset) = (Vec::new(), 0);
+    loop {
+        let chunk = gateway.logs(key, stream, offset, 1 << 20).expect("a log");
+        assert!(chunk.end || !chunk.bytes.is_empty(), "{chunk:?}");
+        offset = chunk.offset + chunk.bytes.len() as u64;
+        bytes.extend(chunk.bytes);
+        if chunk.end {
+            return String::from_utf8(bytes).expect("text");
+        }
+    }
 }
 
 fn code(end: &RunEnd) -> Option<ReasonCode> {
