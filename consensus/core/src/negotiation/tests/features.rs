@@ -95,7 +95,10 @@ fn a_task_waits_for_a_closed_pool_that_supports_it() {
     assert_eq!((submit_with_secret(&mut net), net.end(0, task_id(1))), (None, None));
     net.feed(1, Input::Cordon { pool: "q".to_owned(), cordoned: false });
     net.gossip();
-    net.wait(5_000);
+    for _ in 0..10 {
+        net.settle();
+        net.wait(500);
+    }
     net.settle();
     assert_eq!(net.nodes[1].disk.leases.values().map(|lease| lease.target.pool.as_str()).collect::<Vec<_>>(), ["q"]);
 }
