@@ -182,7 +182,9 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     let mut wrong = fetching(&hello);
     wrong["inputs"][0]["digest"] = json!(ContentDigest::of(b"other").to_string());
     let [mut public, mut private] = ["s3://public/hello", "s3://corpus/2026/"].map(fetching);
-    for task in [&mut public, &mut private] {
+    let mut refused = task("exit 3", json!([]));
+    refused["outputs"] = json!([{ "path": "model", "to": "s3://corpus/model" }]);
+    for task in [&mut public, &mut private, &mut refused] {
         task["env"] = json!({ "AWS_ENDPOINT_URL": server.url() });
     }
     tokio::join!(
@@ -191,6 +193,7 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
         assert_ends(&ring, wrong, "input_corrupt", "the task expects"),
         assert_ends(&ring, public, "hello", ""),
         assert_ends(&ring, private, "object_missing", "anonymous"),
+        assert_ends(&ring, refused, "object_missing", "cannot write to s3://corpus/model"),
     );
 
     // A prefix in and a folder out, through connections that break.
@@ -218,7 +221,10 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     unwritten["outputs"] = json!([{ "path": "*.pt", "to": "s3://corpus/none/" }]);
     let mut small = fetching("s3://corpus/结果/model");
     small["resources"]["storage"] = json!("1 MiB");
+    let mut small_for_prefix = fetching("s3://corpus/结果/");
+    small_for_prefix["resources"]["storage"] = json!("1 MiB");
     tokio::join!(
+        assert_ends(&ring, small_for_prefix, "start_failed: s3://corpus/结果/: ", "`resources.storage` to 22 MiB"),
         assert_ends(&ring, fetching("s3://corpus/absent"), "object_missing", "s3://corpus/absent: "),
         assert_ends(&ring, fetching("s3://corpus/absent/"), "object_missing", "no object has this prefix"),
         assert_ends(&ring, fetching("s3://corpus/2026"), "object_missing", "end the URL with /"),

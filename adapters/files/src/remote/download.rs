@@ -8,10 +8,14 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Download;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Url;
+use rusty_s3::actions::ListObjectsV2Response;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+/// Pages of 1,000 keys whose sizes are added up before a prefix is fetched.
+const MEASURED_PAGES_MAX: usize = 100;
 
 /// Fetches the prefixes in their order, and then the single files, which may replace files of a prefix.
 pub(super) async fn all(session: &Session<'_>, downloads: &[Download]) -> Result<(), Reason> {
@@ -65,6 +69,9 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
     let (store, mut token, mut is_empty) = (&store, None, true);
     loop {
         let page = store.list(&session.http, prefix, token.as_deref()).await.map_err(failed)?;
+        if token.is_none() {
+            check_size(session, store, prefix, &page).await.map_err(failed)?;
+        }
         is_empty &= page.contents.is_empty();
         let each = |key: String| async move {
             let fetched = object(session, store, download, prefix, &key).await;
@@ -86,6 +93,29 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
             next => token = next,
         }
     }
+}
+
+/// Fails if the objects of a listing that begins with `first` exceed the run's storage.
+async fn check_size(
+    session: &Session<'_>,
+    store: &Store<'_>,
+    prefix: &str,
+    first: &ListObjectsV2Response,
+) -> Result<(), Reason> {
+    if session.settings.bytes_max.is_none() {
+        return Ok(());
+    }
+    let add = |total, page: &ListObjectsV2Response| {
+        page.contents.iter().filter_map(|object| object.size).fold(total, u64::saturating_add)
+    };
+    let (mut total, mut token) = (add(0, first), first.next_continuation_token.clone());
+    for _ in 1..MEASURED_PAGES_MAX {
+        let Some(current) = token else { break };
+        let page = store.list(&session.http, prefix, Some(&current)).await?;
+        total = add(total, &page);
+        token = page.next_continuation_token.filter(|next| *next != current);
+    }
+    session.check_space(total)
 }
 
 /// Fetches one object of a prefix. A key that ends with `/` stands for a folder.

@@ -5,7 +5,7 @@ use super::checksum::Checksum;
 use super::http::{self, Failure, header};
 use super::s3::{SIGNED_FOR, Store};
 use cpi::ids::ContentDigest;
-use cpi::reason::{Reason, ReasonCode};
+use cpi::reason::Reason;
 use reqwest::{RequestBuilder, Response, StatusCode, Url};
 use rusty_s3::S3Action as _;
 use std::fs::File;
@@ -120,7 +120,7 @@ impl Fetch<'_> {
             (None, Source::Object(..)) => Checksum::of_object(response),
             (None, Source::Web(_)) => None,
         };
-        Ok(self.check_space(self.length.unwrap_or(0))?)
+        Ok(self.session.check_space(self.length.unwrap_or(0))?)
     }
 
     /// Whether a partial response is the rest of the same content. A server may ignore the request's condition.
@@ -142,7 +142,7 @@ impl Fetch<'_> {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.check_space(bytes.len() as u64)?;
+        self.session.check_space(bytes.len() as u64)?;
         self.file.write_all(bytes)?;
         if let Some(checksum) = &mut self.checksum {
             checksum.update(bytes);
@@ -150,15 +150,5 @@ impl Fetch<'_> {
         self.written += bytes.len() as u64;
         self.session.bytes.update(|total| total + bytes.len() as u64);
         Ok(())
-    }
-
-    fn check_space(&self, more: u64) -> Result<(), Reason> {
-        match self.session.settings.bytes_max {
-            Some(limit) if self.session.bytes.get().saturating_add(more) > limit => {
-                let detail = format!("the inputs exceed the task's `storage` of {limit} bytes");
-                Err(Reason::new(ReasonCode::StartFailed, detail))
-            }
-            _ => Ok(()),
-        }
     }
 }

@@ -15,6 +15,7 @@ mod walk;
 
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};
+use cpi::units::ByteSize;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -59,6 +60,26 @@ pub fn download(
     }
     let session = Session::new(root, settings)?;
     block_on(session.watch(download::all(&session, downloads), progress))
+}
+
+/// Fails if the store would refuse one of `uploads`. Call it before the command, whose results would otherwise be lost.
+/// It creates no object. Blocks, and reports progress, as [`download`] does.
+pub fn check_uploads(
+    root: &Path,
+    uploads: &[Upload],
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+) -> Result<(), Reason> {
+    if uploads.is_empty() {
+        return Ok(());
+    }
+    let session = Session::new(root, settings)?;
+    let uploader = upload::Uploader::new(&session);
+    block_on(async {
+        let result = session.watch(uploader.check_all(uploads), progress).await;
+        uploader.abort_unfinished().await;
+        result
+    })
 }
 
 /// Sends `uploads` from the run's folder `root`. Blocks, and reports progress, as [`download`] does. If a required
@@ -106,6 +127,19 @@ impl<'a> Session<'a> {
     fn new(root: &'a Path, settings: &'a Settings) -> Result<Self, Reason> {
         let http = http::Http::new(root, settings)?;
         Ok(Self { root, settings, http, activity: RefCell::default(), files: Cell::new(0), bytes: Cell::new(0) })
+    }
+
+    /// Fails if `more` bytes, besides those already downloaded, would exceed the run's storage.
+    fn check_space(&self, more: u64) -> Result<(), Reason> {
+        let needed = self.bytes.get().saturating_add(more);
+        let Some(limit) = self.settings.bytes_max.filter(|limit| needed > *limit) else { return Ok(()) };
+        let unit: u64 = if needed > 10 << 30 { 1 << 30 } else { 1 << 20 };
+        let (needed, limit) = (ByteSize(needed.div_ceil(unit).saturating_mul(unit)), ByteSize(limit));
+        let detail = format!(
+            "the inputs exceed the task's `storage` of {limit}: set `resources.storage` to {needed} or more, \
+             plus space for other inputs and for what the command writes"
+        );
+        Err(Reason::new(ReasonCode::StartFailed, detail))
     }
 
     /// Runs `work` until it ends or is cancelled, and reports its progress.

@@ -161,7 +161,17 @@ fn downloads_stay_in_the_folder_and_within_the_storage_limit() {
     let reason = download(root.path(), &[input], &Settings::default(), &mut |_| ()).unwrap_err();
     assert_eq!((reason.code, fs::read_dir(outside.path()).unwrap().count()), (ReasonCode::UnsafePath, 0));
     let limited = Settings { bytes_max: Some(10), ..Settings::default() };
-    assert!(fetch(&server.url, None, &limited).unwrap_err().detail.contains("`storage` of 10 bytes"));
+    assert!(fetch(&server.url, None, &limited).unwrap_err().detail.contains("`storage` of 10 B: "));
+
+    // A prefix is measured before any object is fetched.
+    let server = Server::start(|number, _| {
+        let next = if number == 0 { "<NextContinuationToken>t</NextContinuationToken>" } else { "" };
+        let object = "<Contents><Key>p/a</Key><Size>1073741824</Size></Contents>";
+        response(200, "", &format!("<ListBucketResult>{object}{next}</ListBucketResult>"))
+    });
+    let reason = fetch("s3://b/p/", None, &Settings { bytes_max: Some(1 << 30), ..server.settings() }).unwrap_err();
+    assert!(reason.detail.contains("of 1 GiB: set `resources.storage` to 2 GiB"), "{reason}");
+    assert_eq!(server.requests().len(), 2);
 }
 
 #[test]

@@ -59,6 +59,52 @@ impl<'a> Uploader<'a> {
         result
     }
 
+    /// Returns the first refusal of a destination.
+    pub async fn check_all(&self, uploads: &[Upload]) -> Result<(), Reason> {
+        for upload in uploads {
+            self.session.activity.replace(format!("checking the destination of {}", upload.path));
+            let subject = format!("cannot write to {}", upload.to);
+            self.check(upload).await.map_err(|reason| about(&subject, reason))?;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, upload: &Upload) -> Result<(), Reason> {
+        let (store, to) = Store::open(&upload.to, self.session.settings)?;
+        let name = upload.path.rsplit('/').find(|part| !matches!(*part, "" | ".")).unwrap_or("output");
+        if to.is_empty() || to.ends_with('/') {
+            return self.check_key(&store, format!("{to}{name}")).await;
+        }
+        // The output may turn out to be a file or a folder, and a policy may allow only one of the two.
+        match self.check_key(&store, to.to_owned()).await {
+            Err(Reason { code: ReasonCode::ObjectMissing, .. }) => self.check_key(&store, format!("{to}/{name}")).await,
+            result => result,
+        }
+    }
+
+    /// Begins a multipart upload for [`Self::abort_unfinished`]. This needs the right to write, and changes no object.
+    async fn check_key(&self, store: &Store<'_>, key: String) -> Result<(), Reason> {
+        let credentials = store.credentials.as_ref();
+        let create = async || {
+            let url = store.bucket().create_multipart_upload(credentials, &key).sign(SIGNED_FOR);
+            match self.post(store, url, String::new()).await {
+                // A server without multipart uploads still takes small files.
+                Err(Failure::Permanent(Reason { code: ReasonCode::TransferFailed, detail }))
+                    if !detail.contains("certificate") =>
+                {
+                    Ok(String::new())
+                }
+                result => result,
+            }
+        };
+        let text = with_namespace(&self.session.http.retry(create).await?, "InitiateMultipartUploadResult");
+        if let Ok(begun) = CreateMultipartUpload::parse_response(&text) {
+            let (bucket, id) = (store.bucket(), begun.upload_id().to_owned());
+            self.unfinished.borrow_mut().push(Multipart { bucket, credentials: credentials.cloned(), key, id });
+        }
+        Ok(())
+    }
+
     pub async fn abort_unfinished(&self) {
         let http = &self.session.http;
         let unfinished = self.unfinished.take();

@@ -43,9 +43,11 @@ impl Transfer {
     /// Fills the command's folder. The inputs must have been fetched.
     pub fn prepare(folder: &Path, order: &proto::Order, options: &RunOptions, progress: Progress) -> Self {
         let (folder, wanted, needed) = (folder.to_owned(), order.clone(), options.clone());
-        let limit = (!options.downloads.is_empty()).then(|| Duration::from_millis(order.max_runtime_ms));
+        let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
+        let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
         Self::start(order, options, limit, progress, move |settings, progress| {
             unpack(&folder, &wanted, &needed)?;
+            remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
             remote::download(&folder.join("work"), &needed.downloads, settings, progress)
         })
     }

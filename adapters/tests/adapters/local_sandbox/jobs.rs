@@ -76,7 +76,7 @@ async fn secrets_and_transfers_stay_in_the_sandbox(machine: Machine) {
     assert_eq!(adapter.status(key).await.unwrap().unwrap().state, RunState::Starting);
     adapter.cancel(key, 60_000).await.unwrap();
     assert_eq!(end(&adapter, key).await.reason.unwrap().code, ReasonCode::Cancelled);
-    assert!(requests.try_iter().all(|request| request.starts_with("GET /slow")));
+    assert!(requests.try_iter().all(|request| !request.starts_with("PUT")));
 
     // The node can reach the server, and this run cannot.
     let adapter = machine.open(Network::None, |_| {}).await;

@@ -30,8 +30,9 @@ enum Report {
 }
 
 impl Supervision<'_> {
+    /// Checks the destinations of the uploads, and fetches the downloads.
     pub(super) fn download(&mut self) -> io::Result<()> {
-        if !self.record.options.downloads.is_empty() {
+        if !self.record.options.downloads.is_empty() || !self.record.options.uploads.is_empty() {
             self.transfer(Step::Download)?;
         }
         Ok(())
@@ -111,6 +112,7 @@ impl Supervision<'_> {
         let mut progress =
             |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
         if self.step == Step::Download {
+            remote::check_uploads(&inside.work, &options.uploads, &settings, &mut progress)?;
             remote::download(&inside.work, &options.downloads, &settings, &mut progress)
         } else {
             remote::upload(&inside.work, &options.uploads, &settings, &mut progress)
