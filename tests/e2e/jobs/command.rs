@@ -35,6 +35,11 @@ async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
         assert_eq!((code, stderr.contains("line 2: `run`: YAML joins")), (0, is_joined), "{stderr}");
     }
 
+    // The node cannot read the client's folder, and must not run the task without it.
+    let document = serde_json::json!({ "name": "t", "run": "true", "workdir": "." });
+    let refused = e2e::ring::submit(&ring.client(0).unwrap(), &document, "workdir").await.unwrap_err();
+    assert!(refused.to_string().contains("workdir"), "{refused}");
+
     for (folder, line, expected) in [
         (home.path(), "run -- true", "your home folder"),
         (&project, "run task.yaml", "causeway task run task.yaml"),

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 const NO_DIGEST: &str =
     "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
+const NO_WORKDIR: &str = "names a folder on your machine: submit the task with the CLI or the SDK, which upload it";
 
 /// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
 pub struct DocumentBody(pub TaskDocument);
@@ -51,6 +52,9 @@ impl FromRequest<AppState> for DocumentBody {
         let as_written = |error: FieldError| FieldError { field: parsed.places.locate(&error.field).0, ..error };
         validate_task(&spec, &dictionary).map_err(|errors| errors.into_iter().map(as_written).collect::<Vec<_>>())?;
         check_named_regions(state, &spec)?;
+        if spec.job.workdir.is_some() {
+            return Err(ApiError::field(node_api::problem::FieldError::new("workdir", NO_WORKDIR)));
+        }
         if let Some(input) = spec.inputs.iter().find(|input| input.digest.is_none()) {
             return Err(ApiError::field(node_api::problem::FieldError::new(
                 format!("inputs.{}", input.path),
@@ -79,6 +83,7 @@ fn field_errors(state: &AppState, service: &TaskService, spec: &TaskDocument) ->
         Err(other) => vec![error(String::new(), other.to_string())],
     };
     errors.extend(check_named_regions(state, spec).err().unwrap_or_default());
+    errors.extend(spec.job.workdir.iter().map(|_| error("workdir".to_owned(), NO_WORKDIR.to_owned())));
     let local = spec.inputs.iter().enumerate().filter(|(_, input)| input.digest.is_none());
     errors.extend(local.map(|(at, _)| error(format!("inputs[{at}].digest"), NO_DIGEST.to_owned())));
     errors
