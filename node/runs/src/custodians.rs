@@ -144,7 +144,7 @@ pub(super) struct Saver {
 impl Saver {
     /// Starts copying, if the job has checkpoints.
     pub fn start(custodians: Option<&Custodians>, job: &crate::job::Job) -> Option<Self> {
-        let every = Duration::from_millis(job.spec.job.checkpoint.as_ref()?.every.ms);
+        let every = Duration::from_millis(crate::stage::interval_ms(job.spec.job.checkpoint.as_ref()?));
         let (checkpoints, ended) = (Arc::clone(&custodians?.checkpoints), CancellationToken::new());
         let run = SavingRun {
             lease: job.lease.clone(),

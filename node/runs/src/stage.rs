@@ -14,6 +14,11 @@ use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutEr
 /// Maximum concurrent input fetches per run.
 const INPUTS_AT_ONCE: usize = 4;
 
+/// The interval between checkpoints. The origin checked the minimum, but is not trusted.
+pub(super) fn interval_ms(checkpoint: &cpi::task::job::Checkpoint) -> u64 {
+    checkpoint.every.ms.max(1000)
+}
+
 /// Parses the task document of a lease.
 pub(super) fn read_document(lease: &RunLease) -> Result<TaskDocument, Reason> {
     let mut spec = consensus_core::negotiation::read_document(&lease.document).map_err(|error| {
@@ -186,6 +191,6 @@ pub(super) fn options(spec: &TaskDocument) -> RunOptions {
     options.downloads.clone_from(&job.downloads);
     options.uploads.clone_from(&job.uploads);
     options.checkpoint =
-        job.checkpoint.as_ref().map(|saved| RunCheckpoint { path: saved.path.clone(), every_ms: saved.every.ms });
+        job.checkpoint.as_ref().map(|saved| RunCheckpoint { path: saved.path.clone(), every_ms: interval_ms(saved) });
     options
 }

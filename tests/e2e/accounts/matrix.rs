@@ -83,6 +83,7 @@ async fn call(base: &str, operation: &Operation, token: Option<&str>, project: &
     request = match operation.name.as_str() {
         "tasks_submit" | "tasks_plan" => request.json(&shell_task("new", "touch out", &[])),
         "operations_begin" => request.json(&operation.about["requestBody"]["content"]["application/json"]["example"]),
+        "secrets_set" => request.json(&json!({ "value": "v" })),
         "operations_look" => request.json(&json!({})),
         "grants_create" => request.json(&json!({ "role": "viewer", "user": "absent", "project": project.name })),
         _ if operation.about["requestBody"].is_null() => request,
@@ -107,9 +108,12 @@ fn is_expected(operation: &Operation, holder: &Holder, project: &Project, status
         ("region", "GET") if names_object => status == if holder.holds("outputs", here) { 200 } else { 404 },
         ("region", _) => admitted,
         ("project", _) if !holder.holds(permission, holder.project) => status == 403,
+        // The tasks have no checkpoint; `jobs::checkpoints` reads one.
+        ("project", "GET") if operation.path.ends_with("/checkpoint") => status == 404,
         ("project", _) if holder.holds(permission, here) => admitted && !(names_object && status == 404),
         // A list leaves the other project out. Its objects, and the project itself, appear not to exist.
         ("project", "GET") if !names_object => admitted,
+        ("project", "POST") if operation.name == "artifacts_missing" => admitted,
         ("project", "POST") if permission == "grant" => status == 403,
         ("project", _) => status == 404,
         (scope, _) => panic!("{} has the unknown scope {scope}", operation.name),

@@ -304,6 +304,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/guests/{id}/evict",
     "/v1/alerts/{id}/acknowledge",
     "/v1/secrets/{secret}",
+    "/v1/tasks/{id}/retry",
     "/v1/quotas/projects/{project}",
     "/v1/quotas/partners/{member}",
     "/v1/tariffs/{tariff}",
