@@ -386,7 +386,11 @@ impl Client {
                 .header("content-type", "application/octet-stream")
                 .header("content-length", length)
                 .body(reqwest::Body::wrap_stream(pieces));
-            self.send(request).await.map(drop)
+            match self.send(request).await {
+                // A node that has the artifact responds without reading the body, which can break the connection.
+                Err(CliError::Connect { .. }) if self.has_artifact(digest).await.unwrap_or(false) => Ok(()),
+                sent => sent.map(drop),
+            }
         };
         retrying(self.timeout, attempt).await
     }
