@@ -57,7 +57,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     // The member that did not invite also sees the pending join and its enterprise codes.
     let waiting = vec![("state", Some("waiting".to_owned()))];
     let seen = async || items(&second.get("/v1/members", waiting.clone()).await.unwrap_or_default());
-    until(WAIT_TIMEOUT, || async { !seen().await.is_empty() }).await.expect("the other member is told");
+    until(WAIT_TIMEOUT, || async { !seen().await.is_empty() }).await.expect("the other member sees the request");
     let view: Value = seen().await.remove(0);
     assert_eq!(view["region"], "r2", "{view}");
     assert_eq!(view["approvals"], json!({ "have": 1, "need": 2 }), "{view}");

@@ -132,7 +132,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
             }
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, told).await.expect("who watches is told of the end");
+    tokio::time::timeout(WAIT_TIMEOUT, told).await.expect("watchers receive the end");
 
     let machines = || {
         let listed = causeway(&ring.nodes[0].data_dir, &["resource", "machines", "-o", "name"]).expect("runs");
@@ -177,7 +177,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
             serde_json::from_slice::<Value>(body).is_ok_and(|view| view["id"] == made["id"] && view["state"] == "done")
         })
     };
-    until(WAIT_TIMEOUT, told).await.expect("the webhook is told of the end");
+    until(WAIT_TIMEOUT, told).await.expect("the webhook receives the end");
     let heard = heard.lock().expect("kept");
     assert!(heard.len() >= 2);
     for (timestamp, signature, body) in heard.iter() {

@@ -70,16 +70,7 @@ pub fn check_uploads(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    if uploads.is_empty() {
-        return Ok(());
-    }
-    let session = Session::new(root, settings)?;
-    let uploader = upload::Uploader::new(&session);
-    block_on(async {
-        let result = session.watch(uploader.check_all(uploads), progress).await;
-        uploader.abort_unfinished().await;
-        result
-    })
+    with_uploader(root, uploads, settings, progress, async |uploader| uploader.check_all(uploads).await)
 }
 
 /// Sends `uploads` from the run's folder `root`. Blocks, and reports progress, as [`download`] does. If a required
@@ -90,13 +81,24 @@ pub fn upload(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
+    with_uploader(root, uploads, settings, progress, async |uploader| uploader.all(uploads).await)
+}
+
+/// Runs `work` unless there are no uploads, then aborts the multipart uploads that it left open.
+fn with_uploader(
+    root: &Path,
+    uploads: &[Upload],
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+    work: impl AsyncFnOnce(&upload::Uploader<'_>) -> Result<(), Reason>,
+) -> Result<(), Reason> {
     if uploads.is_empty() {
         return Ok(());
     }
     let session = Session::new(root, settings)?;
     let uploader = upload::Uploader::new(&session);
     block_on(async {
-        let result = session.watch(uploader.all(uploads), progress).await;
+        let result = session.watch(work(&uploader), progress).await;
         uploader.abort_unfinished().await;
         result
     })

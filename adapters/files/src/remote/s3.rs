@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// How long a signature is valid. Each attempt is signed anew; this allows for a slow clock.
+/// How long a signature is valid. Each attempt is signed again; this allows for a slow clock.
 pub(super) const SIGNED_FOR: Duration = Duration::from_secs(3600);
 /// Services that expect the bucket in the host name. Other endpoints get it in the path.
 const VIRTUAL_HOST_DOMAINS: [&str; 6] =
