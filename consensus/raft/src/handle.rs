@@ -1,6 +1,7 @@
 //! The handle to the replicated registry: propose commands, read, and serve other replicas.
 
 use crate::proposer::{Proposer, WriteError};
+use crate::rounds::Rounds;
 use crate::running::{RaftResources, Running};
 use crate::snapshots::Incoming;
 use crate::state_machine::{Raft, Shared, progress};
@@ -73,6 +74,7 @@ pub(super) struct Inner {
     pub wakes: Mutex<Wakes>,
     /// The followers served by this replica, with the time of each one's last request.
     pub followers: Mutex<BTreeMap<MemberId, Instant>>,
+    pub read_rounds: Rounds,
     pub tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 

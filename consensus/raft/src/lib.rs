@@ -32,6 +32,7 @@ mod recover;
 mod recover_tests;
 #[cfg(test)]
 mod release_tests;
+mod rounds;
 mod running;
 mod serve;
 mod snapshots;

@@ -40,11 +40,16 @@ impl RegistryHandle {
                 }
                 // Time out and retry: a crashed leader never responds, and a new one may have been elected.
                 let timeout = REQUEST_TIMEOUT_MIN.max(began.elapsed() / 2).min(left);
-                if let Some(index) = self.read_index(timeout, until).await {
+                let handle = self.clone();
+                let round = self.inner.read_rounds.join(move || async move { handle.read_index(timeout, until).await });
+                if let Ok(Some(index)) = tokio::time::timeout(left, round).await {
                     break index;
                 }
                 tokio::time::sleep(RETRY_DELAY.min(left)).await;
             };
+            if self.applied_index() >= index {
+                return Ok(());
+            }
             let mut applied = self.inner.shared.applied.subscribe();
             let left = until.saturating_duration_since(Instant::now());
             match tokio::time::timeout(left, applied.wait_for(|at| *at >= index)).await {

@@ -131,6 +131,7 @@ impl RegistryHandle {
                     beacon: Mutex::default(),
                     wakes: Mutex::default(),
                     followers: Mutex::default(),
+                    read_rounds: crate::rounds::Rounds::default(),
                     tasks: Mutex::default(),
                 }),
             };
