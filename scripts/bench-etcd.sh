@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Registry writes against etcd: three nodes each, synced logs, 256-byte values, fresh clusters, the two in turn.
+# Registry writes and reads against etcd: three nodes each, synced logs, 256-byte values, fresh clusters, the two in turn.
 #
 #   scripts/bench-etcd.sh                      # 64 and 256 clients, three rounds of 20 s each
 #   ROUNDS=5 SECONDS_EACH=10 scripts/bench-etcd.sh 64
@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 bench=$CARGO_TARGET_DIR/release/bench
 out=${OUT:-$CARGO_TARGET_DIR/bench}
 mkdir -p "$out"
-[ -x "$bench" ] || { echo "bench-etcd.sh: $bench is not built: run 'make build' first" >&2; exit 1; }
+[ -x "$bench" ] || { echo "bench-etcd.sh: $bench is not built: run 'make release' first" >&2; exit 1; }
 
 if ! command -v etcd >/dev/null; then
   echo "bench-etcd.sh: etcd is not here; installing Debian's etcd-server" >&2
@@ -23,4 +23,5 @@ etcd --version | head -n1 >&2
 [ $# -gt 0 ] || set -- 64 256
 for clients in "$@"; do
   "$bench" etcd "$clients" "${SECONDS_EACH:-20}" "${ROUNDS:-3}" | tee "$out/etcd-$clients.json"
+  "$bench" etcd-reads "$clients" "${SECONDS_EACH:-20}" "${ROUNDS:-3}" | tee "$out/etcd-reads-$clients.json"
 done

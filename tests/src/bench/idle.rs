@@ -36,3 +36,8 @@ pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse::<f64>()? / 1024.0)
 }
+
+/// Total CPU seconds of all nodes since they started.
+pub(super) fn ring_cpu_seconds(ring: &Ring) -> anyhow::Result<f64> {
+    ring.nodes.iter().map(|node| cpu_seconds(node.pid().context("a node has ended")?)).sum()
+}

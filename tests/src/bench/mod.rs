@@ -19,6 +19,7 @@ pub mod lists;
 pub mod place;
 pub mod plugins;
 pub mod predict;
+pub mod reads;
 pub mod resolve;
 pub mod thirty;
 pub mod writes;

@@ -2,22 +2,17 @@
 //! second, decision time and CPU time per placement.
 
 use super::http::Load;
-use super::idle::cpu_seconds;
+use super::idle::ring_cpu_seconds;
 use super::place::{all_ended, all_tasks, decisions, empty_task, submit_load};
 use super::{in_three_places, tails};
 use crate::ring::{Ring, RingOptions};
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use cpi::task::Durability;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const NODES: usize = 30;
-
-/// Total CPU seconds of all nodes since they started.
-fn processor_s(ring: &Ring) -> anyhow::Result<f64> {
-    ring.nodes.iter().map(|node| cpu_seconds(node.pid().context("a node has ended")?)).sum()
-}
 
 /// Submits `rate` tasks per second across all nodes, which are `rtt_ms` apart, and waits until all have ended.
 pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durability>) -> anyhow::Result<Value> {
@@ -28,7 +23,7 @@ pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durabi
     // One submission per second per connection allows for slow responses and avoids idle timeouts.
     let connections = (rate / NODES as f64).ceil() as usize;
     let load = Load { connections, time: Duration::from_secs(seconds), rate: Some(rate / NODES as f64) };
-    let (before_s, begin) = (processor_s(ring)?, Instant::now());
+    let (before_s, begin) = (ring_cpu_seconds(ring)?, Instant::now());
     let loads = (0..NODES).map(|at| async move {
         let mut document = empty_task(durability);
         document["placement"]["exclude_regions"] = json!([ring.nodes[at].region]);
@@ -40,7 +35,7 @@ pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durabi
     for client in &clients {
         all_ended(client).await?;
     }
-    let (took_s, used_s) = (begin.elapsed().as_secs_f64(), processor_s(ring)? - before_s);
+    let (took_s, used_s) = (begin.elapsed().as_secs_f64(), ring_cpu_seconds(ring)? - before_s);
 
     let tasks: Vec<Value> = try_join_all(clients.iter().map(all_tasks)).await?.into_iter().flatten().collect();
     let succeeded: Vec<&Value> = tasks.iter().filter(|task| task["state"] == "succeeded").collect();

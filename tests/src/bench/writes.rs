@@ -1,16 +1,16 @@
 //! Registry write throughput. Clients share connections to three voters. Each registers one 256-byte identifier at a
 //! time and waits until a quorum has synced it.
 
-use super::h2::{CONNECTIONS, Connection};
-use super::http::LoadResult;
-use super::idle::cpu_seconds;
+use super::h2::{CONNECTIONS, Connection, drive};
+use super::idle::ring_cpu_seconds;
 use super::resolve::api_endpoint;
 use super::tails;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, enterprise, until};
 use anyhow::{Context as _, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// Size of each identifier, in bytes.
 const VALUE_BYTES: usize = 256;
@@ -18,7 +18,7 @@ const VALUE_BYTES: usize = 256;
 const NODES: usize = 3;
 
 /// An identifier of exactly [`VALUE_BYTES`], padded with private extensions.
-fn value(at: usize, number: u64) -> anyhow::Result<String> {
+pub(super) fn value(at: usize, number: u64) -> anyhow::Result<String> {
     let stem = format!(
         "cpi:1:{}-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-128/N0A{at}/GPU/NVH800S80/S{number:016}",
         enterprise(at),
@@ -40,22 +40,58 @@ fn value(at: usize, number: u64) -> anyhow::Result<String> {
     if sealed.len() == VALUE_BYTES { Ok(sealed) } else { bail!("{} bytes instead of {VALUE_BYTES}", sealed.len()) }
 }
 
-async fn status(ring: &Ring, at: usize) -> Value {
+pub(super) async fn status(ring: &Ring, at: usize) -> Value {
     match ring.client(at) {
         Ok(client) => client.get("/v1/registry", vec![]).await.unwrap_or_default(),
         Err(_) => Value::Null,
     }
 }
 
-/// Registers one identifier; done once a quorum has it on disk.
-async fn register(connection: &Connection, key: &str, at: usize, number: u64) -> anyhow::Result<()> {
-    let body = json!({ "cpi": value(at, number)? }).to_string();
-    let headers = [("content-type", "application/json"), ("authorization", key), ("prefer", "return=minimal")];
-    let answer = connection.post("/v1/identifiers", &headers, body.into()).await?;
-    if answer.status == StatusCode::CREATED {
-        return Ok(());
+/// A connection to one node.
+pub(super) struct Endpoint {
+    /// The node's place in the federation.
+    pub at: usize,
+    pub connection: Connection,
+    /// The `Authorization` header.
+    pub key: String,
+}
+
+impl Endpoint {
+    /// Registers one identifier; done once a quorum has it on disk.
+    pub async fn register(&self, number: u64) -> anyhow::Result<()> {
+        let body = json!({ "cpi": value(self.at, number)? }).to_string();
+        let headers =
+            [("content-type", "application/json"), ("authorization", &self.key), ("prefer", "return=minimal")];
+        let answer = self.connection.post("/v1/identifiers", &headers, body.into()).await?;
+        if answer.status == StatusCode::CREATED {
+            return Ok(());
+        }
+        bail!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body))
     }
-    bail!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body))
+}
+
+/// Starts three voters, and opens the connections that `clients` share.
+pub(super) async fn voters(clients: usize) -> anyhow::Result<(Ring, Arc<[Endpoint]>)> {
+    let ring = Ring::start(RingOptions { nodes: NODES, backend: "fake", ..RingOptions::default() }).await?;
+    let three_vote = until(WAIT_TIMEOUT, || async {
+        status(&ring, 0).await["voters"].as_array().is_some_and(|voters| voters.len() == NODES)
+    });
+    three_vote.await.context("three voters")?;
+    let mut endpoints = Vec::new();
+    for at in (0..NODES).cycle().take(CONNECTIONS.min(clients)) {
+        let (address, key) = api_endpoint(&ring, at)?;
+        endpoints.push(Endpoint { at, connection: Connection::open(address).await?, key: format!("Bearer {key}") });
+    }
+    Ok((ring, endpoints.into()))
+}
+
+/// Waits until every replica has `count` identifiers.
+pub(super) async fn replicated(ring: &Ring, count: u64) -> anyhow::Result<()> {
+    for at in 0..NODES {
+        let has_all = until(WAIT_TIMEOUT, || async { status(ring, at).await["identifiers"] == count });
+        has_all.await.with_context(|| format!("node {at} lacks acknowledged writes: expected {count} identifiers"))?;
+    }
+    Ok(())
 }
 
 /// Writes from `clients` concurrent clients for `seconds`.
@@ -63,62 +99,20 @@ async fn register(connection: &Connection, key: &str, at: usize, number: u64) ->
 /// # Errors
 /// Fails if a node does not start, a write is rejected, or a replica lacks an acknowledged write.
 pub async fn run(clients: usize, seconds: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: NODES, backend: "fake", ..RingOptions::default() }).await?;
-    let three_vote = until(WAIT_TIMEOUT, || async {
-        status(&ring, 0).await["voters"].as_array().is_some_and(|voters| voters.len() == NODES)
-    });
-    three_vote.await.context("three voters")?;
+    let (ring, endpoints) = voters(clients).await?;
     let begun = status(&ring, 0).await;
     let before = begun["identifiers"].as_u64().unwrap_or(0);
-    let pids: Vec<u32> = ring.nodes.iter().filter_map(|node| node.pid()).collect();
-    let cpu = || -> anyhow::Result<f64> { pids.iter().map(|pid| cpu_seconds(*pid)).sum() };
-
     // Fail once here on an invalid identifier, not in every client.
     value(NODES - 1, u64::MAX >> 16)?;
-    let (cpu_before, mut loads) = (cpu()?, tokio::task::JoinSet::new());
-    let mut connections = Vec::new();
-    for at in 0..CONNECTIONS.min(clients) {
-        let (address, key) = api_endpoint(&ring, at % NODES)?;
-        connections.push((at % NODES, Connection::open(address).await?, format!("Bearer {key}")));
-    }
-    let begin = Instant::now();
-    for client in 0..clients {
-        let (at, connection, key) = connections[client % connections.len()].clone();
-        loads.spawn(async move {
-            let mut out = LoadResult::default();
-            for number in (client as u64..).step_by(clients) {
-                if begin.elapsed() >= Duration::from_secs(seconds) {
-                    break;
-                }
-                let sent = Instant::now();
-                match register(&connection, &key, at, number).await {
-                    Ok(()) => out.us.push(u32::try_from(sent.elapsed().as_micros()).unwrap_or(u32::MAX)),
-                    Err(error) => {
-                        out.errors += 1;
-                        out.example.get_or_insert_with(|| error.to_string());
-                    }
-                }
-            }
-            out
-        });
-    }
-    let mut all = LoadResult::default();
-    while let Some(part) = loads.join_next().await {
-        let part = part?;
-        all.us.extend(part.us);
-        all.errors += part.errors;
-        all.example = all.example.or(part.example);
-    }
-    all.seconds = begin.elapsed().as_secs_f64();
-    let spent = cpu()? - cpu_before;
-    if all.errors > 0 {
-        bail!("{} of {} writes failed: {:?}", all.errors, all.us.len(), all.example);
-    }
+    let cpu_before = ring_cpu_seconds(&ring)?;
+    let write = move |client: usize, sent: u64| {
+        let endpoints = Arc::clone(&endpoints);
+        async move { endpoints[client % endpoints.len()].register(client as u64 + sent * clients as u64).await }
+    };
+    let all = drive(clients, Duration::from_secs(seconds), u64::MAX, write).await?;
+    let spent = ring_cpu_seconds(&ring)? - cpu_before;
     let written = all.us.len() as u64;
-    for at in 0..NODES {
-        let has_all = until(WAIT_TIMEOUT, || async { status(&ring, at).await["identifiers"] == before + written });
-        has_all.await.with_context(|| format!("node {at} lacks some of {written} acknowledged writes"))?;
-    }
+    replicated(&ring, before + written).await?;
     let entries =
         status(&ring, 0).await["last_log_index"].as_u64().unwrap_or(0) - begun["last_log_index"].as_u64().unwrap_or(0);
     let mut hashes = Vec::new();

@@ -4,7 +4,7 @@ use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
     access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, place, plugins, predict,
-    resolve, thirty, writes,
+    reads, resolve, thirty, writes,
 };
 use std::process::ExitCode;
 
@@ -25,6 +25,8 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench inventory [HOSTS] [CHANGES]      time to load a large OpenStack inventory and to detect changes
        bench writes [CLIENTS] [SECONDS]       registry writes with three voters
        bench etcd [CLIENTS] [SECONDS] [ROUNDS]  registry writes compared with etcd
+       bench reads [CLIENTS] [SECONDS]        linearizable and stale registry reads with three voters
+       bench etcd-reads [CLIENTS] [SECONDS] [ROUNDS]  registry reads compared with etcd
        bench available [SECONDS]              share of requests served while nodes are killed in turn
        bench fifty [NODES]                    fifty nodes, each running one task on its neighbour
        bench thirty [PER_SECOND] [SECONDS] [RTT_MS]  placement across thirty nodes; every task runs remotely
@@ -96,6 +98,8 @@ fn main() -> ExitCode {
             Some("inventory") => inventory::run(or(1, 5_000), or(2, 10)).await.map(Some),
             Some("writes") => writes::run(or(1, 64) as usize, or(2, 20)).await.map(Some),
             Some("etcd") => etcd::against(or(1, 64) as usize, or(2, 20), or(3, 3)).await.map(Some),
+            Some("reads") => reads::run(or(1, 64).max(1) as usize, or(2, 20)).await.map(Some),
+            Some("etcd-reads") => etcd::reads_against(or(1, 64).max(1) as usize, or(2, 20), or(3, 3)).await.map(Some),
             Some("available") => available::run(or(1, 45)).await.map(Some),
             Some("fifty") => fifty::run(or(1, 50).max(2) as usize).await.map(Some),
             Some("thirty") => thirty::run(or(1, 1_050).max(1) as f64, or(2, 30), or(3, 0), durability).await.map(Some),
