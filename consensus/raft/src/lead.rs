@@ -15,6 +15,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{ChangeMembers, ServerState};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
@@ -161,7 +162,7 @@ impl RegistryHandle {
 }
 
 impl RegistryHandle {
-    /// The largest p99 round trip to a current or prospective voter, in ms.
+    /// The largest round trip to a current or prospective voter, in ms.
     fn round_trip_ms(&self, metrics: &Metrics) -> u32 {
         let membership = metrics.membership_config.membership();
         let me = self.inner.raft_id;
@@ -192,23 +193,24 @@ impl RegistryHandle {
         let voters = metrics.membership_config.membership().voter_ids();
         let turn = if far { Turn::of(self.inner.raft_id, voters) } else { running.turn };
         let wanted = Timers::of(u64::from(round_trip), self.inner.again.floor, turn);
-        if !drift.observe(running, wanted) {
-            return;
+        if drift.observe(running, wanted, metrics.state == ServerState::Leader) {
+            self.retime(wanted, self.successor()).await;
         }
-        let last = metrics.last_log_index.unwrap_or(0);
-        let successor = metrics.replication.as_ref().and_then(|all| {
-            let membership = metrics.membership_config.membership();
-            let caught_up = |id: &u64| {
-                let matched = all.get(id).copied().flatten();
-                matched.is_some_and(|matched| matched.index() + CAUGHT_UP_ENTRIES >= last)
-            };
-            // A voter that has just failed still looks caught up.
-            let reachable = |id: &u64| {
-                membership.get_node(id).is_some_and(|peer| self.inner.transport.rtt_ms(MemberId(peer.member)).is_some())
-            };
-            membership.voter_ids().find(|id| *id != self.inner.raft_id && caught_up(id) && reachable(id))
-        });
-        self.retime(wanted, successor.filter(|_| metrics.state == ServerState::Leader)).await;
+    }
+
+    /// The voter to transfer leadership to; `None` unless this replica leads. A voter that has just failed still looks
+    /// caught up, and for a while even connected, so this takes the one with the latest acknowledgement.
+    pub(super) fn successor(&self) -> Option<u64> {
+        let metrics = self.inner.raft().metrics().borrow_watched().clone();
+        let (matched, acknowledged) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let (membership, last) = (metrics.membership_config.membership(), metrics.last_log_index.unwrap_or(0));
+        let candidate = |id: u64| {
+            let rtt_ms = self.inner.transport.rtt_ms(MemberId(membership.get_node(&id)?.member))?;
+            let is_caught_up = matched.get(&id).copied().flatten()?.index() + CAUGHT_UP_ENTRIES >= last;
+            is_caught_up.then_some((Reverse(acknowledged.get(&id).copied().flatten()?), rtt_ms, id))
+        };
+        let others = membership.voter_ids().filter(|id| *id != self.inner.raft_id);
+        others.filter_map(candidate).min().map(|(_, _, id)| id)
     }
 
     /// Logs an error if this node leads and its clock is being ignored as too far ahead.

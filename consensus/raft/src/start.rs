@@ -171,7 +171,7 @@ impl RegistryHandle {
     }
 
     /// Restarts Raft with new timers, because openraft reads them only at start. A leader first transfers leadership to
-    /// `heir`.
+    /// `successor`.
     pub(super) async fn retime(&self, timers: Timers, successor: Option<u64>) {
         let _one = self.inner.again.restarting.lock().await;
         tracing::info!(?timers, "Raft starts again with timers adapted to the current voters");

@@ -50,17 +50,20 @@ pub struct Timers {
     pub turn: Turn,
 }
 
-/// Cap on the round trip used for timers. Anything longer indicates a broken link.
-const ROUND_TRIP_MS_MAX: u64 = 5_000;
+/// Cap on the round trip used for timers, which bounds the time without a leader. The resulting heartbeat interval still
+/// bears a round trip of twice this.
+const ROUND_TRIP_MS_MAX: u64 = 1_000;
 /// Consecutive checks that must find the timers too short before they change.
 const CHECKS_TOO_SHORT: u32 = 6;
 /// Consecutive checks that must find a different slot before the timers change.
 const CHECKS_WRONG_SLOT: u32 = 10;
-/// Consecutive checks that must find the timers far too long. Shortening them is never urgent.
-const CHECKS_TOO_LONG: u32 = 1_200;
+/// Consecutive checks that must find the timers too long before they change.
+const CHECKS_TOO_LONG: u32 = 16;
+/// Further checks that the leader waits, so that its successor does not restart during the leadership transfer.
+const CHECKS_LEADER: u32 = 6;
 
 impl Timers {
-    /// With R as the voters' p99 round trip, the heartbeat interval is 2 R, but at least `floor`. The first slot's
+    /// With R as the voters' round trip, the heartbeat interval is 2 R, but at least `floor`. The first slot's
     /// election timeout is 5 R to 6 R, so it starts an election 11 R to 12 R after the last heartbeat. Each later slot
     /// adds R.
     pub fn of(round_trip_ms: u64, floor: TimerFloor, turn: Turn) -> Self {
@@ -88,17 +91,19 @@ pub struct Drift {
 
 impl Drift {
     /// Whether `wanted` should replace `running`: after three seconds if the heartbeat interval is a fifth too short,
-    /// after ten minutes if it is twice as long as needed, and after five seconds if the slot has changed.
-    pub fn observe(&mut self, running: Timers, wanted: Timers) -> bool {
+    /// after eight if it is half again as long as needed, and after five if the slot has changed. A leader waits three
+    /// seconds longer.
+    pub fn observe(&mut self, running: Timers, wanted: Timers, is_leader: bool) -> bool {
         let short = wanted.heartbeat_ms * 4 > running.heartbeat_ms * 5;
-        let long = wanted.heartbeat_ms * 2 < running.heartbeat_ms;
+        let long = wanted.heartbeat_ms * 3 < running.heartbeat_ms * 2;
         let count = |streak: u32, found: bool| if found { streak + 1 } else { 0 };
         self.too_short = count(self.too_short, short);
         self.too_long = count(self.too_long, long);
         self.out_of_turn = count(self.out_of_turn, running.turn != wanted.turn);
-        let change = self.too_short >= CHECKS_TOO_SHORT
-            || self.too_long >= CHECKS_TOO_LONG
-            || self.out_of_turn >= CHECKS_WRONG_SLOT;
+        let extra = if is_leader { CHECKS_LEADER } else { 0 };
+        let change = self.too_short >= CHECKS_TOO_SHORT + extra
+            || self.too_long >= CHECKS_TOO_LONG + extra
+            || self.out_of_turn >= CHECKS_WRONG_SLOT + extra;
         if change {
             *self = Self::default();
         }
@@ -127,7 +132,7 @@ mod tests {
             (160, 480, 720),
             "a non-voter's timeout spans all slots"
         );
-        assert_eq!(Timers::of(u64::MAX, FLOOR, turn(0)).heartbeat_ms, 10_000);
+        assert_eq!(Timers::of(u64::MAX, FLOOR, turn(0)).heartbeat_ms, 2_000);
         let slow = TimerFloor { heartbeat_ms: 1_000, election_ms: 1_000 };
         assert_eq!(
             Timers::of(0, slow, turn(0)).election_ms_min,
@@ -160,18 +165,40 @@ mod tests {
     }
 
     #[test]
-    fn short_timers_change_quickly_long_ones_slowly_and_spikes_are_ignored() {
+    fn timers_change_after_a_streak_of_checks_and_the_leaders_last() {
         let (near, far) = (Timers::of(1, FLOOR, turn(0)), Timers::of(200, FLOOR, turn(0)));
         let mut drift = Drift::default();
         for _ in 0..100 {
-            assert!(!(1..CHECKS_TOO_SHORT).any(|_| drift.observe(near, far)), "a short spike is ignored");
-            assert!(!drift.observe(near, near));
+            assert!(!(1..CHECKS_TOO_SHORT).any(|_| drift.observe(near, far, false)), "a short spike is ignored");
+            assert!(!drift.observe(near, near, false));
         }
-        assert!((0..CHECKS_TOO_SHORT).any(|_| drift.observe(near, far)));
-        assert!(!(1..CHECKS_TOO_LONG).any(|_| drift.observe(far, near)));
-        assert!(drift.observe(far, near));
-        let other = Timers::of(200, FLOOR, turn(1));
-        assert!(!(1..CHECKS_WRONG_SLOT).any(|_| drift.observe(far, other)));
-        assert!(drift.observe(far, other), "a changed slot changes the timers");
+        let other_slot = Timers::of(200, FLOOR, turn(1));
+        for (running, wanted, checks) in
+            [(near, far, CHECKS_TOO_SHORT), (far, near, CHECKS_TOO_LONG), (far, other_slot, CHECKS_WRONG_SLOT)]
+        {
+            let mut changes_at = |is_leader| (1..100).find(|_| drift.observe(running, wanted, is_leader));
+            assert_eq!((changes_at(false), changes_at(true)), (Some(checks), Some(checks + CHECKS_LEADER)));
+        }
+    }
+
+    #[test]
+    fn timers_stay_bounded_during_starvation_and_recover_within_seconds() {
+        let near = Timers::of(10, FLOOR, turn(0));
+        let (mut running, mut drift, mut restarts) = (near, Drift::default(), 0);
+        let mut hold = |round_trip_ms: u64, seconds: u32| {
+            let wanted = Timers::of(round_trip_ms, FLOOR, turn(0));
+            for _ in 0..2 * seconds {
+                if drift.observe(running, wanted, true) {
+                    (running, restarts) = (wanted, restarts + 1);
+                }
+            }
+            running
+        };
+        for round_trip_ms in [1_500, 2_100, 2_700, 3_700, 5_000] {
+            let timers = hold(round_trip_ms, 10);
+            assert!(timers.election_ms_min + timers.election_ms_max <= 11_000, "{timers:?}");
+        }
+        assert_eq!(hold(10, 12), near);
+        assert_eq!(restarts, 2);
     }
 }

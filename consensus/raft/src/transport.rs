@@ -52,6 +52,6 @@ pub trait RaftTransport: Send + Sync + 'static {
     /// The known members. May or may not include this one.
     fn members(&self) -> Vec<MemberId>;
 
-    /// The measured round trip; `None` while `to` is not connected.
+    /// The path's round trip, without passing delays such as those of a busy machine; `None` while `to` is not connected.
     fn rtt_ms(&self, to: MemberId) -> Option<u32>;
 }

@@ -140,10 +140,10 @@ section! {
     /// The replicated registry of members and identifiers.
     pub struct RegistryConfig {
         /// Minimum interval between leader heartbeats in milliseconds, 20 to 5000. At run time it grows to twice the
-        /// voters' p99 round-trip time.
+        /// voters' round-trip time, up to 2000.
         pub heartbeat_ms_min: u64 = 320,
         /// Minimum election timeout in milliseconds; at least three heartbeat intervals. It grows to six times the
-        /// voters' p99 round-trip time. If the leader fails, writes stop for about three times this long.
+        /// voters' round-trip time. If the leader fails, writes stop for about three times this long.
         pub election_ms_min: u64 = 960,
         /// Log size in bytes that triggers a snapshot, 1 MiB to 16 GiB. An hour after the last snapshot, any new entry
         /// triggers one.

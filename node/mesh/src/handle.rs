@@ -123,6 +123,14 @@ impl MeshHandle {
         self.core.link(of).ok()?.with_state(|state| state.round_trips.smoothed())
     }
 
+    /// The shortest of the last few round trips to `of`: the path's latency without the delays of a busy machine.
+    pub fn rtt_min(&self, of: MemberId) -> Option<Duration> {
+        if of == self.core.me {
+            return Some(Duration::ZERO);
+        }
+        self.core.link(of).ok()?.with_state(|state| state.round_trips.minimum())
+    }
+
     /// The 99th percentile of the last round trips to `of`.
     pub fn rtt_p99(&self, of: MemberId) -> Option<Duration> {
         if of == self.core.me {

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Round trips kept per peer: at the default ping interval about four minutes.
 const WINDOW: usize = 128;
+/// The number of latest round trips whose minimum is taken as the path's latency: 16 s at the default ping interval.
+const MINIMUM_WINDOW: usize = 8;
 /// Weight of a new round trip in the average, as 1/8 (the smoothing of RFC 6298).
 const SMOOTHING: i64 = 8;
 
@@ -69,6 +71,12 @@ impl RoundTrips {
         self.smoothed_us.map(Duration::from_micros)
     }
 
+    /// The windowed minimum. Busy processors, pauses and retransmissions only ever add to a round trip, so this rises
+    /// only if every recent ping was slow, and falls with the first fast one.
+    pub fn minimum(&self) -> Option<Duration> {
+        self.recent_us.iter().rev().take(MINIMUM_WINDOW).min().copied().map(Duration::from_micros)
+    }
+
     pub fn p99(&self) -> Option<Duration> {
         let mut sorted: Vec<u64> = self.recent_us.iter().copied().collect();
         sorted.sort_unstable();
@@ -94,5 +102,21 @@ mod tests {
             trips.record(Duration::from_millis(10));
         }
         assert_eq!(trips.p99(), Some(Duration::from_millis(10)), "old round trips leave the window");
+    }
+
+    #[test]
+    fn the_minimum_ignores_stalls_and_follows_a_lasting_change() {
+        let mut trips = RoundTrips::default();
+        assert_eq!(trips.minimum(), None);
+        let mut after = |samples_ms: &[u64]| {
+            samples_ms.iter().for_each(|ms| trips.record(Duration::from_millis(*ms)));
+            trips.minimum().unwrap().as_millis()
+        };
+        assert_eq!(after(&[200]), 200, "a distant peer is known from the first ping");
+        assert_eq!(after(&[10]), 10);
+        assert_eq!(after(&[20_000]), 10, "a pause");
+        assert_eq!(after(&[1_500, 4_000, 14, 3_700, 900, 4_900, 2_000]), 14, "a starved machine");
+        assert_eq!(after(&[600; MINIMUM_WINDOW]), 600, "a longer route");
+        assert_eq!(after(&[11]), 11, "the short route again");
     }
 }

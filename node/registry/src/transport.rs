@@ -111,9 +111,7 @@ impl RaftTransport for MeshTransport {
         if !self.mesh.is_connected(to) {
             return None;
         }
-        // Cap the p99, because outliers on a busy machine say nothing about the link.
-        let (p99, smoothed) = (self.mesh.rtt_p99(to).unwrap_or_default(), self.mesh.rtt(to).unwrap_or_default());
-        Some(u32::try_from(p99.min(3 * smoothed).as_millis()).unwrap_or(u32::MAX))
+        Some(u32::try_from(self.mesh.rtt_min(to).unwrap_or_default().as_millis()).unwrap_or(u32::MAX))
     }
 }
 

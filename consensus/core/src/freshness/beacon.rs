@@ -23,7 +23,7 @@ pub struct Beacon {
     pub hash: [u8; 32],
     /// The leader's clock.
     pub at: Timestamp,
-    /// The largest p99 round trip between the leader and a voter, in ms. All voters derive their timers from the
+    /// The largest round trip between the leader and a voter, in ms. All voters derive their timers from the
     /// largest value that any of them observes.
     pub round_trip_ms: u32,
 }

@@ -36,6 +36,57 @@ async fn raft_is_restarted_after_an_unexpected_stop() {
     assert!(handle.reader().identifier(&key).is_some());
 }
 
+/// The runtime has one thread, so the writes form one batch and a panic of any task is on this thread.
+#[tokio::test]
+async fn a_batch_that_is_in_flight_when_raft_stops_fails_without_a_panic() {
+    let (panics, thread, default_hook) =
+        (Arc::new(AtomicU64::new(0)), std::thread::current().id(), std::panic::take_hook());
+    let counted = Arc::clone(&panics);
+    std::panic::set_hook(Box::new(move |info| {
+        counted.fetch_add(u64::from(std::thread::current().id() == thread), Ordering::Relaxed);
+        default_hook(info);
+    }));
+    let ring = Ring::of(3).await;
+    ring.voters(3).await;
+    ring.until("a leader", |ring| ring.leader(&[1, 2, 3]).is_some()).await;
+    let leader = ring.leader(&[1, 2, 3]).unwrap();
+    // Heartbeats still arrive, but entries do not.
+    let others = (1..=3).filter(|member| *member != leader);
+    ring.switch.slow.lock().unwrap().extend(others.map(|member| (MemberId(member), (1, Instant::now()))));
+    let handle = ring.handle(leader);
+    let last = handle.status().last_log_index;
+    let writes = futures::future::join_all((1..=8).map(|zone| handle.propose(ring.registration(zone).0, TIMEOUT)));
+    let stop = async {
+        ring.until("the writes are appended", |_| handle.status().last_log_index >= last + 8).await;
+        ring.stop(leader).await;
+    };
+    let (results, ()) = tokio::join!(writes, stop);
+    assert!(results.iter().all(|result| matches!(result, Err(ProposeError::Stopped))), "{results:?}");
+    assert_eq!(panics.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_not_transferred_to_a_voter_that_has_just_failed() {
+    let ring = Ring::of(3).await;
+    ring.voters(3).await;
+    for faulty in [&ring.switch.cut, &ring.switch.silent] {
+        ring.until("a leader", |ring| ring.leader(&[1, 2, 3]).is_some()).await;
+        let leader = ring.leader(&[1, 2, 3]).unwrap();
+        let others: Vec<u64> = (1..=3).filter(|member| *member != leader).collect();
+        // Both are caught up, and the failed one would win a tie.
+        let (failed, healthy) = (others[0], others[1]);
+        faulty.lock().unwrap().insert(MemberId(failed));
+        ring.until("the healthy voter is chosen", |ring| {
+            let choice = |from, to| ring.handle(from).successor() == Some(to);
+            // A busy machine may have moved the leadership meanwhile.
+            choice(leader, healthy) || choice(healthy, leader)
+        })
+        .await;
+        faulty.lock().unwrap().clear();
+        ring.handle(failed).linearizable(TIMEOUT).await.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_two_state_machines_write_one_state() {
     let ring = Ring::of(1).await;
