@@ -34,8 +34,9 @@ pub fn session_cookie<'a>(state: &AppState, headers: &'a HeaderMap) -> Option<&'
 
 /// The value of a request's cookie.
 pub fn cookie<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = cookies.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    // Browsers also send the cookies of other programs on the same host, which may hold any bytes.
+    let cookies = headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let mut pairs = cookies.filter_map(|pair| str::from_utf8(pair.trim_ascii()).ok()?.split_once('='));
     pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
@@ -105,5 +106,17 @@ async fn revoked(authority: Arc<dyn Authority>, caller: Caller) {
         if let Ok(Err(_closed)) = tokio::time::timeout(left + Duration::from_millis(10), changes.changed()).await {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cookie_is_found_beside_cookies_that_are_not_ascii() {
+        let line = ["city=北京; ".as_bytes(), b"name=Jos\xe9; session=abc"].concat();
+        let headers = HeaderMap::from_iter([(header::COOKIE, line.try_into().unwrap())]);
+        assert_eq!(cookie(&headers, "session"), Some("abc"));
     }
 }
