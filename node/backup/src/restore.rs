@@ -58,6 +58,12 @@ impl<R: Read> Backup<R> {
         self.rest.unpack(None)
     }
 
+    /// Writes the backup's files below `folder` and verifies its checksum, as the first step of a restore does.
+    #[doc(hidden)] // for the fuzz targets
+    pub fn unpack(self, folder: &Path) -> Result<(), BackupError> {
+        self.rest.unpack(Some(folder))
+    }
+
     /// Restores the node into the data folder of `config`. If root restores into another user's folder, that user gets
     /// the files.
     pub fn restore(self, config: &NodeConfig) -> Result<Restored, BackupError> {

@@ -17,3 +17,6 @@ pub mod run_peers;
 pub mod secrets;
 pub mod service;
 pub mod tickets;
+
+#[doc(hidden)] // for the fuzz targets
+pub use service::deferred::gather::copy_entries;

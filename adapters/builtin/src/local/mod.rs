@@ -38,6 +38,8 @@ pub use adapter::{LocalAdapter, OpenLocalError};
 pub use backend::LocalBackend;
 pub use config::{LocalConfig, LocalOptions, UidRange};
 pub use container::ImageOptions;
+#[doc(hidden)] // for the fuzz targets
+pub use container::unpack_image;
 pub use network::Network;
 pub use prepare::remove_tree;
 pub use warning::Warning;

@@ -27,6 +27,24 @@ pub(super) async fn verify(
     token: &str,
     nonce: Option<&str>,
 ) -> Result<Claims, ApiError> {
+    let (key_id, validation) = read_header(token, config)?;
+    let decode = |keys: &[Jwk]| decode(token, key_id.as_deref(), keys, &validation);
+    let decoded = match decode(&provider.metadata().await?.keys) {
+        // The provider may have rotated its keys.
+        None | Some(Err(ErrorKind::InvalidSignature)) => decode(&provider.refreshed_metadata().await?.keys),
+        decoded => decoded,
+    };
+    check_claims(decoded, config, nonce)
+}
+
+/// Like [`verify`], with a fixed set of keys.
+pub(super) fn verify_with(keys: &[Jwk], config: &OidcSection, token: &str, nonce: &str) -> Result<Claims, ApiError> {
+    let (key_id, validation) = read_header(token, config)?;
+    check_claims(decode(token, key_id.as_deref(), keys, &validation), config, Some(nonce))
+}
+
+/// Returns the token's key id, and the checks for its algorithm.
+fn read_header(token: &str, config: &OidcSection) -> Result<(Option<String>, Validation), ApiError> {
     let header =
         token.split_once('.').and_then(|(text, _)| data_encoding::BASE64URL_NOPAD.decode(text.as_bytes()).ok());
     let header: Header = header.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(malformed)?;
@@ -42,13 +60,15 @@ pub(super) async fn verify(
     validation.set_audience(&[&config.client_id]);
     validation.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
     (validation.leeway, validation.validate_nbf) = (LEEWAY_S, true);
+    Ok((header.kid, validation))
+}
 
-    let decode = |keys: &[Jwk]| decode(token, header.kid.as_deref(), keys, &validation);
-    let decoded = match decode(&provider.metadata().await?.keys) {
-        // The provider may have rotated its keys.
-        None | Some(Err(ErrorKind::InvalidSignature)) => decode(&provider.refreshed_metadata().await?.keys),
-        decoded => decoded,
-    };
+/// Applies the checks that the library lacks to the result of [`decode`].
+fn check_claims(
+    decoded: Option<Result<Claims, ErrorKind>>,
+    config: &OidcSection,
+    nonce: Option<&str>,
+) -> Result<Claims, ApiError> {
     let decoded =
         decoded.ok_or_else(|| refused("the ID token is signed with a key that the provider does not publish"))?;
     let claims = decoded.map_err(|kind| explain(kind, config))?;

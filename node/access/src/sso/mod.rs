@@ -8,6 +8,8 @@
 mod accounts;
 mod browser;
 mod device;
+#[doc(hidden)] // for the fuzz targets
+pub mod fuzzing;
 mod id_token;
 mod pending;
 mod provider;

@@ -52,9 +52,10 @@ impl Key {
 }
 
 /// Encrypts state with a key that lasts as long as the process.
-pub(super) struct Cipher(XChaCha20Poly1305);
+pub struct Cipher(XChaCha20Poly1305);
 
 impl Cipher {
+    /// Draws a random key.
     pub fn generate() -> Self {
         Self(XChaCha20Poly1305::new(&rand::random::<[u8; 32]>().into()))
     }
@@ -66,6 +67,7 @@ impl Cipher {
         BASE64URL_NOPAD.encode(&[&nonce[..], &encrypted.expect("the state is short")].concat())
     }
 
+    /// Returns `None` if `text` was altered, or encrypted with another key or binding.
     pub fn decrypt<T: DeserializeOwned>(&self, text: &str, binding: &str) -> Option<T> {
         let bytes = (text.len() <= STATE_BYTES_MAX).then(|| BASE64URL_NOPAD.decode(text.as_bytes()))?.ok()?;
         let (nonce, msg) = bytes.split_first_chunk::<NONCE_BYTES>()?;

@@ -9,7 +9,8 @@ mod env;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
-mod import;
+#[doc(hidden)] // for the fuzz targets
+pub mod import;
 pub(crate) mod logs;
 pub(crate) mod places;
 pub(crate) mod show;

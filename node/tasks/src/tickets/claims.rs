@@ -17,7 +17,7 @@ const TICKET_BYTES_MAX: usize = 1024;
 
 /// What the origin signs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claims {
+pub struct Claims {
     pub task: TaskId,
     pub origin: MemberId,
     /// The user's name at the origin.

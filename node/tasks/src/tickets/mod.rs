@@ -3,7 +3,8 @@
 //! Issuing a ticket stores nothing. A custodian verifies the signature and then asks the origin whether the token that
 //! requested the ticket still has its permissions. It relies on the signature alone only if the origin does not respond.
 
-mod claims;
+#[doc(hidden)] // for the fuzz targets
+pub mod claims;
 mod endpoints;
 mod peers;
 mod verdicts;

@@ -115,7 +115,7 @@ fn too_large(bytes_max: u64) -> io::Error {
 ///
 /// An image is built for a user that a run cannot be, usually root. So its files become readable and writable for
 /// [`IMAGE_GID`], and each run changes only its own overlay. Setuid bits and special files are dropped.
-pub(super) fn unpack(
+pub fn unpack(
     archive: &mut dyn Read,
     tree: &Path,
     bytes_max: u64,

@@ -10,6 +10,7 @@ mod options;
 mod reference;
 
 pub(crate) use cache::IMAGE_GID;
+pub use cache::unpack as unpack_image;
 pub(crate) use engine::Cancel;
 pub use options::ImageOptions;
 

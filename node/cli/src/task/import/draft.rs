@@ -13,7 +13,7 @@ const MEMORY_PER_CORE: u64 = 1 << 30;
 
 /// A task in the short forms of the document.
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub struct Draft {
     pub name: String,
     pub image: Option<String>,
     pub image_pull_secret: Option<String>,

@@ -64,7 +64,7 @@ pub(super) fn import(output: &Output, ImportArgs { file, output: target, yes }: 
 }
 
 /// Chooses the converter by the content. `name` is the task's name if the file gives none.
-fn convert(text: &str, name: &str) -> Result<Draft, String> {
+pub fn convert(text: &str, name: &str) -> Result<Draft, String> {
     let text = text.replace("\r\n", "\n");
     let is_field = |line: &str| line.starts_with("apiVersion") || line.starts_with("kind:");
     let is_script = text.trim_start().starts_with("#!") || text.lines().any(|line| line.starts_with("#SBATCH"));
@@ -81,7 +81,7 @@ fn convert(text: &str, name: &str) -> Result<Draft, String> {
 }
 
 /// Reads the document back as `task run` would.
-fn check(yaml: &str) -> Result<TaskDocument, String> {
+pub fn check(yaml: &str) -> Result<TaskDocument, String> {
     let task = parse_task(yaml.as_bytes(), Format::Yaml).map_err(|error| error.to_string())?;
     validate_task(&task, &Dictionary::latest())
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;

@@ -101,7 +101,7 @@ fn pack(parts: &[Part], store: &ArtifactStore, runtime: &Handle, out: ChunkWrite
 }
 
 /// Copies the entries of an archive into `folder` of another.
-fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) -> io::Result<()> {
+pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) -> io::Result<()> {
     let allowance = Cell::new(HEADER_BYTES_MAX);
     for entry in tar::Archive::new(Metered(from, &allowance)).entries()? {
         let entry = entry?;

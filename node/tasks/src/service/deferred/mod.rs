@@ -2,7 +2,7 @@
 //! turn the outputs of dependencies into inputs, and `view` renders them.
 
 pub(crate) mod driver;
-mod gather;
+pub(crate) mod gather;
 mod inputs;
 mod view;
 
