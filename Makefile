@@ -69,7 +69,7 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 
-test: setup ## all tests, the simulator's fault scenarios and the portal's browser tests
+test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and the portal's browser tests
 	@scripts/setup.sh test
 	@scripts/seaweedfs.sh >/dev/null
 	@$(NPM) >/dev/null
@@ -78,6 +78,7 @@ test: setup ## all tests, the simulator's fault scenarios and the portal's brows
 	@scripts/promtool.sh >/dev/null
 	$(CARGO) test --workspace --no-fail-fast
 	$(SWEEP)
+	$(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --skip-unprivileged --output $(CARGO_TARGET_DIR)/soak
 	@$(MAKE) --no-print-directory test-portal
 
 test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`

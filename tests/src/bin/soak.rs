@@ -28,7 +28,7 @@ struct Arguments {
     /// Where to create the folder for this run's report and logs [default: the temporary folder]
     #[arg(long)]
     output: Option<PathBuf>,
-    /// Without the privilege to create namespaces, print a notice and succeed.
+    /// Without the privilege to create namespaces, mounts and interfaces, print a notice and succeed.
     #[arg(long)]
     skip_unprivileged: bool,
     /// The run's folder, which the outer process passes to the isolated one.
@@ -49,9 +49,9 @@ async fn main() -> ExitCode {
 async fn supervise(arguments: Arguments) -> anyhow::Result<ExitCode> {
     if let Some(refusal) = isolation::refusal().await? {
         if !arguments.skip_unprivileged {
-            bail!("cannot create namespaces ({refusal}); run this as root");
+            bail!("cannot create namespaces, mounts and interfaces ({refusal}); run this as root, outside a restricted container");
         }
-        eprintln!("SKIPPED: the soak test did not run, because it needs root to create namespaces ({refusal})");
+        eprintln!("SKIPPED: the soak test did not run, because it may not create namespaces, mounts and interfaces ({refusal})");
         return Ok(ExitCode::SUCCESS);
     }
     let (parent, seed) = (arguments.output.unwrap_or_else(std::env::temp_dir), arguments.seed);

@@ -155,3 +155,74 @@ impl Records {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// A ledger in which run `x` is posted once for each of `amounts`.
+    fn ledger(debit: &str, credit: &str, amounts: &[i64]) -> Records {
+        let entry = |(amount, number): (&i64, i64)| {
+            json!({ "number": number, "source": "x", "debit": debit, "credit": credit, "amount_micro": amount })
+        };
+        let sum: i64 = amounts.iter().sum();
+        Records {
+            balances: vec![
+                json!({ "account": debit, "balance_micro": sum, "debits_micro": sum }),
+                json!({ "account": credit, "balance_micro": -sum, "credits_micro": sum }),
+            ],
+            entries: amounts.iter().zip(1..).map(entry).collect(),
+            purchases: BTreeMap::new(),
+            sales: BTreeMap::new(),
+        }
+    }
+
+    /// Audits a run of 20 s that region `a` bought from `b`, after `plant` has changed their records.
+    fn audit_with(plant: impl FnOnce(&mut Records, &mut Records)) -> anyhow::Result<Audited> {
+        let receipt = json!({
+            "id": "x", "task": "t", "buyer": "a", "provider": "b", "state": "confirmed",
+            "billed_ms": 20_000, "amount_micro": 50, "agreed_micro": 50,
+        });
+        let (mut buyer, mut provider) = (ledger("project:p", "partner:b", &[50]), ledger("partner:a", "supplier:s", &[50]));
+        buyer.purchases.insert("x".to_owned(), receipt.clone());
+        provider.sales.insert("x".to_owned(), receipt);
+        plant(&mut buyer, &mut provider);
+        check(&BTreeMap::from([("a", buyer), ("b", provider)]), &BTreeMap::from([("t".to_owned(), 20_000)]))
+    }
+
+    fn set_in_both(buyer: &mut Records, provider: &mut Records, field: &str, value: &Value) {
+        for receipt in buyer.purchases.values_mut().chain(provider.sales.values_mut()) {
+            receipt[field] = value.clone();
+        }
+    }
+
+    fn repost(records: &mut Records, debit: &str, credit: &str, amounts: &[i64]) {
+        let Records { balances, entries, .. } = ledger(debit, credit, amounts);
+        (records.balances, records.entries) = (balances, entries);
+    }
+
+    #[test]
+    fn each_planted_discrepancy_fails_the_audit() {
+        type Plant = fn(&mut Records, &mut Records);
+        assert_eq!(audit_with(|_, _| ()).unwrap().confirmed, 1);
+        let cases: [(&str, Plant); 12] = [
+            ("debits and credits differ", |buyer, _| buyer.balances[0]["debits_micro"] = json!(51)),
+            ("but its entries", |buyer, _| buyer.balances[0]["balance_micro"] = json!(51)),
+            ("entry 1 is missing", |buyer, _| buyer.entries[0]["number"] = json!(2)),
+            ("is not posted exactly once", |buyer, _| repost(buyer, "project:p", "partner:b", &[50, 50])),
+            ("hold the balances", |buyer, _| repost(buyer, "project:p", "partner:c", &[50])),
+            ("is not posted exactly once", |_, provider| provider.sales.get_mut("x").unwrap()["agreed_micro"] = json!(9)),
+            ("only its provider knows", |buyer, _| buyer.purchases.clear()),
+            ("only its buyer knows", |_, provider| provider.sales.clear()),
+            ("the parties hold", |buyer, _| buyer.purchases.get_mut("x").unwrap()["billed_ms"] = json!(19_000)),
+            ("no final receipt", |buyer, provider| set_in_both(buyer, provider, "state", &json!("interim"))),
+            ("ms are charged for", |buyer, provider| set_in_both(buyer, provider, "billed_ms", &json!(20_001))),
+            ("ran for 20000 ms", |buyer, provider| set_in_both(buyer, provider, "billed_ms", &json!(1))),
+        ];
+        for (expected, plant) in cases {
+            let error = format!("{:#}", audit_with(plant).expect_err(expected));
+            assert!(error.contains(expected), "{expected}: {error}");
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Runs the soak in network, mount and PID namespaces of its own, so that the kernel removes its interfaces, mounts and
 //! processes however it ends. Only the runs' cgroups are outside them.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use nix::sys::signal::{Signal, kill};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -11,6 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Set inside the namespaces.
 const MARKER: &str = "CAUSEWAY_SOAK_ISOLATED";
+/// The shell's exit code for a missing program.
+const COMMAND_NOT_FOUND: i32 = 127;
 
 /// Whether this process was started by [`enter`].
 pub fn is_inside() -> bool {
@@ -23,10 +25,14 @@ fn unshare() -> Command {
     command
 }
 
-/// Why this process may not create the namespaces, if it may not.
+/// Why this process may not create the namespaces, or mounts and interfaces in them, if it may not. A missing program is
+/// an error, so that it never passes for a lack of privilege.
 pub async fn refusal() -> anyhow::Result<Option<String>> {
-    let output = unshare().arg("true").output().await.context("starting unshare")?;
-    Ok((!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+    let probe = "mount -t tmpfs tmpfs /tmp; ip link add probe type bridge; nft add table inet probe";
+    let output = unshare().args(["sh", "-ec", probe]).output().await.context("starting unshare")?;
+    let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(output.status.code() != Some(COMMAND_NOT_FOUND), "{message}; run `scripts/setup.sh soak`");
+    Ok((!output.status.success()).then_some(message))
 }
 
 /// Runs this program again in new namespaces, with `extra` arguments. Returns `None` if a signal interrupted it.

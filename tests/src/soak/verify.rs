@@ -37,18 +37,21 @@ async fn identifiers(load: &Load, acknowledged: &Acknowledged) -> anyhow::Result
             for recorder in &load.recorders {
                 recorder.read(client).await?;
             }
-            let listed = list(client, "/v1/identifiers", &[]).await?;
-            let active = listed.iter().filter(|view| view["state"] == "active");
-            let texts: BTreeSet<&str> = active.filter_map(|view| view["cpi"].as_str()).collect();
-            match acknowledged.identifiers.iter().find(|text| !texts.contains(text.as_str())) {
-                Some(text) => bail!("{text} is missing"),
-                None => Ok(()),
-            }
+            check_identifiers(&acknowledged.identifiers, &list(client, "/v1/identifiers", &[]).await?)
         })
         .await
         .with_context(|| format!("at r{at}"))?;
     }
     Ok(format!("{} registrations are at every node", acknowledged.identifiers.len()))
+}
+
+fn check_identifiers(acknowledged: &BTreeSet<String>, listed: &[Value]) -> anyhow::Result<()> {
+    let active = listed.iter().filter(|view| view["state"] == "active");
+    let texts: BTreeSet<&str> = active.filter_map(|view| view["cpi"].as_str()).collect();
+    match acknowledged.iter().find(|text| !texts.contains(text.as_str())) {
+        Some(text) => bail!("{text} is missing"),
+        None => Ok(()),
+    }
 }
 
 /// Adds the elapsed time of each task whose charge the audit can predict to `elapsed_ms`.
@@ -95,11 +98,20 @@ async fn tasks(
 /// Returns the task's view at its origin.
 async fn check_task(origin: &Client, id: &str, task: &Task) -> anyhow::Result<Value> {
     let view = origin.get(&format!("/v1/tasks/{id}"), vec![]).await?;
+    check_outcome(task, &view, eventually(async || output(origin, &view, "out").await)).await?;
+    Ok(view)
+}
+
+async fn check_outcome(
+    task: &Task,
+    view: &Value,
+    download: impl Future<Output = anyhow::Result<Vec<u8>>>,
+) -> anyhow::Result<()> {
     ensure!(view["state"] == "succeeded", "it is {}: {}", view["state"], view["reason"]);
-    let result = String::from_utf8(eventually(async || output(origin, &view, "out").await).await?)?;
+    let result = String::from_utf8(download.await.context("its result is lost")?)?;
     ensure!(result.starts_with(&format!("{} ", task.name)), "its result is {result:?}");
     ensure!(task.result.as_ref().is_none_or(|seen| *seen == result), "{:?} became {result:?}", task.result);
-    Ok(view)
+    Ok(())
 }
 
 async fn ledgers(cluster: &Cluster, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<String> {
@@ -112,15 +124,21 @@ async fn receipts(cluster: &Cluster, acknowledged: &Acknowledged) -> anyhow::Res
     for (at, region) in regions().iter().enumerate() {
         for side in ["buyer", "provider"] {
             let stored = list(&cluster.admin(at)?, "/v1/receipts", &[("side", side)]).await?;
-            let by_id: BTreeMap<_, _> = stored.iter().map(|receipt| (receipt["id"].as_str(), receipt)).collect();
-            for seen in acknowledged.receipts.iter().filter(|seen| seen[side] == *region) {
-                let now = by_id.get(&seen["id"].as_str()).with_context(|| format!("{region} has lost {seen}"))?;
-                let is_same = ["state", "agreed_micro", "billed_ms"].iter().all(|field| now[field] == seen[field]);
-                ensure!(is_same, "at {region}, {seen} became {now}");
-            }
+            let seen = acknowledged.receipts.iter().filter(|seen| seen[side] == *region);
+            check_receipts(seen, &stored).with_context(|| format!("at {region}"))?;
         }
     }
     Ok(format!("{} that clients saw as confirmed are unchanged at both parties", acknowledged.receipts.len()))
+}
+
+fn check_receipts<'a>(acknowledged: impl IntoIterator<Item = &'a Value>, stored: &[Value]) -> anyhow::Result<()> {
+    let by_id: BTreeMap<_, _> = stored.iter().map(|receipt| (receipt["id"].as_str(), receipt)).collect();
+    for seen in acknowledged {
+        let now = by_id.get(&seen["id"].as_str()).with_context(|| format!("{seen} is lost"))?;
+        let is_same = ["state", "agreed_micro", "billed_ms"].iter().all(|field| now[field] == seen[field]);
+        ensure!(is_same, "{seen} became {now}");
+    }
+    Ok(())
 }
 
 /// Checks the recorded history of each identifier.
@@ -146,4 +164,50 @@ pub fn logs(cluster: &Cluster) -> anyhow::Result<String> {
         }
     }
     Ok("no panic and no equivocation".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn assert_fails(result: anyhow::Result<()>, expected: &str) {
+        let error = format!("{:#}", result.expect_err(expected));
+        assert!(error.contains(expected), "{error}");
+    }
+
+    #[test]
+    fn a_registration_that_is_missing_or_still_pending_is_found() {
+        let acknowledged = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
+        let view = |text: &str, state: &str| json!({ "cpi": text, "state": state });
+        check_identifiers(&acknowledged, &[view("a", "active"), view("b", "active"), view("c", "active")]).unwrap();
+        assert_fails(check_identifiers(&acknowledged, &[view("a", "active")]), "b is missing");
+        assert_fails(check_identifiers(&acknowledged, &[view("a", "pending"), view("b", "active")]), "a is missing");
+    }
+
+    #[tokio::test]
+    async fn a_failed_task_and_a_lost_or_changed_result_are_found() {
+        let task = Task { origin: 0, name: "soak-1".to_owned(), result: Some("soak-1 first".to_owned()) };
+        let check = async |state: &str, result: Option<&str>| {
+            let download = std::future::ready(result.map(Vec::from).context("not found"));
+            check_outcome(&task, &json!({ "state": state }), download).await
+        };
+        check("succeeded", Some("soak-1 first")).await.unwrap();
+        assert_fails(check("failed", Some("soak-1 first")).await, "it is \"failed\"");
+        assert_fails(check("succeeded", None).await, "its result is lost");
+        assert_fails(check("succeeded", Some("soak-12 first")).await, "its result is \"soak-12");
+        assert_fails(check("succeeded", Some("soak-1 second")).await, "became");
+    }
+
+    #[test]
+    fn a_lost_or_changed_receipt_is_found() {
+        let seen = json!({ "id": "x", "state": "confirmed", "agreed_micro": 50, "billed_ms": 300 });
+        check_receipts([&seen], std::slice::from_ref(&seen)).unwrap();
+        assert_fails(check_receipts([&seen], &[]), "is lost");
+        for (field, value) in [("state", json!("disputed")), ("agreed_micro", json!(49)), ("billed_ms", json!(301))] {
+            let mut changed = seen.clone();
+            changed[field] = value;
+            assert_fails(check_receipts([&seen], &[changed]), "became");
+        }
+    }
 }
