@@ -49,9 +49,13 @@ async fn main() -> ExitCode {
 async fn supervise(arguments: Arguments) -> anyhow::Result<ExitCode> {
     if let Some(refusal) = isolation::refusal().await? {
         if !arguments.skip_unprivileged {
-            bail!("cannot create namespaces, mounts and interfaces ({refusal}); run this as root, outside a restricted container");
+            bail!(
+                "cannot create namespaces, mounts and interfaces ({refusal}); run this as root, outside a restricted container"
+            );
         }
-        eprintln!("SKIPPED: the soak test did not run, because it may not create namespaces, mounts and interfaces ({refusal})");
+        eprintln!(
+            "SKIPPED: the soak test did not run, because it may not create namespaces, mounts and interfaces ({refusal})"
+        );
         return Ok(ExitCode::SUCCESS);
     }
     let (parent, seed) = (arguments.output.unwrap_or_else(std::env::temp_dir), arguments.seed);

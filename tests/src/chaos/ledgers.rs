@@ -163,9 +163,7 @@ mod tests {
 
     /// A ledger in which run `x` is posted once for each of `amounts`.
     fn ledger(debit: &str, credit: &str, amounts: &[i64]) -> Records {
-        let entry = |(amount, number): (&i64, i64)| {
-            json!({ "number": number, "source": "x", "debit": debit, "credit": credit, "amount_micro": amount })
-        };
+        let entry = |(amount, number): (&i64, i64)| json!({ "number": number, "source": "x", "debit": debit, "credit": credit, "amount_micro": amount });
         let sum: i64 = amounts.iter().sum();
         Records {
             balances: vec![
@@ -184,7 +182,8 @@ mod tests {
             "id": "x", "task": "t", "buyer": "a", "provider": "b", "state": "confirmed",
             "billed_ms": 20_000, "amount_micro": 50, "agreed_micro": 50,
         });
-        let (mut buyer, mut provider) = (ledger("project:p", "partner:b", &[50]), ledger("partner:a", "supplier:s", &[50]));
+        let (mut buyer, mut provider) =
+            (ledger("project:p", "partner:b", &[50]), ledger("partner:a", "supplier:s", &[50]));
         buyer.purchases.insert("x".to_owned(), receipt.clone());
         provider.sales.insert("x".to_owned(), receipt);
         plant(&mut buyer, &mut provider);
@@ -212,7 +211,9 @@ mod tests {
             ("entry 1 is missing", |buyer, _| buyer.entries[0]["number"] = json!(2)),
             ("is not posted exactly once", |buyer, _| repost(buyer, "project:p", "partner:b", &[50, 50])),
             ("hold the balances", |buyer, _| repost(buyer, "project:p", "partner:c", &[50])),
-            ("is not posted exactly once", |_, provider| provider.sales.get_mut("x").unwrap()["agreed_micro"] = json!(9)),
+            ("is not posted exactly once", |_, provider| {
+                provider.sales.get_mut("x").unwrap()["agreed_micro"] = json!(9)
+            }),
             ("only its provider knows", |buyer, _| buyer.purchases.clear()),
             ("only its buyer knows", |_, provider| provider.sales.clear()),
             ("the parties hold", |buyer, _| buyer.purchases.get_mut("x").unwrap()["billed_ms"] = json!(19_000)),
