@@ -150,6 +150,13 @@ async fn one(
 
 /// Sends one request and reads the response. Leaves the body in `buffer`.
 async fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) -> anyhow::Result<u16> {
+    let (status, head) = round_trip(stream, request, buffer).await?;
+    buffer.drain(..head);
+    Ok(status)
+}
+
+/// Sends one request and reads the whole response into `buffer`. Returns the status and the length of the headers.
+pub(super) async fn round_trip(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) -> anyhow::Result<(u16, usize)> {
     stream.write_all(request).await?;
     buffer.clear();
     let (head, length, status) = loop {
@@ -179,6 +186,5 @@ async fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) 
             bail!("the node closed the connection");
         }
     }
-    buffer.drain(..head);
-    Ok(status)
+    Ok((status, head))
 }

@@ -16,6 +16,8 @@ pub mod http;
 pub mod idle;
 pub mod inventory;
 pub mod lists;
+pub mod open_loop;
+pub mod overload;
 pub mod place;
 pub mod plugins;
 pub mod predict;

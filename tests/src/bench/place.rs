@@ -28,7 +28,7 @@ pub struct PlacementParams {
 }
 
 /// Number of finished runs in each region, from its metrics.
-async fn runs(ring: &Ring) -> anyhow::Result<Vec<f64>> {
+pub(super) async fn runs(ring: &Ring) -> anyhow::Result<Vec<f64>> {
     let mut all = Vec::new();
     for at in 0..ring.nodes.len() {
         let (address, key) = api_endpoint(ring, at)?;

@@ -3,7 +3,7 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, place, plugins, predict,
+    access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, overload, place, plugins, predict,
     reads, resolve, thirty, writes,
 };
 use std::process::ExitCode;
@@ -14,6 +14,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench decide [PER_SECOND] [SECONDS]    like place, at a low rate, to measure decision times
        bench local [PER_SECOND] [SECONDS]     placement with real local processes
        bench flood [TASKS]
+       bench overload [SECONDS] [SERVERS]     one node at five times its peak rate, beside a quiet project and region
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
        bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
        bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
@@ -87,6 +88,7 @@ fn main() -> ExitCode {
             Some("decide") => place::run(placing(20, 30, "fake", true)).await.map(Some),
             Some("local") => place::run(placing(600, 15, "local", false)).await.map(Some),
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
+            Some("overload") => overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32).await.map(Some),
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
