@@ -3,6 +3,7 @@
 //! `routes` calls `service`, which sends inputs to the `negotiation` driver and reads its read model. The driver runs the sans-IO
 //! negotiator, persists its `records`, and passes run orders to `node-runs`.
 
+mod admission;
 pub mod checkpoints;
 mod deferred;
 pub mod metrics;
@@ -12,6 +13,7 @@ pub mod port;
 pub mod quotas;
 pub mod readiness;
 pub mod records;
+mod round_robin;
 pub mod routes;
 pub mod run_peers;
 pub mod secrets;

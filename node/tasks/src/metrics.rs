@@ -21,6 +21,7 @@ const STATES: [TaskState; 5] =
 
 /// Starts counting this node's task events and registers the scrape callback for its gauges.
 pub fn watch(metrics: &Arc<Metrics>, negotiation: &NegotiationHandle, tasks: &TaskTracker, stop: CancellationToken) {
+    negotiation.admission().register(metrics);
     let shown = negotiation.clone();
     metrics.on_scrape(move |metrics| show(metrics, &shown));
     let negotiation = negotiation.clone();

@@ -1,6 +1,7 @@
 //! Requests from services to the driver, including an operator's cordon and drain settings.
 
 use super::views::{PoolState, ProviderRun, QueueState};
+use crate::admission::Slot;
 use consensus_core::custody::Durability;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
@@ -8,11 +9,13 @@ use consensus_core::negotiation::{
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use node_telemetry::trace::TraceId;
+use std::time::Instant;
 use tokio::sync::oneshot;
 
 /// A request to the driver.
 pub(super) enum Control {
-    Submit(Box<Submission>, TraceId, oneshot::Sender<Result<Durability, Reason>>),
+    /// An admitted task comes with its slot and the time at which it was sent.
+    Submit(Box<Submission>, TraceId, Option<(Slot, Instant)>, oneshot::Sender<Result<Durability, Reason>>),
     Plan(String, Box<PlanRequest>, oneshot::Sender<PlanResult>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),

@@ -10,6 +10,7 @@ use super::outgoing::{FrameSigner, Outgoing, PeerSender};
 use super::read_model::TaskReadModel;
 use super::results::{Fetched, ResultFetcher};
 use super::traces::Traces;
+use super::undecided::Undecided;
 use super::views::NegotiationGauges;
 use crate::records::TaskRecords;
 use arc_swap::ArcSwap;
@@ -24,6 +25,7 @@ use nix::time::{ClockId, clock_gettime};
 use node_membership::known::KnownMembers;
 use node_runs::channel::{RunCommand, RunReport};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -31,6 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum inputs per tick: enough to amortize one fsync and signature, few enough to keep latency low.
 const INPUTS_PER_TICK: usize = 256;
+/// One input in this many is taken out of priority order, so that a flood in one queue cannot starve the others.
+const OUT_OF_ORDER_EVERY: usize = 8;
 /// Maximum writes in flight. At this limit, new submissions, plans and asks wait (backpressure).
 const UNSYNCED_MAX: usize = 64;
 /// Host suspensions shorter than this are ignored.
@@ -46,6 +50,42 @@ pub(super) struct Inputs {
     pub(super) synced: mpsc::UnboundedReceiver<Result<PersistId, StoreError>>,
     pub(super) fetched: mpsc::UnboundedReceiver<Fetched>,
     pub(super) reports: mpsc::Receiver<RunReport>,
+    /// Counts the calls of `try_next`.
+    pub(super) taken: usize,
+    pub(super) is_turn_of_asks: bool,
+}
+
+impl Inputs {
+    /// The queues about existing work, by priority. New work follows them.
+    const SOURCES: [fn(&mut Self) -> Option<LoopEvent>; 6] = [
+        |inputs| inputs.synced.try_recv().ok().map(LoopEvent::Synced),
+        |inputs| inputs.queues.contracts.try_recv().map(LoopEvent::Message),
+        |inputs| inputs.queues.custody.try_recv().map(|(from, message)| LoopEvent::Custody(from, Box::new(message))),
+        |inputs| inputs.reports.try_recv().ok().map(LoopEvent::Report),
+        |inputs| inputs.fetched.try_recv().ok().map(LoopEvent::Fetched),
+        |inputs| inputs.control.try_recv().ok().map(LoopEvent::Control),
+    ];
+
+    /// Takes the most urgent queued input; new work only if there is `room`. Now and then the first queues are passed
+    /// over, but never `control`: a setting must apply to the submissions that follow it.
+    fn try_next(&mut self, room: bool) -> Option<LoopEvent> {
+        self.taken = self.taken.wrapping_add(1);
+        let is_out_of_order = self.taken.is_multiple_of(OUT_OF_ORDER_EVERY);
+        let first = if is_out_of_order { self.taken / OUT_OF_ORDER_EVERY % Self::SOURCES.len() } else { 0 };
+        let from = |inputs: &mut Self, mut sources: Range<usize>| sources.find_map(|at| Self::SOURCES[at](inputs));
+        from(self, first..Self::SOURCES.len())
+            .or_else(|| if room { self.try_new_work() } else { None })
+            .or_else(|| from(self, 0..first))
+    }
+
+    /// Takes a peer's ask or a local submission or plan. The two take turns.
+    fn try_new_work(&mut self) -> Option<LoopEvent> {
+        let ask = || self.queues.asks.try_recv().map(LoopEvent::Message);
+        let mut local = || self.work.try_recv().ok().map(LoopEvent::Control);
+        let event = if self.is_turn_of_asks { ask().or_else(local) } else { local().or_else(ask) }?;
+        self.is_turn_of_asks = matches!(event, LoopEvent::Control(_));
+        Some(event)
+    }
 }
 
 pub(super) struct Driver {
@@ -72,6 +112,7 @@ pub(super) struct Driver {
     pub(super) synced: PersistId,
     pub(super) unsynced: VecDeque<(PersistId, Vec<Record>)>,
     pub(super) submits: BTreeMap<TaskId, oneshot::Sender<Result<Durability, Reason>>>,
+    pub(super) undecided: Undecided,
     pub(super) plans: BTreeMap<PlanId, oneshot::Sender<PlanResult>>,
     pub(super) runs: mpsc::Sender<RunCommand>,
     pub(super) orders: ExecutorQueue,
@@ -111,8 +152,8 @@ impl Driver {
                 biased;
                 () = stop.cancelled() => LoopEvent::Stop,
                 Some(result) = inputs.synced.recv() => LoopEvent::Synced(result),
-                Some(incoming) = inputs.queues.contracts.recv() => LoopEvent::Message(incoming),
-                Some((from, message)) = inputs.queues.custody.recv() => LoopEvent::Custody(from, Box::new(message)),
+                incoming = inputs.queues.contracts.recv() => LoopEvent::Message(incoming),
+                (from, message) = inputs.queues.custody.recv() => LoopEvent::Custody(from, Box::new(message)),
                 Some(report) = inputs.reports.recv() => LoopEvent::Report(report),
                 Some(fetched) = inputs.fetched.recv() => LoopEvent::Fetched(fetched),
                 Some(control) = inputs.control.recv() => LoopEvent::Control(control),
@@ -129,7 +170,7 @@ impl Driver {
                     }
                 }
                 () = sleep_until(digest_at) => LoopEvent::Digest,
-                Some(incoming) = inputs.queues.asks.recv(), if room => LoopEvent::Message(incoming),
+                incoming = inputs.queues.asks.recv(), if room => LoopEvent::Message(incoming),
                 Some(control) = inputs.work.recv(), if room => LoopEvent::Control(control),
             };
             if matches!(woken, LoopEvent::Digest) {
@@ -158,26 +199,7 @@ impl Driver {
     /// Handles queued inputs in priority order until the tick is full. Returns false if the driver must stop.
     fn drain(&mut self, inputs: &mut Inputs) -> bool {
         for _ in 0..INPUTS_PER_TICK {
-            let room = self.unsynced.len() < UNSYNCED_MAX;
-            let woken = if let Ok(result) = inputs.synced.try_recv() {
-                LoopEvent::Synced(result)
-            } else if let Ok(incoming) = inputs.queues.contracts.try_recv() {
-                LoopEvent::Message(incoming)
-            } else if let Ok((from, message)) = inputs.queues.custody.try_recv() {
-                LoopEvent::Custody(from, Box::new(message))
-            } else if let Ok(report) = inputs.reports.try_recv() {
-                LoopEvent::Report(report)
-            } else if let Ok(fetched) = inputs.fetched.try_recv() {
-                LoopEvent::Fetched(fetched)
-            } else if let Ok(control) = inputs.control.try_recv() {
-                LoopEvent::Control(control)
-            } else if let Some(incoming) = room.then(|| inputs.queues.asks.try_recv().ok()).flatten() {
-                LoopEvent::Message(incoming)
-            } else if let Some(control) = room.then(|| inputs.work.try_recv().ok()).flatten() {
-                LoopEvent::Control(control)
-            } else {
-                return true;
-            };
+            let Some(woken) = inputs.try_next(self.unsynced.len() < UNSYNCED_MAX) else { return true };
             if !self.handle(woken) {
                 return false;
             }
@@ -239,7 +261,7 @@ impl Driver {
 
     fn control(&mut self, control: Control) {
         match control {
-            Control::Submit(submission, trace, answer) => {
+            Control::Submit(submission, trace, slot, answer) => {
                 let task = submission.task;
                 if self.submits.contains_key(&task) {
                     // The first submission is not durable yet. Its response belongs to its own caller, even if that
@@ -252,6 +274,9 @@ impl Driver {
                 self.traces.note(task, trace);
                 tracing::debug!(%trace, task_id = %task, "task submitted");
                 self.submits.insert(task, answer);
+                if let Some((slot, since)) = slot {
+                    self.undecided.insert(task, slot, since);
+                }
                 self.input(Input::Submit(submission));
             }
             Control::Plan(project, request, answer) => {

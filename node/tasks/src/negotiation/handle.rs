@@ -5,6 +5,7 @@ use super::error::{HandleError, SubmitError};
 use super::read_model::TaskReadModel;
 use super::scorer::Scorer;
 use super::views::{NegotiationGauges, PoolState, ProviderRun, QueueState};
+use crate::admission::{Admission, Slot};
 use arc_swap::ArcSwap;
 use consensus_core::custody::Durability;
 use consensus_core::negotiation::{
@@ -15,7 +16,7 @@ use node_api::access::DEFAULT_PROJECT;
 use node_artifacts::Transfer;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a caller waits for space in the driver's queue.
@@ -28,6 +29,7 @@ pub struct NegotiationHandle {
     pub(super) control: mpsc::Sender<Control>,
     pub(super) work: mpsc::Sender<Control>,
     pub(super) read_model: Arc<TaskReadModel>,
+    pub(super) admission: Admission,
     pub(super) scorer: Option<Arc<Scorer>>,
 }
 
@@ -41,6 +43,10 @@ impl NegotiationHandle {
     /// The external scorer, if one is configured.
     pub fn scorer(&self) -> Option<&Scorer> {
         self.scorer.as_deref()
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.admission
     }
 
     /// The latest snapshot of the gauges for metrics.
@@ -60,7 +66,12 @@ impl NegotiationHandle {
     }
 
     /// Submits a task. Returns once it is on disk, with the durability that it reached.
-    pub async fn submit(&self, mut submission: Submission) -> Result<Durability, SubmitError> {
+    pub async fn submit(&self, submission: Submission) -> Result<Durability, SubmitError> {
+        self.submit_admitted(submission, None).await
+    }
+
+    /// Like [`Self::submit`]. The task holds `slot` until its first decision.
+    pub(crate) async fn submit_admitted(&self, mut submission: Submission, slot: Option<Slot>) -> Result<Durability, SubmitError> {
         // A task with a plan was already scored when the plan was made.
         if let Some(scorer) =
             self.scorer.as_ref().filter(|_| submission.plan.is_none() && submission.scores.pin().is_none())
@@ -68,7 +79,8 @@ impl NegotiationHandle {
             submission.scores = scorer.ask(&submission.need, &submission.wishes, self.pools()).await;
         }
         let (answer, waiting) = oneshot::channel();
-        self.send(&self.work, Control::Submit(Box::new(submission), TraceId::current(), answer)).await?;
+        let slot = slot.map(|slot| (slot, Instant::now()));
+        self.send(&self.work, Control::Submit(Box::new(submission), TraceId::current(), slot, answer)).await?;
         waiting.await.map_err(|_| HandleError::Stopped)?.map_err(SubmitError::Refused)
     }
 

@@ -1,9 +1,10 @@
 //! Incoming frames: verified and decoded on the receiving task, then queued for the driver by priority.
 //!
 //! New asks are shed first. If their queue is full they are declined as `busy` immediately, while messages that advance
-//! or end existing work use a separate queue.
+//! or end existing work use a separate queue. Within each queue, peers take turns.
 
 use super::outgoing::{FrameSigner, PeerSender, send_now};
+use super::peer_queue::PeerQueue;
 use super::results::ResultFetcher;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,10 +19,9 @@ use node_telemetry::trace::TraceId;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
-use tokio::sync::mpsc;
 
 /// Capacity of the ask queue: about one second of peak traffic. With a longer queue, senders would time out first.
-const ASKS_MAX: usize = 4_096;
+pub(super) const ASKS_MAX: usize = 4_096;
 /// Capacity of the queue for messages about existing work.
 const CONTRACTS_MAX: usize = 65_536;
 /// Capacity of the custody queue. Senders resend dropped messages.
@@ -46,9 +46,9 @@ pub struct Incoming {
 
 /// The driver's receiving ends of the inbox queues.
 pub struct Queues {
-    pub(super) asks: mpsc::Receiver<Incoming>,
-    pub(super) contracts: mpsc::Receiver<Incoming>,
-    pub(super) custody: mpsc::Receiver<(MemberId, custody::Message)>,
+    pub(super) asks: Arc<PeerQueue<Incoming>>,
+    pub(super) contracts: Arc<PeerQueue<Incoming>>,
+    pub(super) custody: Arc<PeerQueue<(MemberId, custody::Message)>>,
     pub(super) answer: Arc<OnceLock<Responder>>,
 }
 
@@ -74,22 +74,22 @@ pub struct Inbox {
     me: MemberId,
     federation: Federation,
     members: KnownMembers,
-    asks: mpsc::Sender<Incoming>,
-    contracts: mpsc::Sender<Incoming>,
-    custody: mpsc::Sender<(MemberId, custody::Message)>,
+    asks: Arc<PeerQueue<Incoming>>,
+    contracts: Arc<PeerQueue<Incoming>>,
+    custody: Arc<PeerQueue<(MemberId, custody::Message)>>,
     answer: Arc<OnceLock<Responder>>,
     stats: InboxStats,
 }
 
 /// Creates the inbox and the queues that the driver reads.
 pub fn inbox(me: MemberId, federation: Federation, members: KnownMembers) -> (Arc<Inbox>, Queues) {
-    let (asks, asks_in) = mpsc::channel(ASKS_MAX);
-    let (contracts, contracts_in) = mpsc::channel(CONTRACTS_MAX);
-    let (custody, custody_in) = mpsc::channel(CUSTODY_MAX);
+    let asks = Arc::new(PeerQueue::new(ASKS_MAX));
+    let contracts = Arc::new(PeerQueue::new(CONTRACTS_MAX));
+    let custody = Arc::new(PeerQueue::new(CUSTODY_MAX));
     let answer = Arc::new(OnceLock::new());
     let stats = InboxStats::default();
-    let inbox = Inbox { me, federation, members, asks, contracts, custody, answer: Arc::clone(&answer), stats };
-    (Arc::new(inbox), Queues { asks: asks_in, contracts: contracts_in, custody: custody_in, answer })
+    let queues = Queues { asks: Arc::clone(&asks), contracts: Arc::clone(&contracts), custody: Arc::clone(&custody), answer: Arc::clone(&answer) };
+    (Arc::new(Inbox { me, federation, members, asks, contracts, custody, answer, stats }), queues)
 }
 
 impl Inbox {
@@ -137,9 +137,9 @@ impl Inbox {
             };
             let is_ask = message.class() == MessageClass::Question;
             let queue = if is_ask { &self.asks } else { &self.contracts };
-            match queue.try_send(Incoming { from, message, at, trace }) {
+            match queue.try_send(from, Incoming { from, message, at, trace }) {
                 Ok(()) => {}
-                Err(mpsc::error::TrySendError::Full(incoming)) if is_ask => self.shed(incoming),
+                Err(incoming) if is_ask => self.shed(incoming),
                 Err(_) => {
                     self.stats.dropped.fetch_add(1, Ordering::Relaxed);
                 }
@@ -160,7 +160,7 @@ impl Inbox {
             Ok((messages, unreadable)) => {
                 self.count_unreadable(from, unreadable);
                 for message in messages {
-                    if self.custody.try_send((from, message)).is_err() {
+                    if self.custody.try_send(from, (from, message)).is_err() {
                         self.stats.dropped.fetch_add(1, Ordering::Relaxed);
                     }
                 }

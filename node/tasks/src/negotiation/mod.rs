@@ -24,6 +24,7 @@ pub(crate) mod labels;
 mod orders;
 mod outgoing;
 mod parts;
+mod peer_queue;
 mod performing;
 mod read_model;
 mod results;
@@ -31,6 +32,7 @@ pub mod roster_age;
 mod scorer;
 mod showing;
 mod traces;
+mod undecided;
 mod views;
 
 pub use error::{CancelError, HandleError, SubmitError};

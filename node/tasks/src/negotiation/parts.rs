@@ -11,7 +11,9 @@ use super::outgoing::{FrameSigner, Outgoing, PeerSender};
 use super::read_model::TaskReadModel;
 use super::results::ResultFetcher;
 use super::traces::Traces;
+use super::undecided::Undecided;
 use super::views::NegotiationGauges;
+use crate::admission::Admission;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
 use consensus_core::envelope::Federation;
@@ -116,6 +118,7 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
         control,
         work,
         read_model: Arc::clone(&read_model),
+        admission: Admission::default(),
         scorer: None,
     };
     let digest_ttl_ms = parts.digest_ttl_ms;
@@ -142,6 +145,7 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
         synced: PersistId(0),
         unsynced: VecDeque::new(),
         submits: BTreeMap::new(),
+        undecided: Undecided::default(),
         plans: BTreeMap::new(),
         runs: parts.runs,
         orders: ExecutorQueue::default(),
@@ -182,7 +186,10 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
         synced: synced_in,
         fetched: fetched_in,
         reports: parts.reports,
+        taken: 0,
+        is_turn_of_asks: false,
     };
+    tokio::spawn(parts.stop.clone().run_until_cancelled_owned(handle.admission.clone().reclaim()));
     let task = tokio::spawn(driver.run(inputs, parts.stop));
     Ok((handle, digest_out, task))
 }

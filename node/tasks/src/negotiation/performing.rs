@@ -28,6 +28,7 @@ impl Driver {
             match action {
                 Action::Persist { id, records } => {
                     self.written = id;
+                    self.undecided.observe(&records, self.machine.directory());
                     self.writing.extend(records);
                 }
                 Action::Send { to, message, after } => match after.filter(|after| *after > self.synced) {
@@ -59,6 +60,7 @@ impl Driver {
                 // The caller gets its response on `Action::Durable`.
                 Action::Admitted { result: Ok(_), .. } => {}
                 Action::Admitted { task, result: Err(reason) } => {
+                    self.undecided.remove(task);
                     if let Some(answer) = self.submits.remove(&task) {
                         let _ = answer.send(Err(reason));
                     }

@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+mod admission;
 mod frames;
 mod placing;
 mod read_model;

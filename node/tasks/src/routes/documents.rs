@@ -18,8 +18,11 @@ const NO_DIGEST: &str =
     "has no digest: upload the content first (`PUT /v1/artifacts/{digest}`); the CLI does this for you";
 const NO_WORKDIR: &str = "names a folder on your machine: submit the task with the CLI or the SDK, which upload it";
 
-/// Extracts a validated task document from a JSON or YAML body, according to `Content-Type`.
-pub struct DocumentBody(pub TaskDocument);
+/// Extracts a JSON or YAML body, according to `Content-Type`, without parsing it.
+pub struct DocumentBody {
+    bytes: Bytes,
+    format: Format,
+}
 
 impl FromRequest<AppState> for DocumentBody {
     type Rejection = ApiError;
@@ -40,6 +43,14 @@ impl FromRequest<AppState> for DocumentBody {
                 413 => ApiError::new(Code::TooLarge, "the body is longer than `http.body_bytes_max`"),
                 _ => ApiError::new(Code::MalformedBody, rejection.body_text()),
             })?;
+        Ok(Self { bytes, format })
+    }
+}
+
+impl DocumentBody {
+    /// Parses and validates the task document.
+    pub fn parse(self, state: &AppState) -> Result<TaskDocument, ApiError> {
+        let Self { bytes, format } = self;
         let parsed = ParsedTask::parse(&bytes, format).map_err(|error| {
             let is_json = |text: String| serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
             if format == Format::Json && !cpi::text::decode(&bytes).is_ok_and(is_json) {
@@ -61,7 +72,7 @@ impl FromRequest<AppState> for DocumentBody {
                 NO_DIGEST,
             )));
         }
-        Ok(Self(spec))
+        Ok(spec)
     }
 }
 

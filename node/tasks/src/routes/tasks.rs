@@ -1,6 +1,7 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
 use super::documents::DocumentBody;
+use crate::admission::Slot;
 use crate::service::inputs::{InputArtifact, named_inputs};
 use crate::service::{TaskError, TaskService};
 use crate::tickets::Tickets;
@@ -8,7 +9,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
-use node_api::access::Permission;
+use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
@@ -67,8 +68,11 @@ pub async fn submit(
     creator: Creator,
     headers: HeaderMap,
     Query(query): Query<SubmitQuery>,
-    DocumentBody(spec): DocumentBody,
+    body: DocumentBody,
 ) -> Result<Response, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit);
+    let slot = if query.dry_run { None } else { admit(&service, &owner).await? };
+    let spec = body.parse(&state)?;
     let key = key_of(&headers)?;
     let plan: Option<PlanId> = query
         .plan
@@ -76,7 +80,7 @@ pub async fn submit(
             text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("plan", error.to_string()))
         })
         .transpose()?;
-    let owner = creator.owner(&state, Permission::Submit)?;
+    let owner = owner?;
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
     }
@@ -86,10 +90,13 @@ pub async fn submit(
     }
     check_readable(&state, &creator.caller, named_inputs(&spec)).await?;
     if !spec.job.folders.is_empty() {
-        check_readable(&state, &creator.caller, service?.0.folder_parts(&spec)?).await?;
+        check_readable(&state, &creator.caller, service.clone()?.0.folder_parts(&spec)?).await?;
     }
     let began = std::time::Instant::now();
-    let Submitted { mut task, created } = state.services().tasks()?.submit_document(&owner, key, spec, plan).await?;
+    let Submitted { mut task, created } = match service {
+        Ok(Service(service)) => service.submit_admitted(&owner, key, spec, plan, slot).await?,
+        Err(_) => state.services().tasks()?.submit_document(&owner, key, spec, plan).await?,
+    };
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {
         let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
         observer.submitted(task_id(&task.id)?, began.elapsed(), traceparent);
@@ -112,6 +119,16 @@ pub async fn submit(
     Ok(response)
 }
 
+/// Waits for admission. This precedes parsing, so that a refusal is cheap. A request without a valid owner takes no slot:
+/// it fails later.
+async fn admit(
+    service: &Result<Service<Arc<TaskService>>, ApiError>,
+    owner: &Result<Owner<'_>, ApiError>,
+) -> Result<Option<Slot>, ApiError> {
+    let (Ok(Service(service)), Ok(owner)) = (service, owner) else { return Ok(None) };
+    Ok(Some(service.parts.negotiation.admission().admit(owner.project).await?))
+}
+
 /// Refuses inputs that the caller knows only by their digests, as if they were not stored.
 async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArtifact<'_>>) -> Result<(), ApiError> {
     for input in inputs {
@@ -130,9 +147,11 @@ pub async fn plan(
     State(state): State<AppState>,
     service: Result<Service<Arc<TaskService>>, ApiError>,
     creator: Creator,
-    DocumentBody(spec): DocumentBody,
+    body: DocumentBody,
 ) -> Result<Json<PlanView>, ApiError> {
-    let (owner, mut hidden) = (creator.owner(&state, Permission::Submit)?, Vec::new());
+    let owner = creator.owner(&state, Permission::Submit);
+    let _slot = admit(&service, &owner).await?;
+    let (spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
     for InputArtifact { digest, .. } in named_inputs(&spec) {
         if !may_read(&state, &creator.caller, &digest).await? {
             hidden.push(digest);

@@ -24,6 +24,7 @@ pub(crate) mod render;
 mod results;
 pub mod retention;
 
+use crate::admission::Slot;
 use crate::negotiation::{HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
 use crate::records::idempotency_row;
 use arrivals::Arrivals;
@@ -58,8 +59,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, broadcast};
 
-/// Number of striped locks that serialize submissions with the same idempotency key or plan.
-const STRIPES: usize = 256;
+/// Number of striped locks that serialize submissions with the same idempotency key or plan. Far more than are
+/// admitted at once, because a submission holds its lock until it is durable.
+const STRIPES: usize = 4_096;
 /// Attempts shown by `explain`.
 const ATTEMPTS_SHOWN: usize = 10;
 /// How long a cancellation waits for the custodian that decides for the task.
@@ -133,6 +135,11 @@ fn origin_of_id(id: TaskId) -> MemberId {
     MemberId(u64::from(u32::from_be_bytes([a, b, c, d])))
 }
 
+/// Locks the stripe that two random bytes select.
+async fn lock_stripe(stripes: &[Arc<Mutex<()>>], bytes: [u8; 2]) -> OwnedMutexGuard<()> {
+    Arc::clone(&stripes[usize::from(u16::from_be_bytes(bytes)) % STRIPES]).lock_owned().await
+}
+
 fn origin_of_key(key: &str) -> Option<&str> {
     Some(key.strip_prefix("origin:")?.split_once(':')?.0)
 }
@@ -175,6 +182,18 @@ impl TaskService {
         spec: TaskDocument,
         plan: Option<PlanId>,
     ) -> Result<Submitted, TaskError> {
+        self.submit_admitted(principal, idempotency_key, spec, plan, None).await
+    }
+
+    /// Like [`Self::submit_document`]. The task holds `slot` until its first decision.
+    pub(crate) async fn submit_admitted(
+        self: &Arc<Self>,
+        principal: &str,
+        idempotency_key: Option<String>,
+        spec: TaskDocument,
+        plan: Option<PlanId>,
+        slot: Option<Slot>,
+    ) -> Result<Submitted, TaskError> {
         if idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
             return Err(TaskError::Key);
         }
@@ -185,7 +204,7 @@ impl TaskService {
         let (service, principal) = (Arc::clone(self), principal.to_owned());
         let taking = async move {
             let _place = place;
-            service.accept_submission(&principal, idempotency_key, spec, plan, Scores::NotAsked).await
+            service.accept_submission(&principal, idempotency_key, spec, plan, Scores::NotAsked, slot).await
         };
         // Spawn, so that a disconnecting caller cannot cancel the submission: the key's lock must be held until the
         // task is on disk.
@@ -206,7 +225,8 @@ impl TaskService {
     /// adoption. Custodians see idempotency keys, so the task gets one like the CLI's.
     pub async fn submit_pinned(&self, principal: &str, spec: TaskSpec, pin: Pin) -> Result<TaskId, TaskError> {
         let key = format!("origin:{}:{}", self.parts.mesh.me(), TraceId::random());
-        Ok(self.accept_submission(principal, Some(key), spec.into(), None, Scores::Pinned(Box::new(pin))).await?.task)
+        let scores = Scores::Pinned(Box::new(pin));
+        Ok(self.accept_submission(principal, Some(key), spec.into(), None, scores, None).await?.task)
     }
 
     /// Refuses a key that names another origin, because only that origin knows whether the key was used.
@@ -229,12 +249,13 @@ impl TaskService {
         spec: TaskDocument,
         plan: Option<PlanId>,
         scores: Scores,
+        slot: Option<Slot>,
     ) -> Result<AcceptedTask, TaskError> {
         // Always lock the key before the plan, to avoid deadlock.
         let mut guards = Vec::new();
         if let Some(key) = &idempotency_key {
             let row = idempotency_row(principal, key);
-            guards.push(Arc::clone(&self.key_locks[usize::from(row[0]) % STRIPES]).lock_owned().await);
+            guards.push(lock_stripe(&self.key_locks, [row[0], row[1]]).await);
             if let Some(before) = self.read_model().records().repeated(&row)?
                 && now_ms().saturating_sub(before.at.0) < self.parts.idempotency_ttl_ms
             {
@@ -266,7 +287,7 @@ impl TaskService {
         if plan.is_some() {
             // A second submission of a plan has the same task id. Refuse it here, so it cannot unpin the first one's
             // inputs.
-            guards.push(Arc::clone(&self.plan_locks[usize::from(task.0[15]) % STRIPES]).lock_owned().await);
+            guards.push(lock_stripe(&self.plan_locks, [task.0[14], task.0[15]]).await);
             if self.read_model().task(task)?.is_some() {
                 let reason = Reason::new(ReasonCode::OfferExpired, format!("the plan was used for task {task}"));
                 return Err(TaskError::Refused(reason));
@@ -290,7 +311,7 @@ impl TaskService {
             plan,
             scores,
         };
-        match self.parts.negotiation.submit(submission).await {
+        match self.parts.negotiation.submit_admitted(submission, slot).await {
             Ok(_) => {
                 inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));
                 Ok(AcceptedTask { task, created: true, _guards: guards })

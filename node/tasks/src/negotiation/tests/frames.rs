@@ -13,7 +13,7 @@ use node_artifacts::Transfer;
 
 #[tokio::test]
 async fn a_frame_signed_with_an_unknown_key_is_dropped() {
-    let (inbox, mut queues) = inbox(MemberId(1), FEDERATION, members());
+    let (inbox, queues) = inbox(MemberId(1), FEDERATION, members());
     let decline = consensus_core::negotiation::Message::Decline(Box::new(consensus_core::negotiation::Decline {
         task: TaskId([1; 16]),
         fence: cpi::ids::Fence { epoch: cpi::ids::Epoch { counter: 1, member: MemberId(1) }, attempt: 1 },
@@ -31,11 +31,11 @@ async fn a_frame_signed_with_an_unknown_key_is_dropped() {
         outgoing::send_now(&port, &seal, MemberId(1), std::slice::from_ref(&decline));
     };
     sent_by(MemberId(3));
-    assert!(queues.contracts.try_recv().is_err());
+    assert!(queues.contracts.try_recv().is_none());
     sent_by(MemberId(2));
-    assert!(queues.contracts.try_recv().is_ok());
+    assert!(queues.contracts.try_recv().is_some());
     inbox.on_frame(MemberId(2), StreamClass::Negotiation, Bytes::from_static(b"\x01rubbish"));
-    assert!(queues.contracts.try_recv().is_err());
+    assert!(queues.contracts.try_recv().is_none());
 }
 
 /// What was sent, and to whom.
@@ -52,7 +52,7 @@ impl PeerSender for Sent {
 #[test]
 fn an_ask_from_a_newer_release_is_declined_and_the_rest_of_its_frame_is_accepted() {
     let (origin, me) = (MemberId(1), MemberId(2));
-    let (inbox, mut queues) = inbox(me, FEDERATION, members());
+    let (inbox, queues) = inbox(me, FEDERATION, members());
     let sent = Arc::new(Sent::default());
     let seal = FrameSigner::new(Arc::new(key(me)), FEDERATION, 1);
     assert!(queues.answer.set(inbox::Responder { peers: sent.clone(), seal, store: Arc::new(NoResults) }).is_ok());
@@ -83,7 +83,7 @@ fn verify(envelope: &[u8]) -> Result<Vec<u8>, String> {
 #[test]
 fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
     let (origin, me) = (MemberId(1), MemberId(2));
-    let (inbox, mut queues) = inbox(me, FEDERATION, members());
+    let (inbox, queues) = inbox(me, FEDERATION, members());
     let sent = Arc::new(Sent::default());
     let seal = FrameSigner::new(Arc::new(key(me)), FEDERATION, 1);
     assert!(queues.answer.set(inbox::Responder { peers: sent.clone(), seal, store: Arc::new(NoResults) }).is_ok());
@@ -103,7 +103,7 @@ fn asks_are_shed_while_messages_about_existing_work_are_accepted() {
         custodians: Vec::new(),
     };
     let release = Message::Release(Attempt { task, fence });
-    let mut messages = vec![Message::Ask(Box::new(ask)); queues.asks.max_capacity() + 1];
+    let mut messages = vec![Message::Ask(Box::new(ask)); inbox::ASKS_MAX + 1];
     messages.push(release.clone());
     for frame in seal_frames(me, &messages, |body| body) {
         inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
@@ -134,7 +134,7 @@ impl ResultFetcher for OneArtifact {
 fn a_region_reports_which_contents_it_has() {
     let (origin, me) = (MemberId(1), MemberId(2));
     let (here, elsewhere) = (ContentDigest::of(b"here"), ContentDigest::of(b"elsewhere"));
-    let (inbox, mut queues) = inbox(me, FEDERATION, members());
+    let (inbox, queues) = inbox(me, FEDERATION, members());
     let sent = Arc::new(Sent::default());
     let seal = FrameSigner::new(Arc::new(key(me)), FEDERATION, 1);
     let answering = inbox::Responder { peers: sent.clone(), seal, store: Arc::new(OneArtifact(here)) };
@@ -145,7 +145,7 @@ fn a_region_reports_which_contents_it_has() {
     let frame = seal_frames(me, std::slice::from_ref(&seek), |body| body).remove(0);
     inbox.on_frame(origin, StreamClass::Negotiation, frame.into());
     assert!(
-        queues.contracts.try_recv().is_err(),
+        queues.contracts.try_recv().is_none(),
         "a `Seek` does not reach the state machine, which cannot read the disk"
     );
     let (to, answer) = sent.0.lock().unwrap().pop().expect("an answer");

@@ -186,8 +186,10 @@ impl TaskService {
         if self.read_model().state(task)?.is_some() {
             return Ok(());
         }
+        let project = Owner::parse(&principal).project;
+        let slot = self.parts.negotiation.admission().admit_element(project).await;
         self.parts.store.check_space()?;
-        self.parts.store.project_bytes().check(Owner::parse(&principal).project).map_err(TaskError::Refused)?;
+        self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let mut spec = stored_document(document)?;
         (spec.job.array, spec.job.after) = (None, Vec::new());
         // Validate first: a document may not set the variables itself.
@@ -210,7 +212,7 @@ impl TaskService {
             plan: None,
             scores: Scores::NotAsked,
         };
-        self.parts.negotiation.submit(submission).await.map(drop).map_err(|error| match error {
+        self.parts.negotiation.submit_admitted(submission, Some(slot)).await.map(drop).map_err(|error| match error {
             SubmitError::Handle(error) => error.into(),
             SubmitError::Refused(reason) => TaskError::Refused(reason),
         })
