@@ -156,7 +156,11 @@ async fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) 
 }
 
 /// Sends one request and reads the whole response into `buffer`. Returns the status and the length of the headers.
-pub(super) async fn round_trip(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) -> anyhow::Result<(u16, usize)> {
+pub(super) async fn round_trip(
+    stream: &mut TcpStream,
+    request: &[u8],
+    buffer: &mut Vec<u8>,
+) -> anyhow::Result<(u16, usize)> {
     stream.write_all(request).await?;
     buffer.clear();
     let (head, length, status) = loop {

@@ -42,7 +42,13 @@ pub(super) struct Limiter<W> {
 
 impl<W> Default for Limiter<W> {
     fn default() -> Self {
-        Self { half_slots: 2 * LIMIT_MAX, slots: BTreeMap::new(), granted: 0, queue: RoundRobin::default(), requests: 0 }
+        Self {
+            half_slots: 2 * LIMIT_MAX,
+            slots: BTreeMap::new(),
+            granted: 0,
+            queue: RoundRobin::default(),
+            requests: 0,
+        }
     }
 }
 

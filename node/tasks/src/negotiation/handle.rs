@@ -71,7 +71,11 @@ impl NegotiationHandle {
     }
 
     /// Like [`Self::submit`]. The task holds `slot` until its first decision.
-    pub(crate) async fn submit_admitted(&self, mut submission: Submission, slot: Option<Slot>) -> Result<Durability, SubmitError> {
+    pub(crate) async fn submit_admitted(
+        &self,
+        mut submission: Submission,
+        slot: Option<Slot>,
+    ) -> Result<Durability, SubmitError> {
         // A task with a plan was already scored when the plan was made.
         if let Some(scorer) =
             self.scorer.as_ref().filter(|_| submission.plan.is_none() && submission.scores.pin().is_none())

@@ -88,7 +88,12 @@ pub fn inbox(me: MemberId, federation: Federation, members: KnownMembers) -> (Ar
     let custody = Arc::new(PeerQueue::new(CUSTODY_MAX));
     let answer = Arc::new(OnceLock::new());
     let stats = InboxStats::default();
-    let queues = Queues { asks: Arc::clone(&asks), contracts: Arc::clone(&contracts), custody: Arc::clone(&custody), answer: Arc::clone(&answer) };
+    let queues = Queues {
+        asks: Arc::clone(&asks),
+        contracts: Arc::clone(&contracts),
+        custody: Arc::clone(&custody),
+        answer: Arc::clone(&answer),
+    };
     (Arc::new(Inbox { me, federation, members, asks, contracts, custody, answer, stats }), queues)
 }
 
