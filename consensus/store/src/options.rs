@@ -6,6 +6,9 @@ use std::path::Path;
 
 /// Bytes of one memtable. Larger ones flush less often and hold more memory.
 const WRITE_BUFFER_BYTES: usize = 8 << 20;
+/// Bytes of one memtable of the registry's state. Its keys are hashes, so each compaction of level 0 rewrites the whole
+/// next level; larger memtables make those compactions rarer.
+const STATE_WRITE_BUFFER_BYTES: usize = 32 << 20;
 /// Bytes of the block cache of one database.
 const BLOCK_CACHE_BYTES: usize = 16 << 20;
 /// Fraction of a memtable used for its Bloom filter: about 30 bits per key.
@@ -64,6 +67,7 @@ pub(super) fn log() -> Options {
 /// miss, so memtables get Bloom filters too. The first two levels are compacted again soon and stay uncompressed.
 pub(super) fn state(bytes: usize) -> Options {
     let mut options = with_cache(bytes);
+    options.set_write_buffer_size(STATE_WRITE_BUFFER_BYTES);
     // Resolving an identifier reads one row; a row cache hit skips the index, filter and block lookups.
     options.set_row_cache(&Cache::new_lru_cache(bytes));
     options.set_memtable_whole_key_filtering(true);

@@ -5,9 +5,10 @@
 //! reapplied from the Raft log. A checkpoint flushes first, so the Raft log may be purged up to it.
 
 use crate::{StoreError, options};
+use consensus_core::registry::Catalog;
 use consensus_core::registry::kv::KvRead;
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
-use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{DB, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -46,6 +47,7 @@ pub struct StateReader {
     db: Arc<DB>,
     generation: u64,
     folder: Arc<Folder>,
+    catalog: Arc<Catalog>,
 }
 
 /// A generation's folder. RocksDB opens files lazily, so a replaced generation is deleted only when its last reader is
@@ -157,7 +159,7 @@ impl StateDb {
         let bytes: usize =
             changes.iter().map(|(key, value)| ROW_BYTES + key.len() + value.as_ref().map_or(0, Vec::len)).sum();
         let mut batch = WriteBatch::with_capacity_bytes(HEAD_BYTES + bytes);
-        for (key, value) in changes {
+        for (key, value) in &changes {
             match value {
                 Some(value) => batch.put(key, value),
                 None => batch.delete(key),
@@ -169,7 +171,9 @@ impl StateDb {
         reader
             .db
             .write_opt(batch, &memory_only)
-            .map_err(|error| StoreError::rocks(&generation_path(&self.root, reader.generation), &error))
+            .map_err(|error| StoreError::rocks(&generation_path(&self.root, reader.generation), &error))?;
+        reader.catalog.record(&changes);
+        Ok(())
     }
 
     /// Creates a snapshot of the current generation under `name`, using hard links, and removes older unpinned
@@ -285,7 +289,7 @@ impl StateDb {
 fn open_generation(root: &Path, generation: u64, cache_bytes: usize) -> Result<StateReader, StoreError> {
     let path = generation_path(root, generation);
     let db = options::open(&path, &options::state(cache_bytes))?;
-    Ok(StateReader { db: Arc::new(db), generation, folder: Folder::new(path) })
+    Ok(StateReader { db: Arc::new(db), generation, folder: Folder::new(path), catalog: Arc::default() })
 }
 
 impl Checkpoint {
@@ -325,7 +329,7 @@ impl Checkpoint {
     pub fn read(&self) -> Result<StateReader, StoreError> {
         let db = DB::open_for_read_only(&options::options(), &self.path, false)
             .map_err(|error| StoreError::rocks(&self.path, &error))?;
-        Ok(StateReader { db: Arc::new(db), generation: 0, folder: Folder::new(self.path.clone()) })
+        Ok(StateReader { db: Arc::new(db), generation: 0, folder: Folder::new(self.path.clone()), catalog: Arc::default() })
     }
 }
 
@@ -340,12 +344,15 @@ impl KvRead for StateReader {
         }
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(until.to_vec());
-        for item in self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options) {
-            let (key, value) = item.unwrap_or_else(|error| stop(&error));
-            if !visit(&key, &value) {
+        let mut rows = self.db.raw_iterator_opt(options);
+        rows.seek(from);
+        while let Some((key, value)) = rows.item() {
+            if !visit(key, value) {
                 return;
             }
+            rows.next();
         }
+        rows.status().unwrap_or_else(|error| stop(&error));
     }
 
     fn last(&self, from: &[u8], until: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
@@ -358,6 +365,10 @@ impl KvRead for StateReader {
         let (key, value) =
             self.db.iterator_opt(IteratorMode::End, options).next()?.unwrap_or_else(|error| stop(&error));
         Some((key.into_vec(), value.into_vec()))
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        Some(&self.catalog)
     }
 }
 
@@ -404,7 +415,7 @@ mod tests {
         assert!(old.exists());
         assert_eq!(reader.get(b"a").as_deref(), Some(&b"1"[..]));
         drop(reader);
-        assert!(!old.exists(), "it goes with its last reader");
+        assert!(!old.exists(), "it is removed with its last reader");
         assert_eq!(state.reader().get(b"a").as_deref(), Some(&b"1"[..]));
     }
 

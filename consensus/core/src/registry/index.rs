@@ -2,8 +2,9 @@
 //!
 //! Many identifiers may name chips of one pool and share its prefix. Capacity, servers and chips are counted once per
 //! distinct prefix, so that registering a pool chip by chip does not multiply them. Enterprise, city, class, chips and
-//! capacity are part of the prefix, so they are indexed once per pool; a search finds the pool first, then the texts
-//! that begin with its prefix.
+//! capacity are part of the prefix, so they are indexed once per pool. Searches use the text index and the in-memory
+//! catalog instead of these pool entries, which are still written because they are part of the replica hash and replicas
+//! of release 0.1.0 read them.
 
 use super::keys;
 use super::kv::KvWrite;
@@ -25,7 +26,7 @@ pub(super) const BY_CLASS: u8 = b'k';
 /// Index by chip model.
 pub(super) const BY_CHIP: u8 = b'm';
 /// Index by precision and capacity in GFLOPS.
-pub(super) const BY_CAPACITY: u8 = b'a';
+const BY_CAPACITY: u8 = b'a';
 /// Number of identifiers per pool prefix.
 const PREFIX_COUNT: u8 = b'g';
 
@@ -83,21 +84,29 @@ fn pool_entry(dimension: u8, value: &[u8], prefix: &str) -> Vec<u8> {
     keys::join(keys::INDEX, &[&[dimension], value, &[0], prefix.as_bytes()])
 }
 
-/// Extracts the pool prefix from a pool index entry.
-pub(super) fn prefix_of(entry: &[u8]) -> &[u8] {
-    entry.iter().position(|byte| *byte == 0).map_or(&[], |at| &entry[at + 1..])
+/// The smallest key of the text index whose text is at least `text`.
+pub(super) fn text_key(text: &str) -> Vec<u8> {
+    keys::join(keys::INDEX, &[&[BY_TEXT], text.as_bytes()])
 }
 
-/// The two key ranges of the text index for `prefix`: texts with a path, and texts without.
-pub(super) fn texts_of(prefix: &[u8]) -> [(Vec<u8>, Vec<u8>); 2] {
-    [b'/', b'~'].map(|next| {
-        let place = |next: u8| keys::join(keys::INDEX, &[&[BY_TEXT], prefix, &[next]]);
-        (place(next), place(next + 1))
-    })
+/// The inverse of [`text_key`] for the bound of a range. The end of the text index becomes a text above all others.
+pub(super) fn text_bound(key: &[u8]) -> &[u8] {
+    key.strip_prefix(&[keys::INDEX, BY_TEXT]).unwrap_or(&[u8::MAX])
+}
+
+/// The text and the stable key in a text index entry; `None` for any other key.
+pub(super) fn split_text_entry(entry: &[u8]) -> Option<(&str, StableKey)> {
+    let (text, key) = entry.strip_prefix(&[keys::INDEX, BY_TEXT])?.split_last_chunk()?;
+    Some((std::str::from_utf8(text.strip_suffix(&[0])?).ok()?, StableKey(*key)))
+}
+
+/// The pool prefix in the key of a pool's counter; `None` for any other key.
+pub(super) fn counted_prefix(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key.strip_prefix(&[keys::INDEX, PREFIX_COUNT])?).ok()
 }
 
 /// The value part of a capacity entry: sorts by precision, then capacity.
-pub(super) fn capacity_value(precision: Precision, gflops: u64) -> Vec<u8> {
+fn capacity_value(precision: Precision, gflops: u64) -> Vec<u8> {
     // Hexadecimal, because a binary number could contain zero bytes.
     format!("{}{gflops:016x}", precision.code()).into_bytes()
 }

@@ -3,6 +3,7 @@
 //! Reads are infallible. A replica that cannot read its state must stop, so the RocksDB implementation panics on
 //! errors.
 
+use super::search::Catalog;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -16,6 +17,11 @@ pub trait KvRead {
 
     /// The last key and value with `from <= key < until`.
     fn last(&self, from: &[u8], until: &[u8]) -> Option<(Vec<u8>, Vec<u8>)>;
+
+    /// The store's search catalog. Without one, a search with a filter scans the texts.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
 }
 
 /// Write access. Reads see earlier writes.

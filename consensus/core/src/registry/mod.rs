@@ -29,6 +29,7 @@ pub mod propose_error;
 pub mod read;
 pub mod response;
 mod row;
+mod search;
 mod state;
 mod summary;
 #[cfg(test)]
@@ -44,5 +45,6 @@ pub use motion::{Proposal, SignedVote, Tally, Vote};
 pub use policy::FederationPolicy;
 pub use read::{Page, RegionNames, RegistryReader, SearchQuery, Statistic, StatisticsDimension};
 pub use response::{ChangeOutcome, ItemOutcome, Refusal, Response};
+pub use search::{Catalog, Statuses};
 pub use state::{Recovery, RegistryState, Settled};
 pub use summary::Summary;

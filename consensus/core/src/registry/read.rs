@@ -1,7 +1,7 @@
 //! Registry reads: lookups by key, text or time, paginated searches, and statistics.
 
 use super::holders::CodeHolders;
-use super::identifier::{IdentifierRecord, IdentifierState};
+use super::identifier::IdentifierRecord;
 use super::index::Totals;
 use super::kv::{KvRead, prefix_end};
 use super::member::{MemberRecord, Standing};
@@ -9,20 +9,21 @@ use super::motion::{Proposal, Tally};
 use super::policy::FederationPolicy;
 use super::response::Refusal;
 use super::row::{load, release_bytes, rows};
+use super::search::{Search, Statuses};
 use super::state::{Recovery, RegistryState, Settled};
 use super::summary::Summary;
 use super::{holders, index, keys, motion, state};
 use crate::time::Timestamp;
 use cpi::dictionary::Dictionary;
-use cpi::filter::{Filter, FilterField, Hint, IdentifierSource, StatusSource};
+use cpi::filter::Filter;
 use cpi::identifier::Cpi;
 use cpi::ids::{MemberId, RegionName, StableKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Maximum number of records scanned for one page, so that a selective filter still responds quickly. A page may
+/// Maximum number of records scanned for one page, so that a search that no index narrows still responds quickly. A page may
 /// therefore be short and still have a next page.
-pub const SCANNED_MAX: usize = 50_000;
+pub const SCANNED_MAX: usize = 20_000;
 /// Maximum number of items in one page.
 pub const PAGE_MAX: usize = 1000;
 
@@ -230,7 +231,7 @@ impl RegistryReader {
     /// The key under which exactly this text is registered, for texts that cannot be decoded.
     pub fn key_of_text(&self, text: &str) -> Option<StableKey> {
         let from = keys::join(keys::INDEX, &[&[index::BY_TEXT], text.as_bytes(), &[0]]);
-        self.kv.last(&from, &prefix_end(&from)).and_then(|(place, _)| key_of(&place))
+        self.kv.last(&from, &prefix_end(&from)).and_then(|(entry, _)| Some(index::split_text_entry(&entry)?.1))
     }
 
     /// All revisions, the oldest first.
@@ -254,124 +255,47 @@ impl RegistryReader {
         self.history(key).into_iter().rev().find(|record| record.committed_at <= at)
     }
 
-    /// Identifiers that match, in a stable order under concurrent writes.
+    /// Identifiers that match. Active ones that are searched by prefix or filter are ordered by text, others by key.
     pub fn search(&self, query: &SearchQuery, dictionary: &Dictionary) -> Page<IdentifierRecord> {
-        let limit = query.limit.clamp(1, PAGE_MAX);
-        let mut page = Page { items: Vec::new(), next: None, scanned: 0 };
-        let after = query.after.as_deref();
-        let prefix = query.prefix.as_deref().map(normal_prefix);
-        let mut visit = |place: Vec<u8>, record: Option<IdentifierRecord>| {
-            page.scanned += 1;
-            if let Some(record) = record
-                && self.matches(query, prefix.as_deref(), dictionary, &record)
-                && !page.items.iter().any(|item: &IdentifierRecord| item.key == record.key)
-            {
-                page.items.push(record);
-            }
-            if page.items.len() == limit || page.scanned >= SCANNED_MAX {
-                page.next = Some(place);
-            }
-            page.next.is_none()
-        };
-        let by_key = |place: &[u8]| key_of(place).and_then(|key| self.identifier(&key));
-        for range in self.ranges(query, prefix.as_deref()) {
-            // Resume after the cursor. Ranges that end before it yield nothing.
-            let after = after.filter(|after| *after >= range.from.as_slice());
-            let from = after.map_or(range.from.clone(), |after| [after, &[0]].concat());
-            let mut go_on = true;
-            match range.of {
-                RangeKind::Records => self.kv.scan(&from, &range.until, &mut |place, value| {
-                    let record = crate::codec::decode(keys::ROW_VERSION, value, crate::codec::FRAME_BYTES_MAX).ok();
-                    go_on = visit(place.to_vec(), record);
-                    go_on
-                }),
-                RangeKind::Texts => self.kv.scan(&from, &range.until, &mut |place, _| {
-                    go_on = visit(place.to_vec(), by_key(place));
-                    go_on
-                }),
-                RangeKind::Pools => {
-                    // In a pool index, the cursor is the pool's entry followed by the text's entry.
-                    let (begun, text) = after.map_or((None, &[][..]), |after| {
-                        let (pool, text) = split_place(after);
-                        (Some(pool), text)
-                    });
-                    self.kv.scan(begun.unwrap_or(&range.from), &range.until, &mut |pool, _| {
-                        let text = if begun == Some(pool) { text } else { &[] };
-                        for (from, until) in index::texts_of(index::prefix_of(pool)) {
-                            let from = if text >= from.as_slice() { [text, &[0]].concat() } else { from };
-                            if go_on {
-                                self.kv.scan(&from, &until, &mut |place, _| {
-                                    go_on = visit([pool, &[0], place].concat(), by_key(place));
-                                    go_on
-                                });
-                            }
-                        }
-                        go_on
-                    });
-                }
-            }
-            if !go_on {
-                break;
-            }
-        }
-        page
+        self.search_with_status(query, dictionary, &Statuses::new())
     }
 
-    fn matches(
+    /// Like [`Self::search`], with values for the filter's status fields.
+    pub fn search_with_status(
         &self,
         query: &SearchQuery,
-        prefix: Option<&str>,
         dictionary: &Dictionary,
-        record: &IdentifierRecord,
-    ) -> bool {
-        let is_active = record.state == IdentifierState::Registered;
-        let shown = query.retired || is_active;
-        let state = Some(if is_active { "active" } else { "retired" });
-        let owned = query.owner.is_none_or(|owner| owner == record.owner);
-        let begins = prefix.is_none_or(|prefix| record.text.starts_with(prefix));
-        shown
-            && owned
-            && begins
-            && query.filter.as_ref().is_none_or(|filter| {
-                Cpi::parse(&record.text).is_ok_and(|cpi| {
-                    let registration = StatusSource { state, ..StatusSource::default() };
-                    filter.matches(&(IdentifierSource { cpi: &cpi, dictionary }, registration))
-                })
-            })
+        statuses: &Statuses<'_>,
+    ) -> Page<IdentifierRecord> {
+        Search::new(&*self.kv, query, dictionary, statuses).page()
     }
 
-    /// The key ranges to scan, in order. Retired identifiers are in no index.
-    fn ranges(&self, query: &SearchQuery, prefix: Option<&str>) -> Vec<Range> {
-        let indexed = |dimension: u8, value: &[u8], exact: bool| {
-            let end: &[u8] = if exact { &[0] } else { &[] };
-            let from = keys::join(keys::INDEX, &[&[dimension], value, end]);
-            let of = if dimension == index::BY_TEXT { RangeKind::Texts } else { RangeKind::Pools };
-            Range { until: prefix_end(&from), from, of }
-        };
-        if !query.retired {
-            if let Some(prefix) = prefix {
-                return vec![indexed(index::BY_TEXT, prefix.as_bytes(), false)];
-            }
-            let hints = query.filter.as_ref().map(Filter::hints).unwrap_or_default();
-            for wanted in [FilterField::Enterprise, FilterField::Chip, FilterField::Class, FilterField::Cpi] {
-                for hint in hints.iter().filter(|hint| hint.field() == wanted) {
-                    let dimension = match wanted {
-                        FilterField::Enterprise => index::BY_ENTERPRISE,
-                        FilterField::Chip => index::BY_CHIP,
-                        FilterField::Class => index::BY_CLASS,
-                        _ => index::BY_TEXT,
-                    };
-                    match hint {
-                        Hint::OneOf { texts, .. } => {
-                            return texts.iter().map(|text| indexed(dimension, text.as_bytes(), true)).collect();
-                        }
-                        Hint::Prefix { prefix, .. } => return vec![indexed(dimension, prefix.as_bytes(), false)],
-                        Hint::Range { .. } => {}
-                    }
-                }
-            }
+    /// Visits the active, decodable identifiers that match `filter`, in the order of their texts, without reading their
+    /// records. Returns `false` if it gave up after scanning more than `scanned_max` texts.
+    pub fn for_each_match(
+        &self,
+        filter: Option<Filter>,
+        dictionary: &Dictionary,
+        statuses: &Statuses<'_>,
+        scanned_max: usize,
+        visit: &mut dyn FnMut(&Cpi),
+    ) -> bool {
+        let query = SearchQuery { filter, ..SearchQuery::default() };
+        Search::new(&*self.kv, &query, dictionary, statuses).for_each(scanned_max, visit)
+    }
+
+    /// Whether the next search with a filter would first have to load more than a page's worth of texts.
+    pub fn is_catalog_cold(&self) -> bool {
+        let is_large = |all: &Statistic| all.totals.identifiers > SCANNED_MAX as u64;
+        self.kv.catalog().is_some_and(|catalog| !catalog.is_loaded())
+            && self.statistics(StatisticsDimension::All).iter().any(is_large)
+    }
+
+    /// Loads the search catalog ahead of its first use. Blocks while it reads the text index.
+    pub fn load_catalog(&self) {
+        if let Some(catalog) = self.kv.catalog() {
+            catalog.load(&*self.kv);
         }
-        vec![Range { from: vec![keys::IDENTIFIERS], until: vec![keys::IDENTIFIERS + 1], of: RangeKind::Records }]
     }
 
     /// Totals grouped by a dimension, sorted by group value.
@@ -426,34 +350,4 @@ pub fn normal_prefix(prefix: &str) -> String {
     }
     let rest = prefix.strip_prefix("cpi:1:").unwrap_or(prefix);
     format!("cpi:1:{}", rest.to_ascii_uppercase())
-}
-
-/// A key range to scan.
-struct Range {
-    from: Vec<u8>,
-    until: Vec<u8>,
-    of: RangeKind,
-}
-
-/// The kind of rows in a key range.
-enum RangeKind {
-    /// Identifier records.
-    Records,
-    /// Text index entries.
-    Texts,
-    /// Pool index entries. A pool's identifiers are found in the text index, under the pool's prefix.
-    Pools,
-}
-
-/// Splits a pool cursor into the pool's entry and the text's entry.
-fn split_place(place: &[u8]) -> (&[u8], &[u8]) {
-    let mut ends = place.iter().enumerate().filter(|(_, byte)| **byte == 0).map(|(at, _)| at);
-    match ends.nth(1) {
-        Some(end) => (&place[..end], &place[end + 1..]),
-        None => (place, &[]),
-    }
-}
-
-fn key_of(place: &[u8]) -> Option<StableKey> {
-    place.len().checked_sub(16).and_then(|at| place[at..].try_into().ok()).map(StableKey)
 }

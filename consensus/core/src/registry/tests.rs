@@ -10,6 +10,7 @@ use cpi::resource::RegionPlace;
 use ed25519_dalek::{Signer as _, SigningKey};
 use std::sync::Arc;
 
+mod catalog;
 mod governance;
 mod members;
 mod releases;

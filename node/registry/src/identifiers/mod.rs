@@ -8,8 +8,9 @@ mod writes;
 use crate::dictionary::DictionaryService;
 use crate::interface::Registry;
 use crate::refused::RefusedClaim;
+use consensus_core::negotiation::PoolDigest;
 use consensus_core::registry::read::normal_prefix;
-use consensus_core::registry::{IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension};
+use consensus_core::registry::{IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses};
 use consensus_core::time::Timestamp;
 use cpi::filter::{Filter, IdentifierSource};
 use cpi::identifier::{Cpi, Relayed};
@@ -45,6 +46,33 @@ pub struct FindIdentifiers {
 pub trait StatusSource: Send + Sync {
     /// The present status of the pool that this identifier describes.
     fn status_of(&self, key: &StableKey) -> Option<Status>;
+
+    /// All known pools, for searches by status.
+    fn pools(&self) -> Arc<[ReportedPool]> {
+        Arc::default()
+    }
+}
+
+/// A pool as its region last reported it.
+#[derive(Debug, Clone)]
+pub struct ReportedPool {
+    /// The id of the member that owns the pool, for example `m7`.
+    pub member: String,
+    /// That member's region.
+    pub region: String,
+    /// The pool's entry in the capacity digest.
+    pub digest: PoolDigest,
+}
+
+/// The values of the filter's status fields for the identifiers that describe `pools`.
+fn statuses(pools: &[ReportedPool]) -> Statuses<'_> {
+    let mut statuses = Statuses::new();
+    for ReportedPool { member, region, digest } in pools {
+        let (member, region) = (Some(member.as_str()), Some(region.as_str()));
+        let status = cpi::filter::StatusSource { member, region, ..digest.status() };
+        statuses.extend(digest.identifiers.iter().map(|key| (*key, status)));
+    }
+    statuses
 }
 
 /// Returns the open disputes of an identifier.
@@ -194,10 +222,17 @@ impl IdentifierService {
             after: find.after.clone(),
         };
         let reader = self.registry.reader();
-        let page = reader.search(&query, &self.dictionary.current());
+        let pools = self.pools_for(query.filter.as_ref());
+        let page = reader.search_with_status(&query, &self.dictionary.current(), &statuses(&pools));
         let wanted = |record: &&IdentifierRecord| !find.only_retired || record.state != IdentifierState::Registered;
         let items = page.items.iter().filter(wanted).map(|record| self.view_at(&reader, record, None)).collect();
         Ok((items, page.next))
+    }
+
+    /// The known pools if `filter` tests their status, and none otherwise.
+    fn pools_for(&self, filter: Option<&Filter>) -> Arc<[ReportedPool]> {
+        let source = self.status.as_ref().filter(|_| filter.is_some_and(Filter::needs_status));
+        source.map(|source| source.pools()).unwrap_or_default()
     }
 
     /// Returns all members' pending changes that this node knows of, ordered by identifier text.
@@ -286,7 +321,8 @@ impl IdentifierService {
             return Ok(sums::over_all(&reader, group_by.first().map(String::as_str), dimension));
         }
         let filter = filter.map(Filter::parse).transpose()?;
-        sums::over_filter(&reader, &self.dictionary.current(), group_by, filter)
+        let pools = self.pools_for(filter.as_ref());
+        sums::over_filter(&reader, &self.dictionary.current(), group_by, filter, &statuses(&pools))
     }
 }
 

@@ -1,15 +1,15 @@
 //! Identifier statistics, from the registry's precomputed totals or from a scan.
 
 use super::error::IdentifierError;
-use consensus_core::registry::{RegistryReader, SearchQuery, StatisticsDimension};
+use consensus_core::registry::{RegistryReader, StatisticsDimension, Statuses};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::identifier::Cpi;
 use node_api::identifiers::StatisticsRow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Scan limit. A larger query fails instead of returning partial sums.
-const SUMMED_MAX: usize = 1_000_000;
+const SUMMED_MAX: usize = 5_000_000;
 
 /// Returns the totals that the registry maintains on each change.
 pub fn over_all(reader: &RegistryReader, name: Option<&str>, dimension: StatisticsDimension) -> Vec<StatisticsRow> {
@@ -35,32 +35,30 @@ pub fn over_filter(
     dictionary: &Dictionary,
     names: &[String],
     filter: Option<Filter>,
+    statuses: &Statuses<'_>,
 ) -> Result<Vec<StatisticsRow>, IdentifierError> {
-    let mut sums = Sums { names, rows: BTreeMap::new(), pools: BTreeSet::new() };
-    let mut query = SearchQuery { filter, limit: 1000, ..SearchQuery::default() };
-    let mut scanned = 0;
-    loop {
-        let page = reader.search(&query, dictionary);
-        scanned += page.scanned;
-        if scanned > SUMMED_MAX {
-            return Err(IdentifierError::TooMany { max: SUMMED_MAX });
-        }
-        page.items.iter().filter_map(|record| Cpi::parse(&record.text).ok()).for_each(|cpi| sums.add(&cpi));
-        match page.next {
-            Some(next) => query.after = Some(next),
-            None => return Ok(sums.rows.into_values().collect()),
-        }
+    let mut sums = Sums { names, rows: BTreeMap::new(), open_pools: Vec::new() };
+    if !reader.for_each_match(filter, dictionary, statuses, SUMMED_MAX, &mut |cpi| sums.add(cpi)) {
+        return Err(IdentifierError::TooMany { max: SUMMED_MAX });
     }
+    Ok(sums.rows.into_values().collect())
 }
 
 struct Sums<'a> {
     names: &'a [String],
     rows: BTreeMap<Vec<String>, StatisticsRow>,
-    pools: BTreeSet<(Vec<String>, String)>,
+    /// The counted pools that may still have texts to come. Several are open if one's prefix begins with another's.
+    open_pools: Vec<String>,
 }
 
 impl Sums<'_> {
+    /// Counts an identifier. They must be added in the order of their texts.
     fn add(&mut self, cpi: &Cpi) {
+        self.open_pools.retain(|prefix| cpi.as_str().starts_with(prefix.as_str()));
+        let is_new_pool = self.open_pools.iter().all(|prefix| prefix != cpi.prefix());
+        if is_new_pool {
+            self.open_pools.push(cpi.prefix().to_owned());
+        }
         // An identifier with several chip models belongs to one group per model.
         let mut groups: Vec<Vec<String>> = vec![Vec::new()];
         for name in self.names {
@@ -84,7 +82,7 @@ impl Sums<'_> {
                 capacity_gflops: BTreeMap::new(),
             });
             row.identifiers += 1;
-            if !self.pools.insert((group.clone(), cpi.prefix().to_owned())) {
+            if !is_new_pool {
                 continue;
             }
             row.servers += u64::from(cpi.servers());
@@ -105,7 +103,7 @@ mod tests {
     #[test]
     fn a_group_is_made_of_all_its_dimensions() {
         let names = ["class", "chip"].map(str::to_owned);
-        let mut sums = Sums { names: &names, rows: BTreeMap::new(), pools: BTreeSet::new() };
+        let mut sums = Sums { names: &names, rows: BTreeMap::new(), open_pools: Vec::new() };
         for serial in ["S000000000001", "S000000000002"] {
             let pool = "cpi:1:PTESTR000-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-128";
             let cpi =
@@ -117,5 +115,17 @@ mod tests {
         let group = [("class", "IC"), ("chip", "NVH800S80")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(rows[0].group, group.into());
         assert_eq!((rows[0].identifiers, rows[0].servers, rows[0].chips), (2, 128, 1024), "a pool counts once");
+    }
+
+    #[test]
+    fn a_pool_counts_once_if_another_sorts_between_its_texts() {
+        let mut sums = Sums { names: &[], rows: BTreeMap::new(), open_pools: Vec::new() };
+        let pool = "cpi:1:PTESTR000-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-";
+        let ends = ["12/N1/GPU/ANY/ANY", "128/N1/GPU/ANY/ANY", "128", "12", "13"];
+        let texts = ends.map(|end| Cpi::seal(&format!("{pool}{end}")).expect("the text is a valid identifier"));
+        assert!(texts.is_sorted());
+        texts.iter().for_each(|cpi| sums.add(cpi));
+        let row = sums.rows.into_values().next().expect("one group");
+        assert_eq!((row.identifiers, row.servers), (5, 12 + 128 + 13));
     }
 }
