@@ -46,6 +46,7 @@ mod timers;
 mod transport;
 mod types;
 mod voters;
+mod warm;
 mod wire;
 
 pub use consensus_core::freshness::beacon::{Beacon, Proof};

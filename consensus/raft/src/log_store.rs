@@ -4,6 +4,7 @@ use crate::types::{Entry, LogId, Types, Vote};
 use crate::wire;
 use crate::wire::{WireLogId, WireVote};
 use consensus_store::{LogDb, LogMark};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::collections::VecDeque;
@@ -234,6 +235,25 @@ impl RaftLogReader<Types> for LogStore {
     ) -> Result<Vec<Entry>, io::Error> {
         let (from, until) = bounds(&range);
         self.read(from, until, usize::MAX)
+    }
+
+    /// Reads committed entries for `apply` a batch at a time, so that a long backlog is never in memory at once.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (log, (mut next, until)) = (self.clone(), bounds(&range));
+        let batches = std::iter::from_fn(move || {
+            let from = Some(std::mem::replace(&mut next, until)).filter(|from| *from < until)?;
+            Some(log.read(from, until, APPEND_BYTES_MAX).and_then(|entries| {
+                if entries.first().is_none_or(|first| first.log_id.index() != from) {
+                    return Err(io::Error::new(io::ErrorKind::NotFound, format!("log entry {from} is missing")));
+                }
+                next = from + entries.len() as u64;
+                Ok(stream::iter(entries).map(Ok::<Entry, io::Error>))
+            }))
+        });
+        stream::iter(batches).try_flatten()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -145,6 +145,7 @@ impl RegistryHandle {
             let tasks = [
                 tokio::spawn(beat(Arc::downgrade(&handle.inner))),
                 tokio::spawn(follow(Arc::downgrade(&handle.inner))),
+                tokio::spawn(crate::warm::warm(Arc::downgrade(&handle.inner))),
             ];
             handle.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
             Ok(handle)

@@ -1,5 +1,6 @@
 //! openraft's state machine over [`StateDb`] and [`RegistryState`].
 
+use crate::log_store::bytes_of;
 use crate::status::RefusalWatch;
 use crate::types::{LogId, Outcome, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
@@ -18,6 +19,9 @@ use tokio::sync::{OwnedMutexGuard, watch};
 
 /// Number of recent replica hashes kept for comparison with beacons.
 const HASHES_KEPT: usize = 4096;
+/// Size of the entries after which a write is issued. A replica that catches up gets its whole backlog in one call, and
+/// the buffered changes are many times larger than the entries.
+const APPLY_BYTES_MAX: usize = 256 << 10;
 
 /// State shared between the handle and the state machine.
 pub struct Shared {
@@ -103,25 +107,9 @@ impl StateMachine {
     pub fn holding(self, alone: OwnedMutexGuard<()>) -> Self {
         Self { _alone: Some(alone), ..self }
     }
-}
 
-impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = Checkpoint;
-    type SnapshotBuilder = Builder;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok((self.applied, self.membership.clone()))
-    }
-
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
-    where
-        S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
-    {
-        // Collect all available entries into one write.
-        let mut batch = Vec::new();
-        while let Some(item) = entries.try_next().await? {
-            batch.push(item);
-        }
+    /// Applies entries in one atomic write, then responds to their proposers.
+    fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut responses = Vec::with_capacity(batch.len());
         let reader = self.state.reader();
         let mut summary = RegistryState::summary(&reader);
@@ -174,6 +162,32 @@ impl RaftStateMachine<Types> for StateMachine {
             }
         }
         Ok(())
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = Checkpoint;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
+    {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(item) = entries.try_next().await? {
+            if bytes >= APPLY_BYTES_MAX {
+                self.apply_batch(std::mem::take(&mut batch))?;
+                bytes = 0;
+                tokio::task::yield_now().await;
+            }
+            bytes += bytes_of(&item.0);
+            batch.push(item);
+        }
+        self.apply_batch(batch)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {

@@ -5,12 +5,14 @@
 //! so evaluation takes bounded time. A filter can also report which clauses failed and derive index hints.
 
 mod ast;
+mod condition;
 mod error;
 mod field;
 mod hints;
 mod parse;
 mod source;
 
+pub use condition::{Condition, Literal};
 pub use error::FilterError;
 pub use field::{FieldKind, FilterField, NumberKind};
 pub use hints::Hint;
@@ -72,6 +74,11 @@ impl Filter {
     /// Constraints that every match satisfies, for indexes.
     pub fn hints(&self) -> Vec<Hint> {
         self.parts.iter().flat_map(|part| hints::hints(&part.node)).collect()
+    }
+
+    /// The filter in negation normal form.
+    pub fn condition(&self) -> Condition<'_> {
+        Condition::All(self.parts.iter().map(|part| Condition::new(&part.node, false)).collect())
     }
 
     /// Whether any clause uses a pool status field, which an identifier alone cannot supply.

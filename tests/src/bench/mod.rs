@@ -16,6 +16,7 @@ pub mod http;
 pub mod idle;
 pub mod inventory;
 pub mod lists;
+pub mod million;
 pub mod open_loop;
 pub mod overload;
 pub mod place;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The histogram of the time that a resolution takes in the node.
-const METRIC: &str = "causeway_resolve_duration_seconds";
+pub(super) const METRIC: &str = "causeway_resolve_duration_seconds";
 /// Number of sequential cold resolutions; few enough that most of them read the disk.
 const COLD: u64 = 500;
 
@@ -29,11 +29,19 @@ pub(super) fn api_endpoint(ring: &Ring, at: usize) -> anyhow::Result<(SocketAddr
 /// Hashes a counter into a pseudorandom number, at negligible cost per request.
 ///
 /// Source: SplitMix64; Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA 2014.
-fn scattered(number: u64) -> u64 {
+pub(super) fn scattered(number: u64) -> u64 {
     let mut bits = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)
+}
+
+/// A request that resolves `text`. Its response must start with that identifier's key and text.
+pub(super) fn resolution(api_key: &str, text: &str) -> Result<Request, cpi::identifier::CpiError> {
+    let key = cpi::identifier::Cpi::parse(text)?.stable_key();
+    let response = format!("{{\"identifier\":{{\"key\":\"{key}\",\"cpi\":\"{text}\"");
+    let body = json!({ "cpi": text }).to_string();
+    Ok(Request { answer: response.into(), ..request("POST", "/v1/identifiers:resolve", api_key, &[], &body) })
 }
 
 /// Evicts the files under `folder` from the page cache.
@@ -66,16 +74,8 @@ pub async fn run(count: u64, seconds: u64, connections: usize) -> anyhow::Result
         bail!("{} of {count} were registered: {:?}", registered.us.len(), registered.example);
     }
 
-    // Build all requests in advance. Each response must start with the requested key and text.
-    let requests: Vec<Request> = (1..=count)
-        .map(|number| {
-            let text = identifier(0, number);
-            let key_of_text = cpi::identifier::Cpi::parse(&text).map(|cpi| cpi.stable_key());
-            let answer = format!("{{\"identifier\":{{\"key\":\"{}\",\"cpi\":\"{text}\"", key_of_text?);
-            let body = json!({ "cpi": text }).to_string();
-            Ok(Request { answer: answer.into(), ..request("POST", "/v1/identifiers:resolve", &key, &[], &body) })
-        })
-        .collect::<Result<_, cpi::identifier::CpiError>>()?;
+    let requests = (1..=count).map(|number| resolution(&key, &identifier(0, number)));
+    let requests: Vec<Request> = requests.collect::<Result<_, _>>()?;
     let requests = Arc::new(requests);
     let resolve = |seed: u64| {
         let requests = Arc::clone(&requests);

@@ -96,8 +96,28 @@ impl Ring {
         })
     }
 
-    /// Joins node `at` with an invitation from node `by`, and starts it.
+    /// Writes the config of one more node, without simulated latency, and returns its index. The node has not joined.
+    pub fn add_node(&mut self, options: &RingOptions) -> anyhow::Result<usize> {
+        let (at, port) = (self.nodes.len(), Port::take()?);
+        let name = format!("r{at}");
+        let dir = self.folder().join(&name);
+        let config = dir.with_extension("toml");
+        std::fs::write(&config, config_text(at, &dir, options, &MeshPlace { port: port.number, dial_map: "" }))?;
+        self.nodes.push(NodeProcess::new(&binary(options.program)?, &name, &dir, &config));
+        self._ports.push(port);
+        Ok(at)
+    }
+
+    /// Joins node `at` with an invitation from node `by`, starts it and waits until it is ready.
     pub fn join(&mut self, at: usize, by: usize) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.admit(at, by).await?;
+            self.ready(at).await
+        })
+    }
+
+    /// Like [`Self::join`], but does not wait for the node.
+    pub fn admit(&mut self, at: usize, by: usize) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             let shell = node::lab::process::Shell::new(&binary("causeway")?, &self.nodes[by].data_dir);
             let spec = node::lab::ring::RegionSpec {
@@ -109,8 +129,7 @@ impl Ring {
                 longitude: 0.0,
             };
             node::lab::join(&shell, &self.nodes[at], &spec).await?;
-            self.nodes[at].start()?;
-            self.ready(at).await
+            self.nodes[at].start()
         })
     }
 

@@ -4,6 +4,7 @@ use super::amount::total_of;
 use super::shape::ShapeDigest;
 use crate::codec;
 use crate::codec::CodecError;
+use cpi::filter::StatusSource;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ChipModel, ClassStatus, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,29 @@ pub(super) fn with_lead_time(waiting: u32, ready_in_ms: Option<u64>) -> u32 {
 }
 
 impl PoolDigest {
+    /// The values of the filter language's status fields that the digest determines.
+    pub fn status(&self) -> StatusSource<'_> {
+        let sum = |part: fn(&ClassDigest) -> u64| Some(self.classes.iter().map(part).fold(0, u64::saturating_add));
+        let most = |part: fn(&ClassDigest) -> u64| self.classes.iter().map(part).max();
+        StatusSource {
+            pool: Some(&self.name),
+            firmness: Some(self.firmness),
+            cordoned: Some(self.cordoned),
+            free_chip_milli: sum(|c| c.free.chip_milli),
+            free_cpu_milli: sum(|c| c.free.cpu_milli),
+            free_memory_bytes: sum(|c| c.free.memory_bytes),
+            fit_chip_milli: most(|c| c.largest_fit.chip_milli),
+            fit_cpu_milli: most(|c| c.largest_fit.cpu_milli),
+            fit_memory_bytes: most(|c| c.largest_fit.memory_bytes),
+            queue: Some(u64::from(self.waiting())),
+            chip_hour_micro: Some(self.price.chip_hour_micro),
+            core_hour_micro: Some(self.price.cpu_core_hour_micro),
+            currency: Some(&self.price.currency),
+            carbon_g_per_kwh: self.carbon_g_per_kwh.map(u64::from),
+            ..StatusSource::default()
+        }
+    }
+
     /// Number of tasks committed to the pool that are not running yet.
     pub fn waiting(&self) -> u32 {
         if self.queue & MANUAL == 0 { self.queue } else { self.queue & ((1 << LEAD_TIME_AT) - 1) }

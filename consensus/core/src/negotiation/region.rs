@@ -130,27 +130,8 @@ impl Region {
 
     /// The pool's status, as filters see it.
     fn status<'a>(&'a self, pool: &'a PoolDigest) -> StatusSource<'a> {
-        let sum = |part: fn(&ClassDigest) -> u64| Some(pool.classes.iter().map(part).fold(0, u64::saturating_add));
-        let most = |part: fn(&ClassDigest) -> u64| pool.classes.iter().map(part).max();
-        StatusSource {
-            region: Some(self.place.region.as_str()),
-            pool: Some(&pool.name),
-            firmness: Some(pool.firmness),
-            cordoned: Some(pool.cordoned),
-            free_chip_milli: sum(|c| c.free.chip_milli),
-            free_cpu_milli: sum(|c| c.free.cpu_milli),
-            free_memory_bytes: sum(|c| c.free.memory_bytes),
-            fit_chip_milli: most(|c| c.largest_fit.chip_milli),
-            fit_cpu_milli: most(|c| c.largest_fit.cpu_milli),
-            fit_memory_bytes: most(|c| c.largest_fit.memory_bytes),
-            queue: Some(u64::from(pool.waiting())),
-            chip_hour_micro: Some(pool.price.chip_hour_micro),
-            core_hour_micro: Some(pool.price.cpu_core_hour_micro),
-            currency: Some(&pool.price.currency),
-            carbon_g_per_kwh: pool.carbon_g_per_kwh.map(u64::from),
-            rtt_ms: self.rtt_ms.map(u64::from),
-            ..StatusSource::default()
-        }
+        let (region, rtt_ms) = (Some(self.place.region.as_str()), self.rtt_ms.map(u64::from));
+        StatusSource { region, rtt_ms, ..pool.status() }
     }
 
     /// The pool's identifiers that are known here.

@@ -5,7 +5,7 @@ use cpi::ids::StableKey;
 use cpi::resolve::Status;
 use cpi::resource::ClassStatus;
 use node_membership::known::KnownMembers;
-use node_registry::identifiers::StatusSource;
+use node_registry::identifiers::{ReportedPool, StatusSource};
 use node_tasks::negotiation::NegotiationHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 struct StatusSnapshot {
     at: Instant,
     by_key: BTreeMap<StableKey, Status>,
+    pools: Arc<[ReportedPool]>,
 }
 
 /// Cached status of the federation's pools, keyed by the identifiers that describe them. Clones share the cache.
@@ -35,7 +36,7 @@ struct Watch {
 
 impl Default for PoolWatch {
     fn default() -> Self {
-        let seen = StatusSnapshot { at: Instant::now(), by_key: BTreeMap::new() };
+        let seen = StatusSnapshot { at: Instant::now(), by_key: BTreeMap::new(), pools: Arc::default() };
         Self(Arc::new(Watch { seen: ArcSwap::from_pointee(seen), asked: Notify::new() }))
     }
 }
@@ -51,6 +52,11 @@ impl StatusSource for PoolWatch {
         let since = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         status.age_ms = status.age_ms.saturating_add(since);
         Some(status)
+    }
+
+    fn pools(&self) -> Arc<[ReportedPool]> {
+        self.0.asked.notify_one();
+        Arc::clone(&self.0.seen.load().pools)
     }
 }
 
@@ -97,7 +103,12 @@ impl PoolWatch {
             };
             by_key.extend(digest.identifiers.iter().map(|key| (*key, status.clone())));
         }
-        self.0.seen.store(Arc::new(StatusSnapshot { at: Instant::now(), by_key }));
+        let pools = pools.into_iter().map(|pool| ReportedPool {
+            member: pool.member.to_string(),
+            region: members.region(pool.member),
+            digest: pool.digest,
+        });
+        self.0.seen.store(Arc::new(StatusSnapshot { at: Instant::now(), by_key, pools: pools.collect() }));
     }
 }
 
@@ -115,7 +126,7 @@ mod tests {
         };
         assert!(!asks(), "fresh data triggers no refresh");
         let at = Instant::now().checked_sub(REFRESH_INTERVAL).expect("the clock has run for a second");
-        watch.0.seen.store(Arc::new(StatusSnapshot { at, by_key: BTreeMap::new() }));
+        watch.0.seen.store(Arc::new(StatusSnapshot { at, by_key: BTreeMap::new(), pools: Arc::default() }));
         assert!(asks());
     }
 }

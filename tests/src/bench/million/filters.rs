@@ -2,9 +2,9 @@
 //!
 //! A page counts as complete when it has 100 rows or the results end, however many requests that takes.
 
-use super::model::Item;
+use super::model::{Item, enterprise};
 use crate::bench::tails;
-use crate::ring::{enterprise, items};
+use crate::ring::items;
 use anyhow::ensure;
 use cpi::identifier::Cpi;
 use node::cli::Client;

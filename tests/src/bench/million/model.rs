@@ -2,7 +2,7 @@
 //! language.
 
 use crate::bench::resolve::scattered;
-use crate::ring::{enterprise, identifier};
+use crate::ring::{self, identifier};
 use anyhow::Context as _;
 use cpi::dictionary::{Chip, City, Dictionary};
 use cpi::identifier::Cpi;
@@ -13,6 +13,11 @@ use cpi::resource::ChipKind;
 pub const ENTERPRISES: usize = 64;
 /// Consecutive numbers whose chips belong to one pool.
 const POOL_SPAN: u64 = 512;
+
+/// The code of an enterprise. Only the first is that of a node.
+pub fn enterprise(number: usize) -> String {
+    if number == 0 { ring::enterprise(0) } else { format!("PCORP{number:04}") }
+}
 
 /// One identifier and the attributes that it was generated from.
 #[derive(Debug, Clone)]
