@@ -329,7 +329,12 @@ impl Checkpoint {
     pub fn read(&self) -> Result<StateReader, StoreError> {
         let db = DB::open_for_read_only(&options::options(), &self.path, false)
             .map_err(|error| StoreError::rocks(&self.path, &error))?;
-        Ok(StateReader { db: Arc::new(db), generation: 0, folder: Folder::new(self.path.clone()), catalog: Arc::default() })
+        Ok(StateReader {
+            db: Arc::new(db),
+            generation: 0,
+            folder: Folder::new(self.path.clone()),
+            catalog: Arc::default(),
+        })
     }
 }
 

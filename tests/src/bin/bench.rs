@@ -3,8 +3,8 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, million, overload, place, plugins,
-    predict, reads, resolve, thirty, writes,
+    access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, million, overload, place,
+    plugins, predict, reads, resolve, thirty, writes,
 };
 use std::process::ExitCode;
 

@@ -10,7 +10,9 @@ use crate::interface::Registry;
 use crate::refused::RefusedClaim;
 use consensus_core::negotiation::PoolDigest;
 use consensus_core::registry::read::normal_prefix;
-use consensus_core::registry::{IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses};
+use consensus_core::registry::{
+    IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses,
+};
 use consensus_core::time::Timestamp;
 use cpi::filter::{Filter, IdentifierSource};
 use cpi::identifier::{Cpi, Relayed};

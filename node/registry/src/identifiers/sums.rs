@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn a_pool_counts_once_if_another_sorts_between_its_texts() {
         let mut sums = Sums { names: &[], rows: BTreeMap::new(), open_pools: Vec::new() };
-        let pool = "cpi:1:PTESTR000-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-";
+        let pool =
+            "cpi:1:PTESTR000-GI6450-G110100-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-";
         let ends = ["12/N1/GPU/ANY/ANY", "128/N1/GPU/ANY/ANY", "128", "12", "13"];
         let texts = ends.map(|end| Cpi::seal(&format!("{pool}{end}")).expect("the text is a valid identifier"));
         assert!(texts.is_sorted());

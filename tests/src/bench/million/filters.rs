@@ -41,7 +41,9 @@ fn indexed<'a>(all: &'a [Item<'_>]) -> anyhow::Result<Vec<Case<'a>>> {
     Ok(vec![
         Case { parameter: "prefix", ..case(all, enterprise(7), |item| item.enterprise == 7) },
         Case { parameter: "prefix", ..case(all, "PNOTHING", |_| false) },
-        case(all, format!("cpi ^= \"{site}\" and class = IC"), |item| item.text.starts_with(site) && item.class == "IC"),
+        case(all, format!("cpi ^= \"{site}\" and class = IC"), |item| {
+            item.text.starts_with(site) && item.class == "IC"
+        }),
         case(all, format!("cpi >= \"{site}\" and servers > 500"), |item| *item.text >= *site && item.servers > 500),
         case(all, "class = IC", |item| item.class == "IC"),
         case(all, format!("chip = {chip}"), has_chip),
@@ -80,7 +82,8 @@ async fn read(
     token: &mut Option<String>,
     expected: &mut &[&str],
 ) -> anyhow::Result<u32> {
-    let query = vec![(parameter, Some(value.to_owned())), ("limit", Some(limit.to_string())), ("page_token", token.take())];
+    let query =
+        vec![(parameter, Some(value.to_owned())), ("limit", Some(limit.to_string())), ("page_token", token.take())];
     let begun = Instant::now();
     let page = client.list("/v1/identifiers", query, false).await?;
     let us = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
@@ -125,10 +128,9 @@ pub async fn measure(client: &Client, sorted: &[Item<'_>]) -> anyhow::Result<Val
         scans_ms.insert(format!("{}: {}", query.0, query.1), json!(us / 1000));
     }
     let mut statistics_ms = Map::new();
-    for Case { value, expected, .. } in [
-        case(sorted, "country = DE", |item| item.city.country == "DE"),
-        case(sorted, "servers > 0", |_| true),
-    ] {
+    for Case { value, expected, .. } in
+        [case(sorted, "country = DE", |item| item.city.country == "DE"), case(sorted, "servers > 0", |_| true)]
+    {
         let query = vec![("group_by", Some("class,chip".to_owned())), ("filter", Some(value.clone()))];
         let begun = Instant::now();
         let groups = client.get("/v1/identifiers:statistics", query).await?;

@@ -47,7 +47,8 @@ impl Item<'_> {
 /// pools. The first describes the pool of node 0.
 pub fn generate(dictionary: &Dictionary, count: u64, pool_percent: u64) -> anyhow::Result<Vec<Item<'_>>> {
     // A city with codes in two schemes is used under one of them.
-    let is_used = |city: &&City| city.code.valid_to.is_none() && (city.code.code.starts_with('G') || city.same_as.is_none());
+    let is_used =
+        |city: &&City| city.code.valid_to.is_none() && (city.code.code.starts_with('G') || city.same_as.is_none());
     let cities: Vec<&City> = dictionary.cities.iter().filter(is_used).collect();
     let chips = dictionary.chips.iter().filter(|chip| chip.code.valid_to.is_none());
     let (cpus, mut accelerators): (Vec<&Chip>, Vec<&Chip>) = chips.partition(|chip| chip.kind == ChipKind::Cpu);
@@ -73,7 +74,8 @@ pub fn generate(dictionary: &Dictionary, count: u64, pool_percent: u64) -> anyho
             (seed % choices as u64) as usize
         };
         // The smaller of two draws: early cities and enterprises are the most common.
-        let (owner, city) = (draw(ENTERPRISES).min(draw(ENTERPRISES)), cities[draw(cities.len()).min(draw(cities.len()))]);
+        let (owner, city) =
+            (draw(ENTERPRISES).min(draw(ENTERPRISES)), cities[draw(cities.len()).min(draw(cities.len()))]);
         let class = ["IC", "IC", "IC", "GC", "GC", "SC", "EC", "HC"][draw(8)];
         let (cpu, servers) = (cpus[draw(cpus.len())], if is_pool { 1 + draw(512) as u64 } else { POOL_SPAN / 8 });
         let chip = if class == "GC" { cpu } else { accelerators[draw(accelerators.len())] };
@@ -84,7 +86,8 @@ pub fn generate(dictionary: &Dictionary, count: u64, pool_percent: u64) -> anyho
             tflops => format!("{}PF16", tflops / 1000),
         };
         let (model, service) = (&chip.code.code, ["VM", "BM", "CT", "JB"][draw(4)]);
-        let site = format!("{}-GI6450-{}-{}{:02}", enterprise(owner), city.code.code, ["A", "B", "C"][draw(3)], draw(20));
+        let site =
+            format!("{}-GI6450-{}-{}{:02}", enterprise(owner), city.code.code, ["A", "B", "C"][draw(3)], draw(20));
         let pool = format!("{class}-{service}-{capacity}-{}T-{}G-{model}_{chips}", 1 + draw(900), 100_u64 << draw(4));
         let server = format!("RS-{}-{}-{memory_gib}G-{}T-{servers}", cpu.code.code, 32 * (1 + draw(6)), 2 + draw(30));
         let path = (!is_pool).then(|| (number / 8, format!("U{:016X}{:016X}", scattered(number), scattered(!number))));

@@ -60,17 +60,18 @@ impl<'a> Search<'a> {
         };
         let is_listing = query.prefix.is_none() && query.filter.is_none();
         // A cursor of release 0.1.0 may point into the records for any query.
-        let (scanned, next) = if query.retired || is_listing || after.is_some_and(|key| key.starts_with(&[keys::IDENTIFIERS])) {
-            let records = vec![keys::IDENTIFIERS]..vec![keys::IDENTIFIERS + 1];
-            self.scan(Candidates { ranges: Vec::from([records]), resume: None }, after, |_, value| {
-                offer(codec::decode(keys::ROW_VERSION, value, codec::FRAME_BYTES_MAX).ok())
-            })
-        } else {
-            self.scan(self.candidates(after), after, |entry, _| match index::split_text_entry(entry) {
-                Some((text, key)) if self.matches_text(text, &key, "active") => offer(self.record(&key)),
-                _ => true,
-            })
-        };
+        let (scanned, next) =
+            if query.retired || is_listing || after.is_some_and(|key| key.starts_with(&[keys::IDENTIFIERS])) {
+                let records = vec![keys::IDENTIFIERS]..vec![keys::IDENTIFIERS + 1];
+                self.scan(Candidates { ranges: Vec::from([records]), resume: None }, after, |_, value| {
+                    offer(codec::decode(keys::ROW_VERSION, value, codec::FRAME_BYTES_MAX).ok())
+                })
+            } else {
+                self.scan(self.candidates(after), after, |entry, _| match index::split_text_entry(entry) {
+                    Some((text, key)) if self.matches_text(text, &key, "active") => offer(self.record(&key)),
+                    _ => true,
+                })
+            };
         Page { items, next, scanned }
     }
 
@@ -159,7 +160,8 @@ impl<'a> Search<'a> {
                     Some(ranges::union(bounds.into_iter().map(|(first, last)| ranges::between(first, last))))
                 }
                 FilterField::Key => {
-                    let records = literal.one_of()?.iter().filter_map(|text| self.record(&text.parse::<StableKey>().ok()?));
+                    let records =
+                        literal.one_of()?.iter().filter_map(|text| self.record(&text.parse::<StableKey>().ok()?));
                     Some(ranges::union(records.map(|record| ranges::between(&record.text, &record.text))))
                 }
                 _ => None,

@@ -101,7 +101,8 @@ pub(super) fn select(
     let mut predicate = Predicate::new(condition, table);
     let (mut found, mut selected) = (Vec::new(), 0);
     for allowed in domain {
-        let (first, last) = (table.seek(index::text_bound(&allowed.start)), table.seek(index::text_bound(&allowed.end)));
+        let (first, last) =
+            (table.seek(index::text_bound(&allowed.start)), table.seek(index::text_bound(&allowed.end)));
         // The first and last row of each run of adjacent rows. A run is scanned with one seek.
         let mut runs: Vec<(&Row, &Row)> = Vec::new();
         let (mut adjacent, mut is_full) = (None, false);
