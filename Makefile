@@ -12,7 +12,8 @@ BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20 --seconds 50
 LINTED_SCRIPTS := .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
-	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm
+	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
+	scripts/fuzz.sh scripts/fuzz-rustc.sh
 LINTED_PYTHON := sdk/python examples
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
@@ -130,8 +131,8 @@ sim: build ## every fault scenario of the simulator, in less than a minute
 sim-long: release ## every fault scenario with SEEDS seeds (2000 take about 90 minutes)
 	$(RELEASE)/netsim sweep --seed $(SEED) --count $(SEEDS)
 
-fuzz: release ## every fuzz target for MINUTES minutes each
-	$(RELEASE)/fuzz --minutes $(MINUTES) --seed $(SEED)
+fuzz: setup ## every fuzz target under libFuzzer, for MINUTES minutes each. TARGETS="imports tokens" selects some
+	scripts/fuzz.sh $(MINUTES) $(TARGETS)
 
 chaos: release ## kill -9 nodes at POINTS seeded points of a working federation
 	$(RELEASE)/chaos --points $(POINTS) --seed $(SEED)

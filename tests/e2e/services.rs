@@ -382,7 +382,7 @@ async fn the_test_vectors_decode_with_and_without_a_node() {
     let is_active =
         || async { client.get("/v1/dictionary", vec![]).await.is_ok_and(|active| active["release"] == latest) };
     e2e::ring::until(WAIT_TIMEOUT, is_active).await.expect("the node loads the release");
-    for (at, vector) in e2e::fuzz::VECTORS.iter().enumerate() {
+    for (at, vector) in fuzz::VECTORS.iter().enumerate() {
         let asked =
             causeway(&ring.nodes[0].data_dir, &["id", "decode", vector, "-o", "json"]).expect("the program runs");
         let own = alone(&["id", "decode", vector, "-o", "json"]);

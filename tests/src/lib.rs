@@ -1,8 +1,7 @@
-//! Support code for the end-to-end tests and the `bench`, `chaos`, `fuzz` and `soak` programs.
+//! Support code for the end-to-end tests and the `bench`, `chaos` and `soak` programs.
 
 pub mod bench;
 pub mod chaos;
-pub mod fuzz;
 pub mod history;
 pub mod openapi;
 pub mod ports;
