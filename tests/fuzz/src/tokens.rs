@@ -136,7 +136,8 @@ fn jwt(header: &[u8], claims: &[u8]) -> String {
 /// Logs in at a new region, and returns it with the session's token.
 fn log_in(id_token: &str) -> Option<(Access, String)> {
     let x = BASE64URL_NOPAD.encode(KEY.verifying_key().as_bytes());
-    let key: Jwk = serde_json::from_value(json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": x })).expect("a key");
+    let key: Jwk =
+        serde_json::from_value(json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": x })).expect("a key");
     let config = OidcSection {
         issuer: ISSUER.to_owned(),
         client_id: "causeway".to_owned(),

@@ -43,7 +43,8 @@ pub fn archive(listing: &[u8]) -> Vec<u8> {
 /// Corrects the checksum of each block that looks like a header.
 pub fn with_checksums(archive: &[u8]) -> Vec<u8> {
     let mut archive = archive.to_vec();
-    for block in archive.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().filter(|block| block[257..].starts_with(b"ustar")) {
+    for block in archive.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().filter(|block| block[257..].starts_with(b"ustar"))
+    {
         let mut header = Header::from_byte_slice(block).clone();
         header.set_cksum();
         *block = *header.as_bytes();
