@@ -8,6 +8,7 @@ use crate::gate::GOSSIP_PROTOCOL;
 use crate::stats::add;
 use crate::{GossipVerdict, Topic};
 use bytes::Bytes;
+use consensus_core::membership::PEERS_MAX;
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use libp2p::gossipsub::{
@@ -168,7 +169,14 @@ fn decide(core: &Core, budgets: &[(Topic, Budget)], message: &InboundGossip) -> 
     }
     let Some(handler) = &core.handlers.gossip else { return MessageAcceptance::Ignore };
     match handler.on_gossip(author, topic, Bytes::copy_from_slice(&message.payload)) {
-        GossipVerdict::Accept => MessageAcceptance::Accept,
+        GossipVerdict::Accept => {
+            let is_sent_to_all = message.author == Some(message.source) && core.roster.load().members.len() <= PEERS_MAX;
+            if !is_sent_to_all || handler.should_forward(author, topic) {
+                MessageAcceptance::Accept
+            } else {
+                MessageAcceptance::Ignore
+            }
+        }
         GossipVerdict::Ignore => {
             add(&core.stats.gossip_ignored, 1);
             MessageAcceptance::Ignore

@@ -39,6 +39,12 @@ pub trait GossipHandler: Send + Sync {
     /// Handles a message from the authenticated `author`. Runs on the gossip task, so a slow call delays later
     /// messages.
     fn on_gossip(&self, author: MemberId, topic: Topic, payload: Bytes) -> GossipVerdict;
+
+    /// Whether to forward the message that was just accepted, although its author is meant to be connected to every
+    /// member and has sent it to each.
+    fn should_forward(&self, _author: MemberId, _topic: Topic) -> bool {
+        true
+    }
 }
 
 /// The remote end of a join request.
@@ -113,6 +119,10 @@ impl BulkHandler for Late<dyn BulkHandler> {
 impl GossipHandler for Late<dyn GossipHandler> {
     fn on_gossip(&self, author: MemberId, topic: Topic, payload: Bytes) -> GossipVerdict {
         self.0.get().map_or(GossipVerdict::Ignore, |handler| handler.on_gossip(author, topic, payload))
+    }
+
+    fn should_forward(&self, author: MemberId, topic: Topic) -> bool {
+        self.0.get().is_none_or(|handler| handler.should_forward(author, topic))
     }
 }
 

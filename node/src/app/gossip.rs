@@ -26,4 +26,8 @@ impl GossipHandler for GossipRouter {
             Topic::Votes => self.votes.on_vote(author, &payload),
         }
     }
+
+    fn should_forward(&self, author: MemberId, topic: Topic) -> bool {
+        topic != Topic::Digests || self.digests.should_forward(author, std::time::Instant::now())
+    }
 }

@@ -9,10 +9,13 @@ use node_membership::known::KnownMembers;
 use node_mesh::{FrameHandler, GossipVerdict, StreamClass};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
 /// Capacity of the queue to the driver. Only each region's newest digest matters.
 const WAITING_MAX: usize = 1_024;
+/// How many digests of one region are forwarded within their time to live. An unchanged one is published three times.
+const FORWARDS_PER_TTL: u32 = 4;
 
 /// The result of validating a capacity digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +38,20 @@ pub struct Received {
     pub(super) own: watch::Sender<Option<Bytes>>,
 }
 
+/// What is remembered of a region's digests.
+#[derive(Default)]
+struct Newest {
+    /// The incarnation and sequence number of the newest.
+    version: (u64, u64),
+    ttl: Duration,
+    forwarded_at: Option<Instant>,
+}
+
 /// Verifies incoming digests and responds to requests for this region's digest.
 pub struct DigestGate {
     federation: Federation,
     members: KnownMembers,
-    newest: Mutex<BTreeMap<MemberId, (u64, u64)>>,
+    newest: Mutex<BTreeMap<MemberId, Newest>>,
     waiting: mpsc::Sender<Digest>,
     own: watch::Receiver<Option<Bytes>>,
 }
@@ -74,15 +86,29 @@ impl DigestGate {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         let known = newest.entry(author).or_default();
         let this = (digest.incarnation, digest.sequence);
-        if this <= *known {
+        if this <= known.version {
             return Judgement::Known;
         }
+        let ttl = Duration::from_millis(digest.ttl_ms);
         // Dropping is safe: the next digest supersedes this one, or its author is polled.
         if self.waiting.try_send(digest).is_err() {
             return Judgement::NotYet;
         }
-        *known = this;
+        (known.version, known.ttl) = (this, ttl);
         Judgement::New
+    }
+
+    /// Whether to forward the newest digest of `author`, who sent it to all members directly. Copies only help a member
+    /// whose link to the author is broken, and each costs a signature check, so just enough are forwarded to keep the
+    /// author's digest from expiring there.
+    pub fn should_forward(&self, author: MemberId, now: Instant) -> bool {
+        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(known) = newest.get_mut(&author) else { return true };
+        let is_due = known.forwarded_at.is_none_or(|at| now.duration_since(at) >= known.ttl / FORWARDS_PER_TTL);
+        if is_due {
+            known.forwarded_at = Some(now);
+        }
+        is_due
     }
 
     /// Validates a gossiped digest before it is forwarded. Ignores it if the failure may be due to stale local state;

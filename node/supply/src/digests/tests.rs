@@ -236,3 +236,18 @@ async fn the_gate_distinguishes_new_known_and_invalid_digests() {
     assert_eq!(received.digests.recv().await, Some(later));
     assert!(received.digests.try_recv().is_err(), "nothing else passed");
 }
+
+#[test]
+fn only_enough_digests_are_forwarded_to_keep_them_from_expiring() {
+    let (gate, _received) = gate(FEDERATION, members());
+    let begin = std::time::Instant::now();
+    let is_forwarded = |second: &u64| {
+        let body = Digest { sequence: second + 1, ttl_ms: 30_000, ..digest(2, 1) }.to_bytes();
+        let envelope = Envelope::seal(StatementKind::Digest, FEDERATION, &key(2), *second, body);
+        assert_eq!(gate.take(MemberId(2), &envelope.to_bytes()), Judgement::New);
+        gate.should_forward(MemberId(2), begin + Duration::from_secs(*second))
+    };
+    // A busy region publishes every 2 s, an idle one every 10 s.
+    let forwarded: Vec<u64> = (0..20).step_by(2).chain([28, 38]).filter(is_forwarded).collect();
+    assert_eq!(forwarded, [0, 8, 16, 28, 38]);
+}
