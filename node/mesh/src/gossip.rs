@@ -170,7 +170,8 @@ fn decide(core: &Core, budgets: &[(Topic, Budget)], message: &InboundGossip) -> 
     let Some(handler) = &core.handlers.gossip else { return MessageAcceptance::Ignore };
     match handler.on_gossip(author, topic, Bytes::copy_from_slice(&message.payload)) {
         GossipVerdict::Accept => {
-            let is_sent_to_all = message.author == Some(message.source) && core.roster.load().members.len() <= PEERS_MAX;
+            let is_sent_to_all =
+                message.author == Some(message.source) && core.roster.load().members.len() <= PEERS_MAX;
             if !is_sent_to_all || handler.should_forward(author, topic) {
                 MessageAcceptance::Accept
             } else {
