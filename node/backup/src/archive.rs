@@ -168,6 +168,12 @@ impl<R: Read> Reader<R> {
         if !header.entry_type().is_file() || !stays_inside || name.as_os_str().is_empty() {
             return Err(BackupError::Damaged(format!("it has the unexpected entry {name:?}")));
         }
+        // The backup's checksum does not cover modes; this one does.
+        let stored = header.cksum().map_err(damaged)?;
+        header.set_cksum();
+        if header.cksum().map_err(damaged)? != stored {
+            return Err(BackupError::Damaged(format!("the header of {name:?} does not match its checksum")));
+        }
         Ok(Entry { name, size: header.entry_size().map_err(damaged)?, mode: header.mode().map_err(damaged)? })
     }
 
@@ -251,7 +257,7 @@ mod tests {
         for length in 0..bytes.len() - 1024 {
             assert!(Reader::new(&bytes[..length]).unpack(None).is_err(), "cut at {length}");
         }
-        for position in [0, 512, 1024, 1723] {
+        for position in [0, 104, 512, 1024, 1723] {
             let mut changed = bytes.clone();
             changed[position] ^= 1;
             assert!(Reader::new(changed.as_slice()).unpack(None).is_err(), "changed at {position}");
