@@ -50,7 +50,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let manifest = Manifest::new(vec![ArchivePart { digest, size_bytes }], vec![file("a/b"), file("c")]);
     let mut seeds = vec![tagged(b'm', manifest.to_bytes()), tagged(b'e', [255, 3, 1])];
     seeds.extend([tagged(b'b', BACKUP), tagged(b'B', listing::backup(BACKUP.as_bytes()))]);
-    for (letter, entries) in [(b'f', FOLDER), (b'o', FOLDER), (b'i', IMAGE)] {
+    for (letter, entries) in [(b'f', FOLDER), (b'o', &FOLDER.replace("src/back/a/b", "a/b")), (b'i', IMAGE)] {
         seeds.push(tagged(letter, entries));
         seeds.push(tagged(letter.to_ascii_uppercase(), listing::archive(entries.as_bytes())));
     }
@@ -59,8 +59,8 @@ fn seeds() -> Vec<Vec<u8>> {
 
 fn check(input: &[u8]) -> bool {
     match input {
-        [b'f', entries @ ..] => folder(&listing::archive(entries), false),
-        [b'F', archive @ ..] => folder(&listing::with_checksums(archive), false),
+        [b'f', entries @ ..] => folder(&listing::archive(entries), None),
+        [b'F', archive @ ..] => folder(&listing::with_checksums(archive), None),
         [b'o', entries @ ..] => output(&listing::archive(entries)),
         [b'O', archive @ ..] => output(&listing::with_checksums(archive)),
         [b'i', entries @ ..] => image(&listing::archive(entries)),
@@ -84,8 +84,10 @@ fn plain_tree(folder: &str) -> BTreeMap<PathBuf, jail::Entry> {
 }
 
 /// Even after an error the limits hold and no link leads outside. What was unpacked survives packing and unpacking.
-fn folder(bytes: &[u8], apply_umask: bool) -> bool {
-    let options = UnpackOptions { owner: None, apply_umask, limits: LIMITS };
+/// An `output` is unpacked as on a user's machine, and must stay in the subfolder of that name.
+fn folder(bytes: &[u8], output: Option<&str>) -> bool {
+    let options = UnpackOptions { owner: None, apply_umask: output.is_some(), limits: LIMITS };
+    let boundary = Path::new(ROOT).join(output.unwrap_or_default());
     confined(
         || archive::unpack(bytes, ROOT.as_ref(), ".", &options),
         |result| {
@@ -95,7 +97,7 @@ fn folder(bytes: &[u8], apply_umask: bool) -> bool {
             let files = entries.values().filter(|entry| entry.mode & S_IFMT == S_IFREG);
             assert!(files.map(|file| file.content.len() as u64 / file.names).sum::<u64>() <= LIMITS.bytes_max);
             for resolved in entries.keys().filter_map(|path| Path::new(ROOT).join(path).canonicalize().ok()) {
-                assert!(resolved.starts_with(ROOT), "a link leads to {resolved:?}");
+                assert!(resolved.starts_with(&boundary), "an entry leads to {resolved:?}");
             }
             if result.is_ok() {
                 let mut packed = Vec::new();
@@ -126,7 +128,7 @@ fn output(bytes: &[u8]) -> bool {
         let path = entry.expect("a well-formed archive").path().expect("a path").into_owned();
         assert!(path.starts_with("0") && path.components().all(|part| part != Component::ParentDir), "{path:?}");
     }
-    folder(&combined, true)
+    folder(&combined, Some("0"))
 }
 
 /// An image's links may lead anywhere, but are not followed.

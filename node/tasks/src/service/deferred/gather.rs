@@ -2,6 +2,7 @@
 //! own; everything else is copied into one tar archive.
 
 use crate::service::{TaskError, TaskService};
+use adapter_files::archive::is_safe_link;
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
@@ -9,8 +10,9 @@ use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Write};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use tar::{Builder, EntryType, Header};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -21,6 +23,8 @@ const LARGE_FILES_MAX: usize = 1000;
 const CHUNK_BYTES: usize = 256 << 10;
 /// The headers of one entry of a provider's archive, including long names. The tar reader holds them in memory.
 const HEADER_BYTES_MAX: u64 = 64 << 10;
+/// The names in one path of such an archive. No region unpacks more.
+const DEPTH_MAX: usize = 129;
 
 /// A result of another task.
 pub(super) struct Part {
@@ -82,7 +86,7 @@ impl TaskService {
     }
 }
 
-/// Writes `parts` as a tar archive. The region that unpacks it checks its links.
+/// Writes `parts` as a tar archive.
 fn pack(parts: &[Part], store: &ArtifactStore, runtime: &Handle, out: ChunkWriter) -> io::Result<()> {
     let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_BYTES, out));
     for part in parts {
@@ -100,12 +104,38 @@ fn pack(parts: &[Part], store: &ArtifactStore, runtime: &Handle, out: ChunkWrite
     archive.into_inner()?.flush()
 }
 
+/// Keeps the entries of one provider's archive in their own folder. The region that unpacks the combined archive only
+/// keeps them in the whole, where a link could replace the results of other tasks.
+#[derive(Default)]
+struct Boundary {
+    /// Digests of the paths of the symbolic links so far.
+    links: BTreeSet<ContentDigest>,
+}
+
+impl Boundary {
+    fn admits(&mut self, path: &Path, link_target: Option<&Path>) -> bool {
+        let path: PathBuf = path.components().filter(|part| *part != Component::CurDir).collect();
+        let digest = |path: &Path| ContentDigest::of(path.as_os_str().as_encoded_bytes());
+        let depth = path.components().count();
+        // Below a link, an entry has fewer real folders above it than its path suggests.
+        let is_inside = depth <= DEPTH_MAX
+            && path.components().all(|part| matches!(part, Component::Normal(_)))
+            && (self.links.is_empty() || path.ancestors().skip(1).all(|above| !self.links.contains(&digest(above))));
+        let Some(target) = link_target else { return is_inside };
+        self.links.insert(digest(&path));
+        is_inside && depth > 0 && is_safe_link(target, depth - 1)
+    }
+}
+
 /// Copies the entries of an archive into `folder` of another.
 pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) -> io::Result<()> {
-    let allowance = Cell::new(HEADER_BYTES_MAX);
+    let (allowance, mut boundary) = (Cell::new(HEADER_BYTES_MAX), Boundary::default());
     for entry in tar::Archive::new(Metered(from, &allowance)).entries()? {
         let entry = entry?;
         let (kind, path) = (entry.header().entry_type(), folder.join(entry.path()?));
+        if !boundary.admits(&entry.path()?, entry.link_name()?.as_deref().filter(|_| kind.is_symlink())) {
+            return Err(io::Error::other(format!("{path:?} is, or is below, a link or path that may leave its folder")));
+        }
         let mut header = header(kind, entry.header().mode()?, if kind.is_file() { entry.size() } else { 0 });
         header.set_mtime(entry.header().mtime()?);
         match (kind, entry.link_name()?.map(std::borrow::Cow::into_owned)) {
@@ -195,5 +225,20 @@ mod tests {
         };
         copied("a").unwrap();
         assert!(copied(&"a".repeat(100_000)).unwrap_err().to_string().contains("64 KiB"));
+    }
+
+    #[test]
+    fn links_of_one_output_cannot_reach_another() {
+        let is_copied = |links: &[(&str, &str)]| {
+            let mut from = Builder::new(Vec::new());
+            for (path, target) in links {
+                from.append_link(&mut header(EntryType::Symlink, 0o777, 0), path, target).unwrap();
+            }
+            copy_entries(from.into_inner().unwrap().as_slice(), Path::new("1"), &mut Builder::new(io::sink())).is_ok()
+        };
+        assert!(is_copied(&[("latest", "runs/7"), ("runs/7/data", "../../data")]));
+        assert!(!is_copied(&[("other", "../0")]));
+        assert!(!is_copied(&[(".", "0")]));
+        assert!(!is_copied(&[("here", "."), ("here/other", "../0")]));
     }
 }
