@@ -134,7 +134,9 @@ pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>
         let entry = entry?;
         let (kind, path) = (entry.header().entry_type(), folder.join(entry.path()?));
         if !boundary.admits(&entry.path()?, entry.link_name()?.as_deref().filter(|_| kind.is_symlink())) {
-            return Err(io::Error::other(format!("{path:?} is, or is below, a link or path that may leave its folder")));
+            return Err(io::Error::other(format!(
+                "{path:?} is, or is below, a link or path that may leave its folder"
+            )));
         }
         let mut header = header(kind, entry.header().mode()?, if kind.is_file() { entry.size() } else { 0 });
         header.set_mtime(entry.header().mtime()?);
