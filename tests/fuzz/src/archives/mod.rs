@@ -50,7 +50,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let manifest = Manifest::new(vec![ArchivePart { digest, size_bytes }], vec![file("a/b"), file("c")]);
     let mut seeds = vec![tagged(b'm', manifest.to_bytes()), tagged(b'e', [255, 3, 1])];
     seeds.extend([tagged(b'b', BACKUP), tagged(b'B', listing::backup(BACKUP.as_bytes()))]);
-    for (letter, entries) in [(b'f', FOLDER), (b'o', &FOLDER.replace("src/back/a/b", "a/b")), (b'i', IMAGE)] {
+    for (letter, entries) in [(b'f', FOLDER), (b'o', FOLDER.replace("src/back/a/b", "a/b").as_str()), (b'i', IMAGE)] {
         seeds.push(tagged(letter, entries));
         seeds.push(tagged(letter.to_ascii_uppercase(), listing::archive(entries.as_bytes())));
     }
