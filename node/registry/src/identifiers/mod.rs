@@ -9,9 +9,9 @@ use crate::dictionary::DictionaryService;
 use crate::interface::Registry;
 use crate::refused::RefusedClaim;
 use consensus_core::negotiation::PoolDigest;
-use consensus_core::registry::read::normal_prefix;
+use consensus_core::registry::read::{PAGE_MAX, Page, SCANNED_MAX, normal_prefix};
 use consensus_core::registry::{
-    IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses,
+    IdentifierRecord, IdentifierState, RegistryReader, SearchQuery, StatisticsDimension, Statuses, keys,
 };
 use consensus_core::time::Timestamp;
 use cpi::filter::{Filter, IdentifierSource};
@@ -225,10 +225,10 @@ impl IdentifierService {
         };
         let reader = self.registry.reader();
         let pools = self.pools_for(query.filter.as_ref());
-        let page = reader.search_with_status(&query, &self.dictionary.current(), &statuses(&pools));
-        let wanted = |record: &&IdentifierRecord| !find.only_retired || record.state != IdentifierState::Registered;
-        let items = page.items.iter().filter(wanted).map(|record| self.view_at(&reader, record, None)).collect();
-        Ok((items, page.next))
+        let (dictionary, statuses) = (self.dictionary.current(), statuses(&pools));
+        let search = |query: &SearchQuery| reader.search_with_status(query, &dictionary, &statuses);
+        let page = if find.only_retired { retired_page(query, search) } else { search(&query) };
+        Ok((page.items.iter().map(|record| self.view_at(&reader, record, None)).collect(), page.next))
     }
 
     /// The known pools if `filter` tests their status, and none otherwise.
@@ -328,6 +328,25 @@ impl IdentifierService {
     }
 }
 
+/// Collects the retired identifiers from the results of `query`, which includes them and is therefore ordered by key.
+fn retired_page(mut query: SearchQuery, search: impl Fn(&SearchQuery) -> Page<IdentifierRecord>) -> Page<IdentifierRecord> {
+    let limit = std::mem::replace(&mut query.limit, PAGE_MAX).clamp(1, PAGE_MAX);
+    let (mut items, mut scanned) = (Vec::<IdentifierRecord>::new(), 0);
+    loop {
+        let page = search(&query);
+        items.extend(page.items.into_iter().filter(|record| record.state != IdentifierState::Registered));
+        scanned += page.scanned;
+        if items.len() > limit {
+            items.truncate(limit);
+            return Page { next: items.last().map(|last| keys::identifier(&last.key)), items, scanned };
+        }
+        if items.len() == limit || page.next.is_none() || scanned >= SCANNED_MAX {
+            return Page { items, next: page.next, scanned };
+        }
+        query.after = page.next;
+    }
+}
+
 /// The record under `key`, at a time or now.
 pub(crate) fn record(
     reader: &RegistryReader,
@@ -339,4 +358,39 @@ pub(crate) fn record(
         Some(at) => reader.identifier_at(&key, Timestamp(at)),
     };
     found.ok_or(IdentifierError::NotFound { key, at_ms })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use consensus_core::registry::kv::MemoryKv;
+
+    #[test]
+    fn pages_of_retired_identifiers_are_full_and_complete() {
+        let record = |number: u128| IdentifierRecord {
+            key: StableKey(number.to_be_bytes()),
+            revision: 1,
+            text: String::new(),
+            owner: cpi::ids::MemberId(1),
+            state: match number % 300 {
+                0 => IdentifierState::Retired { successor: None },
+                _ => IdentifierState::Registered,
+            },
+            release: 1,
+            committed_at: Timestamp(0),
+            index: 1,
+            signer: [0; 32],
+            statement: [0; 32],
+        };
+        let encode = |record: &IdentifierRecord| consensus_core::codec::encode(3, record).expect("plain fields");
+        let rows = (0..3000).map(record).map(|record| (keys::identifier(&record.key), encode(&record)));
+        let reader = RegistryReader::new(Arc::new(MemoryKv(rows.collect())));
+        let mut query = SearchQuery { retired: true, limit: 6, ..SearchQuery::default() };
+        for expected in [0..6_u128, 6..10] {
+            let page = retired_page(query.clone(), |query| reader.search(query, &cpi::dictionary::Dictionary::first()));
+            assert_eq!(page.items, expected.map(|at| record(at * 300)).collect::<Vec<_>>());
+            query.after = page.next;
+        }
+        assert_eq!(query.after, None);
+    }
 }
