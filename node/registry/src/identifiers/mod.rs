@@ -329,7 +329,10 @@ impl IdentifierService {
 }
 
 /// Collects the retired identifiers from the results of `query`, which includes them and is therefore ordered by key.
-fn retired_page(mut query: SearchQuery, search: impl Fn(&SearchQuery) -> Page<IdentifierRecord>) -> Page<IdentifierRecord> {
+fn retired_page(
+    mut query: SearchQuery,
+    search: impl Fn(&SearchQuery) -> Page<IdentifierRecord>,
+) -> Page<IdentifierRecord> {
     let limit = std::mem::replace(&mut query.limit, PAGE_MAX).clamp(1, PAGE_MAX);
     let (mut items, mut scanned) = (Vec::<IdentifierRecord>::new(), 0);
     loop {
