@@ -12,7 +12,12 @@ use node_api::problem::{ApiError, Code};
 use node_config::HttpConfig;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
+use tokio::net::TcpSocket;
 use utoipa_axum::router::OpenApiRouter;
+
+/// Connections that may wait to be accepted. Beyond that the kernel drops them, and their clients retry only after a
+/// second or more.
+const BACKLOG: u32 = 4_096;
 
 /// Why the HTTP server could not start.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +62,14 @@ pub struct HttpServer {
     task: tokio::task::JoinHandle<std::io::Result<()>>,
 }
 
+/// Opens a non-blocking listener.
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)?.into_std()
+}
+
 /// Serves `router` with the settings in `limits` until [`HttpServer::stop`] is called.
 pub async fn serve(limits: HttpConfig, router: Router) -> Result<HttpServer, ServeError> {
     let listen: SocketAddr =
@@ -65,8 +78,7 @@ pub async fn serve(limits: HttpConfig, router: Router) -> Result<HttpServer, Ser
         return Err(ServeError::NoTls { listen });
     }
     let io = |source| ServeError::Listen { listen: limits.listen.clone(), source };
-    let listener = TcpListener::bind(listen).map_err(io)?;
-    listener.set_nonblocking(true).map_err(io)?;
+    let listener = bind(listen).map_err(io)?;
     let address = listener.local_addr().map_err(io)?;
     let handle = Handle::new();
     let app = router.into_make_service_with_connect_info::<SocketAddr>();
