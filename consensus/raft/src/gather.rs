@@ -4,11 +4,8 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The delay is at most the previous batch's duration divided by this.
-const SHARE: u32 = 3;
-
 /// Decides when to send a batch. Call `back` when a batch completes. Waits only for as many callers as were active
-/// then.
+/// then, and no longer than that batch took.
 #[derive(Debug)]
 pub struct Gather {
     linger_max: Duration,
@@ -25,7 +22,7 @@ impl Gather {
     /// Records that a batch of `count` requests completed after `took`, with `waiting` requests already queued.
     pub fn back(&mut self, now: Instant, count: usize, waiting: usize, took: Duration) {
         self.wanted = waiting + count;
-        self.until = Some(now + (took / SHARE).min(self.linger_max));
+        self.until = Some(now + took.min(self.linger_max));
     }
 
     /// The time until which to wait for more requests; `None` if the batch should be sent now.
@@ -46,7 +43,7 @@ mod tests {
         assert_eq!(gather.until(now, 1), None, "the first batch is not delayed");
         gather.back(now, 1, 0, ms(3));
         assert_eq!(gather.until(now, 1), None, "one caller alone never waits");
-        gather.back(now, 10, 11, ms(3));
+        gather.back(now, 10, 11, ms(1));
         assert_eq!(gather.until(now, 11), Some(now + ms(1)), "waits to merge two half batches");
         assert_eq!(gather.until(now, 21), None);
         assert_eq!(gather.until(now + ms(1), 11), None, "stops waiting at the deadline");

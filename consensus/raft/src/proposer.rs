@@ -18,9 +18,9 @@ const BATCH_MAX: usize = 64;
 /// Number of appends in flight at which new proposals start to be batched.
 const BATCHING_THRESHOLD: usize = 1;
 /// Maximum time to wait for the next proposals of callers that just got a response.
-const LINGER_MAX: Duration = Duration::from_millis(2);
+const LINGER_MAX: Duration = Duration::from_millis(10);
 /// An append that takes longer than this does not hold up the next one.
-const SLOW_APPEND: Duration = Duration::from_millis(10);
+const SLOW_APPEND: Duration = Duration::from_millis(30);
 /// Maximum number of appends in flight, for example while there is no quorum.
 const IN_FLIGHT_MAX: usize = 64;
 

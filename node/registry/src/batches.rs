@@ -21,11 +21,11 @@ const EAGER_BATCHES: usize = 1;
 /// A batch with this many identifiers is sent without waiting for those in flight.
 const FULL_BATCH_ITEMS: usize = 250;
 /// Maximum wait for callers of the previous batch to submit again.
-const LINGER_MAX: Duration = Duration::from_millis(2);
+const LINGER_MAX: Duration = Duration::from_millis(10);
 /// Maximum batches in flight; far below the registry's sequence window.
 const IN_FLIGHT_MAX: usize = 16;
 /// A batch that takes longer than this does not hold up the next one.
-const SLOW_BATCH: Duration = Duration::from_millis(20);
+const SLOW_BATCH: Duration = Duration::from_millis(50);
 /// Maximum bytes of identifier text per batch; a command holds 256 KiB.
 const TEXT_BYTES_MAX: usize = 192 << 10;
 
