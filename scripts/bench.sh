@@ -44,11 +44,11 @@ run() {
       "$CARGO_TARGET_DIR/release/causeway" lab up --delay 0 --keep 0 --data "$data" | tee "$out/ring.txt"; rm -rf "$data" ;;
     place | spread | decide | flood | thirty)
       "$CARGO_TARGET_DIR/release/bench" "$1" ${DURABILITY:+--durability "$DURABILITY"} | tee "$out/$1${DURABILITY:+-$DURABILITY}.json" ;;
-    overload | access | billing | lists | million | resolve | idle | swap | plugins | inventory | gossip | predict | available | fifty) "$CARGO_TARGET_DIR/release/bench" "$1" | tee "$out/$1.json" ;;
+    overload | overload-apart | access | billing | lists | million | resolve | idle | swap | plugins | inventory | gossip | predict | available | fifty) "$CARGO_TARGET_DIR/release/bench" "$1" | tee "$out/$1.json" ;;
     *) echo "bench.sh: no measurement is named $1" >&2; exit 2 ;;
   esac
 }
 
 machine | tee "$out/machine.txt"
-[ $# -gt 0 ] || set -- cpi conversion negotiator ring idle plugins inventory resolve million access decide place spread local flood overload swap gossip predict
+[ $# -gt 0 ] || set -- cpi conversion negotiator ring idle plugins inventory resolve million access decide place spread local flood overload overload-apart swap gossip predict
 for name in "$@"; do run "$name"; done

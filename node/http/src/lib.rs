@@ -20,6 +20,7 @@ pub mod idempotency;
 mod json_limits;
 pub mod middleware;
 pub mod ports;
+pub mod refusals;
 pub mod server;
 pub mod state;
 pub mod stream;

@@ -153,6 +153,9 @@ fn admit(
     if in_flight >= state.limits().concurrency_max {
         return Err(ApiError::new(Code::Overloaded, "more requests than `http.concurrency_max` are being served"));
     }
+    if path == "/v1/tasks" && request.method() == Method::POST {
+        state.refusals().check(request.headers(), Instant::now())?;
+    }
     if need == Some(Need::Open) {
         return Ok((permit, None));
     }

@@ -3,6 +3,7 @@
 use crate::audit::AuditLog;
 use crate::authenticate::Authority;
 use crate::idempotency::Repeats;
+use crate::refusals::RecentRefusals;
 use crate::ports::{
     AdapterPort, ArtifactPort, DictionaryPort, IdentifierPort, MemberPort, OperationPort, PoolPort, RegistryPort,
     TaskPort,
@@ -116,6 +117,7 @@ struct Inner {
     in_flight: AtomicUsize,
     streams: Arc<Semaphore>,
     repeats: Repeats,
+    refusals: RecentRefusals,
     writes: DefaultDirectRateLimiter,
     routes: OnceLock<BTreeMap<String, Arc<String>>>,
     document: OnceLock<String>,
@@ -127,6 +129,11 @@ impl AppState {
     /// Installs the services that handlers take through [`crate::extract::Service`]. Only the first call has an effect.
     pub fn set_extensions(&self, extensions: Extensions) {
         let _ = self.0.extensions.set(extensions);
+    }
+
+    /// The clients whose submissions were just refused as overload.
+    pub fn refusals(&self) -> &RecentRefusals {
+        &self.0.refusals
     }
 
     /// The region's users and tokens, if they are installed as an `Arc<dyn Authority>`.
@@ -166,6 +173,7 @@ impl AppState {
             in_flight: AtomicUsize::new(0),
             streams: Arc::new(Semaphore::new(streams)),
             repeats,
+            refusals: RecentRefusals::default(),
             writes: DefaultDirectRateLimiter::direct(Quota::per_second(rate)),
             routes: OnceLock::new(),
             document: OnceLock::new(),

@@ -13,6 +13,9 @@ use super::resolve::api_endpoint;
 use super::{scrape, series_sum, tails};
 use crate::ring::{Ring, RingOptions};
 use anyhow::{Context as _, anyhow, ensure};
+use nix::errno::Errno;
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
 use node::cli::Client;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -102,13 +105,38 @@ fn report(responses: Responses, tasks: &HashMap<&str, &Value>) -> anyhow::Result
     }))
 }
 
-/// Overloads a node for `seconds`. Each region has `servers` servers, which have room for 80 tasks each.
-pub async fn run(seconds: u64, servers: u32) -> anyhow::Result<Value> {
+/// Gives the last core to this process and the others to the nodes.
+fn separate_cores(ring: &Ring) -> anyhow::Result<()> {
+    let allowed = sched_getaffinity(Pid::from_raw(0))?;
+    let cores: Vec<usize> = (0..CpuSet::count()).filter(|core| allowed.is_set(*core) == Ok(true)).collect();
+    ensure!(cores.len() > 1, "the load generator needs a core of its own");
+    let (for_nodes, for_generator) = cores.split_at(cores.len() - 1);
+    let nodes = ring.nodes.iter().filter_map(|node| Some((node.pid()?, for_nodes)));
+    for (pid, cores) in nodes.chain([(std::process::id(), for_generator)]) {
+        let mut set = CpuSet::new();
+        cores.iter().try_for_each(|core| set.set(*core))?;
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+            match sched_setaffinity(Pid::from_raw(thread?.file_name().to_string_lossy().parse()?), &set) {
+                // The thread has just ended.
+                Ok(()) | Err(Errno::ESRCH) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Overloads a node for `seconds`. Each region has `servers` servers, which have room for 80 tasks each. With `is_apart`,
+/// the load generator takes no CPU time from the nodes, like clients on other machines.
+pub async fn run(seconds: u64, servers: u32, is_apart: bool) -> anyhow::Result<Value> {
     let time = Duration::from_secs(seconds);
     ensure!(time > WARM_UP, "the overload must last longer than {WARM_UP:?}");
     // All users share one address here. Its limit is still checked, but never reached.
     let extra = "[rate_limits]\naddress_per_second = 1000000\n".to_owned();
     let ring = &Ring::start(RingOptions { backend: "fake", servers, extra, ..RingOptions::default() }).await?;
+    if is_apart {
+        separate_cores(ring)?;
+    }
     let (admin, other_admin) = (ring.client(0)?, ring.client(1)?);
     let (address, other_address) = (api_endpoint(ring, 0)?.0, api_endpoint(ring, 1)?.0);
     let (origin, other_origin) = (&ring.nodes[0].region, &ring.nodes[1].region);

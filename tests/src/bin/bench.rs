@@ -15,6 +15,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench local [PER_SECOND] [SECONDS]     placement with real local processes
        bench flood [TASKS]
        bench overload [SECONDS] [SERVERS]     one node at five times its peak rate, beside a quiet project and region
+       bench overload-apart [SECONDS] [SERVERS]  the same, with the load generator on a core that the nodes do not use
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
        bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
        bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
             Some("decide") => place::run(placing(20, 30, "fake", true)).await.map(Some),
             Some("local") => place::run(placing(600, 15, "local", false)).await.map(Some),
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
-            Some("overload") => overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32).await.map(Some),
+            Some(name @ ("overload" | "overload-apart")) => overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32, name == "overload-apart").await.map(Some),
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),

@@ -12,6 +12,9 @@ pub(super) const LIMIT_MIN: usize = 16;
 pub(super) const TARGET: Duration = Duration::from_millis(500);
 /// How long a slot counts against the limit, so that tasks that wait for a silent region cannot block admission.
 pub(super) const SLOT_TTL: Duration = Duration::from_secs(1);
+/// Slow decisions lower the limit and lengthen that time in proportion, up to this factor. Otherwise expiry alone would
+/// admit more than a very slow node can decide.
+const SLOT_TTL_FACTOR_MAX: usize = 8;
 /// The queue holds this many requests plus the current limit. Clients with no more connections are never refused.
 pub(super) const QUEUE_MIN: usize = 256;
 
@@ -32,7 +35,7 @@ pub(super) enum Lane {
 pub(super) struct Limiter<W> {
     /// Twice the limit. Each decision changes it by one, so a round of slow decisions halves the limit.
     half_slots: usize,
-    /// The slots in use, with their expiry.
+    /// The slots in use, with the time when each was granted.
     slots: BTreeMap<SlotId, Instant>,
     granted: u64,
     /// Each waiter, and whether it is a request.
@@ -92,7 +95,8 @@ impl<W> Limiter<W> {
     /// Gives a free slot to the next waiter, and drops those that are no longer `wanted`. Call it until it returns
     /// `None`: after every other call, and regularly while there are waiters.
     pub fn grant(&mut self, now: Instant, wanted: impl Fn(&W) -> bool) -> Option<(SlotId, W)> {
-        while self.slots.first_key_value().is_some_and(|(_, expiry)| *expiry <= now) {
+        let ttl = SLOT_TTL * (LIMIT_MAX / self.limit()).min(SLOT_TTL_FACTOR_MAX) as u32;
+        while self.slots.first_key_value().is_some_and(|(_, granted_at)| *granted_at + ttl <= now) {
             self.slots.pop_first();
         }
         while self.slots.len() < self.limit() {
@@ -100,7 +104,7 @@ impl<W> Limiter<W> {
             self.requests -= usize::from(is_request);
             if wanted(&waiter) {
                 self.granted += 1;
-                self.slots.insert(self.granted, now + SLOT_TTL);
+                self.slots.insert(self.granted, now);
                 return Some((self.granted, waiter));
             }
         }

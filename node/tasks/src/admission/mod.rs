@@ -8,7 +8,7 @@ mod limiter;
 mod tests;
 
 use limiter::{Lane, Limiter, SlotId};
-use node_api::problem::{ApiError, Code};
+use node_api::problem::ApiError;
 use node_telemetry::metrics::{Metrics, Outcome};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -22,13 +22,12 @@ use tokio::sync::{Notify, oneshot};
 const RECLAIM_EVERY: Duration = Duration::from_millis(50);
 
 /// The queue for slots is full.
-#[derive(Debug, thiserror::Error)]
-#[error("the node receives tasks faster than it can place them; this request had no effect")]
+#[derive(Debug)]
 pub struct Overloaded;
 
 impl From<Overloaded> for ApiError {
-    fn from(error: Overloaded) -> Self {
-        Self::new(Code::Busy, error.to_string())
+    fn from(_: Overloaded) -> Self {
+        node_http::refusals::overloaded()
     }
 }
 

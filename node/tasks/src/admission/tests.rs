@@ -136,3 +136,13 @@ fn a_refusal_tells_the_client_when_to_retry() {
     let error = ApiError::from(Overloaded);
     assert_eq!((error.code.status(), error.retry_after_s, error.reason), (429, Some(1), None));
 }
+
+#[test]
+fn slots_last_longer_while_decisions_are_slow() {
+    let (mut limiter, now) = (Limiter::default(), Instant::now());
+    limiter.release(0, Some(2 * TARGET));
+    assert_eq!(limiter.limit(), LIMIT_MIN);
+    (0..3 * LIMIT_MIN).for_each(|number| assert_eq!(limiter.enqueue(requests("one"), number), None));
+    let granted = |at| std::iter::from_fn(|| limiter.grant(at, |_| true)).count();
+    assert_eq!([now, now + 7 * SLOT_TTL, now + 8 * SLOT_TTL].map(granted), [LIMIT_MIN, 0, LIMIT_MIN]);
+}

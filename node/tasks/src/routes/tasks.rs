@@ -71,7 +71,8 @@ pub async fn submit(
     body: DocumentBody,
 ) -> Result<Response, ApiError> {
     let owner = creator.owner(&state, Permission::Submit);
-    let slot = if query.dry_run { None } else { admit(&service, &owner).await? };
+    let refused = |_: &ApiError| state.refusals().note(&headers, std::time::Instant::now());
+    let slot = if query.dry_run { None } else { admit(&service, &owner).await.inspect_err(refused)? };
     let spec = body.parse(&state)?;
     let key = key_of(&headers)?;
     let plan: Option<PlanId> = query
