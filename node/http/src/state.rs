@@ -3,11 +3,11 @@
 use crate::audit::AuditLog;
 use crate::authenticate::Authority;
 use crate::idempotency::Repeats;
-use crate::refusals::RecentRefusals;
 use crate::ports::{
     AdapterPort, ArtifactPort, DictionaryPort, IdentifierPort, MemberPort, OperationPort, PoolPort, RegistryPort,
     TaskPort,
 };
+use crate::refusals::RecentRefusals;
 use async_trait::async_trait;
 use axum::http::{Extensions, HeaderValue};
 use consensus_store::{Records, StoreError};

@@ -90,7 +90,9 @@ fn main() -> ExitCode {
             Some("decide") => place::run(placing(20, 30, "fake", true)).await.map(Some),
             Some("local") => place::run(placing(600, 15, "local", false)).await.map(Some),
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
-            Some(name @ ("overload" | "overload-apart")) => overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32, name == "overload-apart").await.map(Some),
+            Some(name @ ("overload" | "overload-apart")) => {
+                overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32, name == "overload-apart").await.map(Some)
+            }
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
