@@ -129,7 +129,7 @@ impl<'a> Header<'a> {
             match recognize(cell) {
                 // Ignoring it would offer the pool for free.
                 _ if is_unknown_price(cell) => {
-                    let place = format!("row {row}, column {} ({cell})", letter(index));
+                    let place = place(row, index, cell);
                     let message = "may be a price, but not of what: name it core_price, memory_price or chip_price, \
                                    or remove it";
                     return Err(Problem { place, message: message.to_owned() });
@@ -178,10 +178,15 @@ impl<'a> Header<'a> {
         let place = match self.is_form {
             true if crate::form::POOL_FIELDS.contains(&name.as_str()) => name.clone(),
             true => format!("classes.{}.{name}", row - 1),
-            false => format!("row {row}, column {} ({name})", letter(*index)),
+            false => place(row, *index, name),
         };
         Problem { place, message: message.into() }
     }
+}
+
+/// Names a cell. The header is the user's text, so it is shortened and escaped.
+fn place(row: usize, index: usize, header: &str) -> String {
+    format!("row {row}, column {} ({})", letter(index), quote(header).replace('"', ""))
 }
 
 /// The name of a column in a spreadsheet program.

@@ -157,3 +157,11 @@ fn no_cut_or_changed_byte_causes_a_panic() {
     }
     assert!(refused > CLEAN.len());
 }
+
+#[test]
+fn a_header_is_escaped_and_shortened_in_messages() {
+    let escaped = problems(b"pool,servers,cores\x1b,memory\na,1,many,1G\n");
+    assert!(escaped.starts_with(r"row 2, column C (cores\u{1b}): "), "{escaped:?}");
+    let long = problems(format!("pool,servers,cores,memory,price{}\na,1,1,1G,1\n", "x".repeat(10_000)).as_bytes());
+    assert!(long.starts_with("row 1, column E (pricexx") && long.len() < 300, "{long}");
+}

@@ -147,7 +147,7 @@ fn pools(file: &[u8]) -> Result<Import, Vec<Problem>> {
         Ok(import) => import.notes.iter().collect(),
         Err(problems) => problems.iter().flat_map(|problem| [&problem.place, &problem.message]).collect(),
     };
-    assert!(messages.iter().all(|message| !message.contains(char::is_control)), "{messages:?}");
+    assert_eq!(messages.iter().find(|message| message.contains(char::is_control)), None);
     match &result {
         Ok(import) => {
             assert!((1..=import.rows).contains(&import.pools.len()), "{import:?}");
