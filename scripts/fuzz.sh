@@ -48,7 +48,8 @@ esac
 seconds=$(($1 * 60))
 shift
 build
-names=$(CAUSEWAY_FUZZ_PREPARE=$data "$fuzzer")
+# libFuzzer warns at every start that no sanitizer is linked.
+names=$(CAUSEWAY_FUZZ_PREPARE=$data "$fuzzer" 2> >(grep -v __sanitizer_ >&2))
 mapfile -t known <<<"$names"
 [ $# -gt 0 ] || set -- "${known[@]}"
 for target; do
@@ -68,7 +69,7 @@ for target; do
     code=1
     input=$(sed -n 's/.*Test unit written to //p' "$folder/log" | tail -1)
     echo "FAILED; see $folder/log"
-    grep -a -A1 -E 'panicked at|ERROR: ' "$folder/log" | tail -5 | cut -c1-400 || true
+    grep -a -m1 -A3 -E 'panicked at|ERROR: ' "$folder/log" | cut -c1-400 || true
     [ -z "$input" ] || echo "to repeat: scripts/fuzz.sh --replay $target $input"
   fi
 done
