@@ -32,11 +32,17 @@ pub struct Because {
     pub reason: Option<String>,
 }
 
+/// Finds a member by id or region name. A name can be used again after an expulsion, so it means the current member, or
+/// else a pending join, or else the last member that had it.
+fn find(all: Vec<MemberView>, named: &str) -> Result<MemberView, ApiError> {
+    let found = all.into_iter().filter(|member| member.id == named || member.region == named);
+    let precedence = |member: &MemberView| (member.id == named, member.state != "expelled", member.state != "waiting");
+    found.max_by_key(precedence).ok_or_else(|| ApiError::not_found(format!("member {named:?}")))
+}
+
 /// Resolves a member id or region name to a member id.
 fn member_id(state: &AppState, named: &str) -> Result<String, ApiError> {
-    let all = state.services().members()?.list();
-    let found = all.into_iter().find(|member| member.id == named || member.region == named);
-    found.map(|member| member.id).ok_or_else(|| ApiError::not_found(format!("member {named:?}")))
+    Ok(find(state.services().members()?.list(), named)?.id)
 }
 
 /// Filter and paging for the member list.
@@ -78,9 +84,7 @@ pub async fn list(
     params(("member" = String, Path, description = "Member id or region")),
     responses((status = 200, description = "The member", body = MemberView)))]
 pub async fn get(State(state): State<AppState>, Path(named): Path<String>) -> Result<Json<MemberView>, ApiError> {
-    let all = state.services().members()?.list();
-    let found = all.into_iter().find(|member| member.id == named || member.region == named);
-    found.map(Json).ok_or_else(|| ApiError::not_found(format!("member {named:?}")))
+    find(state.services().members()?.list(), &named).map(Json)
 }
 
 /// Lists the active members, ordered by the hash of their ids.
@@ -305,4 +309,29 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(set_enterprises))
         .routes(routes!(set_location))
         .routes(routes!(recover))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member((id, state): &(&str, &str)) -> MemberView {
+        let view = serde_json::json!({
+            "id": id, "region": "east", "state": state, "city": "", "country": "", "role": "", "connection": "",
+            "enterprise_codes": [], "addresses": [],
+        });
+        serde_json::from_value(view).unwrap()
+    }
+
+    #[test]
+    fn a_reused_region_name_means_its_current_member() {
+        let found = |all: &[(&str, &str)], named| find(all.iter().map(member).collect(), named).map(|view| view.id).ok();
+        let (first, second) = (("m1", "expelled"), ("m2", "expelled"));
+        assert_eq!(found(&[first, ("m2", "active"), ("", "waiting")], "east").as_deref(), Some("m2"));
+        assert_eq!(found(&[first, ("m2", "suspended")], "east").as_deref(), Some("m2"));
+        assert_eq!(found(&[first, ("", "waiting")], "east").as_deref(), Some(""));
+        assert_eq!(found(&[first, second], "east").as_deref(), Some("m2"));
+        assert_eq!(found(&[first, ("m2", "active")], "m1").as_deref(), Some("m1"));
+        assert_eq!(found(&[first], "west"), None);
+    }
 }
