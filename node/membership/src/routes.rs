@@ -325,7 +325,8 @@ mod tests {
 
     #[test]
     fn a_reused_region_name_means_its_current_member() {
-        let found = |all: &[(&str, &str)], named| find(all.iter().map(member).collect(), named).map(|view| view.id).ok();
+        let found =
+            |all: &[(&str, &str)], named| find(all.iter().map(member).collect(), named).map(|view| view.id).ok();
         let (first, second) = (("m1", "expelled"), ("m2", "expelled"));
         assert_eq!(found(&[first, ("m2", "active"), ("", "waiting")], "east").as_deref(), Some("m2"));
         assert_eq!(found(&[first, ("m2", "suspended")], "east").as_deref(), Some("m2"));
