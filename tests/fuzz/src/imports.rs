@@ -185,7 +185,7 @@ fn job(text: &str) -> bool {
     if let Err(error) = cpi::text::parse_yaml(&yaml) {
         panic!("{error:?}\n{yaml}");
     }
-    // The user is told to edit a document that asks for too much.
+    // A draft that exceeds a limit fails validation; the user must edit it.
     let Ok(task) = import::check(&yaml) else { return false };
     assert_eq!(task.name, draft.name, "{yaml}");
     assert_eq!(task.env, draft.env.iter().cloned().collect::<BTreeMap<_, _>>(), "{yaml}");
