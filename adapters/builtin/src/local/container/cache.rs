@@ -114,7 +114,7 @@ fn too_large(bytes_max: u64) -> io::Error {
 /// Unpacks an image's files into `tree`, and returns their size. `progress` gets the size so far.
 ///
 /// An image is built for a user that a run cannot be, usually root. So its files become readable and writable for
-/// [`IMAGE_GID`], and each run changes only its own overlay. Setuid bits and special files are dropped.
+/// `IMAGE_GID`, and each run changes only its own overlay. Setuid bits and special files are dropped.
 pub fn unpack(archive: &mut dyn Read, tree: &Path, bytes_max: u64, progress: &mut dyn FnMut(u64)) -> io::Result<u64> {
     let group = nix::unistd::geteuid().is_root().then_some(IMAGE_GID);
     let mut bytes = 0_u64;
