@@ -205,7 +205,7 @@ async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
     }
     assert_eq!(planned(&ann, &plan).await.unwrap()["id"], plan);
 
-    // The same key is another submission, and whoever sends the content may use it.
+    // From another user, the same key creates a separate task. A user who uploads the content may use it.
     input(&bob, "in", b"private input").await.unwrap();
     let own = submit(&bob, &document, "key").await.unwrap()["id"].clone();
     assert_ne!(own, id);

@@ -21,7 +21,8 @@ use std::io::{self, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// What the headers of a run's archives may add to its files. Empty files with long paths cost the run no storage.
+/// Disk space allowed for archive headers, on top of the output size limit. It needs its own bound because empty files
+/// with long paths cost the run no storage.
 const HEADER_BYTES_MAX: u64 = 2 << 30;
 
 /// The outputs of a run.
@@ -92,7 +93,7 @@ struct Collector<'a> {
     work: &'a Path,
     archives: &'a Path,
     bytes_left: u64,
-    /// What further archives may take, with their headers.
+    /// Disk space left for further archives, including their headers.
     disk_left: u64,
     /// By inode: a file with several names is read and counted once.
     hashed: BTreeMap<(u64, u64), (ContentDigest, u64)>,

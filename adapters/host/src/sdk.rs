@@ -8,11 +8,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// What the templates call the plugin.
+/// The plugin's placeholder name in the templates.
 const PLACEHOLDER: &str = "skeleton";
 const PROTOCOL: &str = include_str!("../../proto/causeway/adapter/v1/adapter.proto");
 
-/// What a plugin is written in.
+/// The programming language of a plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Language {
     /// With tonic.

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 
-/// What a process needs to be started.
+/// Everything needed to start a plugin process.
 #[derive(Clone)]
 pub(super) struct Setting {
     pub(super) spec: Arc<PluginSpec>,

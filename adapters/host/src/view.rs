@@ -61,7 +61,7 @@ pub struct InstanceView {
     pub up_ms: u64,
     /// Calls in flight.
     pub calls: usize,
-    /// Calls that it answered.
+    /// The number of calls that it responded to.
     pub answers: u64,
     /// Whether it reported ready at its last heartbeat.
     pub ready: bool,

@@ -71,7 +71,7 @@ impl Draft {
         std::fs::rename(&self.path, &source)?;
         let found = CheckpointFound { sequence: end.sequence, source, digest, size_bytes: self.length };
         replace_file(&folder.0.join(LATEST), &serde_json::to_vec(&found)?)?;
-        // The one before this stays, because a reader may just have been given its path.
+        // Keep the previous checkpoint, because a reader may just have been given its path.
         let is_kept = |path: &PathBuf| *path == found.source || before.as_ref().is_some_and(|one| one.source == *path);
         for path in std::fs::read_dir(&folder.0)?.flatten().map(|entry| entry.path()) {
             if path.extension().is_some_and(|extension| extension == "tar") && !is_kept(&path) {

@@ -31,7 +31,7 @@ impl Budget {
         self.is_monthly.then_some(spending.month)
     }
 
-    /// What counts against it, in millionths.
+    /// The spending that counts against this budget, in millionths.
     pub fn spent(&self, spending: &Spending) -> u64 {
         spending.of(&self.project, self.limit.currency(), self.month(spending))
     }

@@ -1,4 +1,4 @@
-//! The buyer's side: keeps its own record of each run, and judges receipts by it.
+//! The buyer's side: keeps its own record of each run, and checks receipts against it.
 
 use crate::allocation::Subject;
 use crate::book::Book;

@@ -85,9 +85,9 @@ pub struct Entry {
     pub written_at: Timestamp,
     /// The time that it belongs to: that of its receipt, statement or payment, or else `written_at`.
     pub effective_at: Timestamp,
-    /// What caused it.
+    /// The cause of the entry.
     pub source: Source,
-    /// What it moves.
+    /// The amount and the accounts that it moves between.
     pub transfer: Transfer,
 }
 

@@ -40,7 +40,7 @@ pub struct Config {
     pub settlement: SettlementConfig,
 }
 
-/// Who this node is.
+/// This node's member id, federation and signing key.
 pub struct Identity {
     /// This member.
     pub me: MemberId,
@@ -96,7 +96,7 @@ pub struct Counts {
 /// Why a message was not handled.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// It is empty or past a limit. Nothing changed.
+    /// The message is empty or exceeds a limit. Nothing changed.
     #[error("the message is empty or exceeds a size limit")]
     Size,
     /// It was sent by or meant for someone else. Nothing changed.
@@ -278,7 +278,7 @@ impl<S: Store> Billing<S> {
         Ok(())
     }
 
-    /// Judges a verified batch, signs the verdicts and records them.
+    /// Checks the receipts of a verified batch, signs the verdicts and records them.
     fn answer(&mut self, now: Timestamp, from: MemberId, batch: Batch, receipts: &Tree) -> Result<(), ReceiveError> {
         // Each verdict is reached without the others of its batch, so a batch must not name a run twice.
         if !batch.receipts.is_sorted_by(|a, b| a.run < b.run) {

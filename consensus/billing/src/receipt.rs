@@ -55,7 +55,7 @@ pub struct Receipt {
     pub terms: Terms,
     /// The capacity leased.
     pub quantity: Quantity,
-    /// What its measure is computed from, if the provider knew its servers.
+    /// The inputs for computing the run's measure, if the provider knew its servers.
     pub basis: Option<Arc<Basis>>,
     /// The provider's meter.
     pub usage: Usage,
@@ -235,7 +235,7 @@ pub enum Message {
     Receipts(Batch),
     /// Buyer to provider.
     Verdicts {
-        /// The batch that is answered, so that the provider need not remember it.
+        /// The batch that the verdicts are for, echoed so that the provider need not remember it.
         batch: Batch,
         /// One for each receipt.
         verdicts: Vec<Verdict>,

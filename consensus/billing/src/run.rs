@@ -18,9 +18,9 @@ use std::sync::Arc;
 /// A node's part in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Side {
-    /// It ran it.
+    /// This region ran it.
     Provider = 0,
-    /// It pays for it.
+    /// This region pays for it.
     Buyer = 1,
 }
 
@@ -29,9 +29,9 @@ pub enum Side {
 pub struct Receipts {
     /// The latest that both signed.
     pub agreed: Option<SignedReceipt>,
-    /// A later one that is unanswered or disputed.
+    /// A later receipt that is awaiting a verdict or is disputed.
     pub open: Option<SignedReceipt>,
-    /// The buyer has left `open` unanswered for too long, although it has answered others.
+    /// The buyer's verdict on `open` is overdue, although it has responded to other receipts.
     pub is_overdue: bool,
 }
 
@@ -83,7 +83,7 @@ pub struct Sale {
     pub terms: Terms,
     /// The capacity leased.
     pub quantity: Quantity,
-    /// What its measure is computed from, if the provider knew its servers.
+    /// The inputs for computing the run's measure, if the provider knew its servers.
     pub basis: Option<Arc<Basis>>,
     /// Its receipts.
     pub receipts: Receipts,
@@ -197,7 +197,7 @@ impl Purchase {
         terms.price(ms).or_else(|_| Money::new(MICRO_MAX.into(), terms.currency.clone())).ok()
     }
 
-    /// What is reserved or unconfirmed beyond the agreed amount.
+    /// The amount that is reserved or unconfirmed beyond the agreed amount.
     fn commitment(&self) -> Option<Transfer> {
         let (debit, total) = match self.ending {
             _ if self.receipts.is_closed() => return None,

@@ -37,7 +37,7 @@ impl Party {
     }
 }
 
-/// What a line is for.
+/// The key by which charges are grouped into statement lines.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Item {
     /// The currency.
@@ -51,7 +51,7 @@ pub struct Item {
 /// The runs of one item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// What it is for.
+    /// The key of the charges in this line.
     pub item: Item,
     /// The sums of the runs' charges.
     pub sums: Sums,

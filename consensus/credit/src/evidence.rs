@@ -130,7 +130,7 @@ pub struct Evidence {
     pub at: Timestamp,
     /// The supporting records.
     pub citations: Vec<Citation>,
-    /// One line for people. May be empty.
+    /// A human-readable line. May be empty.
     pub detail: String,
 }
 

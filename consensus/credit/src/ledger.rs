@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Evidence that was counted, and its effect. The driver stores it under the evidence's id for [`HORIZON_DAYS`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// What was counted.
+    /// The evidence that was counted.
     pub evidence: Evidence,
     /// The score from own evidence before it was counted.
     pub score_before: u16,

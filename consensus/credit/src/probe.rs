@@ -90,7 +90,7 @@ pub enum Verdict {
     Inconclusive,
 }
 
-/// Compares a measurement with the claim. More than was claimed is no fault.
+/// Compares a measurement with the claim. Finding more than was claimed is not a fault.
 pub fn judge(claimed: &Resources, measured: &Resources) -> Verdict {
     let amounts = [
         ("cpu_milli", claimed.cpu_milli.zip(measured.cpu_milli), CPU_TOLERANCE_PERMILLE),

@@ -130,14 +130,14 @@ fn printable(text: &str, chars_max: usize) -> String {
     text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).take(chars_max).collect()
 }
 
-/// A parsed document, with what is needed to discuss it with its author.
+/// A parsed document, with the source positions and warnings needed for diagnostics.
 #[derive(Debug, Clone)]
 pub struct ParsedTask {
     /// The document.
     pub document: TaskDocument,
     /// Where its fields were written.
     pub places: Places,
-    /// What is valid but probably not meant. Each begins with its line.
+    /// Warnings about content that is valid but probably unintended. Each begins with its line.
     pub warnings: Vec<String>,
 }
 

@@ -87,7 +87,7 @@ impl Node {
 pub struct Documents {
     /// The documents that are not empty.
     pub roots: Vec<Node>,
-    /// What was corrected in order to read them.
+    /// Warnings about the corrections that were needed to parse them.
     pub warnings: Vec<String>,
 }
 

@@ -32,7 +32,7 @@ fn canonical(lines: &str) -> Value {
     json!(task)
 }
 
-/// What the author of an invalid document reads.
+/// The error message for an invalid document.
 fn refusal(text: &str, format: Format) -> String {
     match ParsedTask::parse(text.as_bytes(), format) {
         Err(error) => error.to_string(),

@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const TTL_S_DEFAULT: u64 = 300;
 const TTL_S_MAX: u64 = 86_400;
-/// Unused links of one user. A further one cancels the oldest.
+/// Maximum number of unused links per user. Creating another cancels the oldest.
 const PENDING_MAX: usize = 20;
 /// In an [`Issuer`], what precedes the fingerprint of the node's API key.
 const KEY_PREFIX: &str = "api.key:";

@@ -84,7 +84,7 @@ impl ApiKey {
         Self { hash: Sha256::digest(text.as_bytes()).into() }
     }
 
-    /// A value that tells this key from others, and does not reveal it.
+    /// A value that distinguishes this key from others without revealing it.
     pub fn fingerprint(&self) -> String {
         data_encoding::HEXLOWER.encode(&Sha256::digest(self.hash)[..8])
     }

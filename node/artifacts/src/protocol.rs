@@ -57,7 +57,8 @@ impl Ask {
 /// A request about an artifact that transfers no content. It is authorized like an [`Ask`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Check {
-    /// Prove that you have it. The response is an [`Answer`] and, after `Here`, a 32-byte hash.
+    /// Asks the peer to prove that it has the artifact. The response is an [`Answer`] and, after `Here`, a 32-byte
+    /// hash.
     Prove { task: TaskId, digest: ContentDigest, challenge: Challenge },
     /// Confirm that `member` may read it too. The response is an [`Answer`].
     Vouch { task: TaskId, digest: ContentDigest, member: MemberId },

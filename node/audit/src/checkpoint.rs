@@ -1,4 +1,4 @@
-//! Signs and checks checkpoints, and keeps the newest one beside the log.
+//! Signs and checks checkpoints, and stores the newest one next to the log.
 
 use data_encoding::HEXLOWER;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};

@@ -86,7 +86,7 @@ pub struct Audit {
     exports: Arc<Semaphore>,
 }
 
-/// What one holder of checkpoints still needs.
+/// The state of checkpoint delivery to one holder.
 #[derive(Default)]
 struct Delivery {
     acknowledged: Option<u64>,

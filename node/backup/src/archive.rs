@@ -125,7 +125,7 @@ impl<W: Write> Writer<W> {
         self.add(name.as_ref(), bytes.len() as u64, 0o600, bytes, name.as_ref())
     }
 
-    /// Adds a file as long as it is now; what a running node appends later is left out.
+    /// Adds a file up to its current length; data that a running node appends later is left out.
     pub fn add_file(&mut self, name: &Path, file: &File, source: &Path) -> Result<(), BackupError> {
         let metadata = file.metadata().map_err(at(source))?;
         self.add(name, metadata.len(), metadata.mode() & 0o777, file, source)

@@ -55,7 +55,7 @@ pub struct Sources {
 /// A backup that was written.
 #[derive(Debug, Clone)]
 pub struct Summary {
-    /// What it holds.
+    /// The backup's manifest.
     pub manifest: Manifest,
     /// The number of files in it.
     pub files: u64,

@@ -164,7 +164,7 @@ async fn drive(
     }
 }
 
-/// What waits for a write.
+/// A commit and the replies that are held back until it is written.
 #[derive(Default)]
 struct Unsent {
     commit: Commit,

@@ -26,7 +26,7 @@ pub fn decode_queued(row: &[u8]) -> Result<Vec<Evidence>, CodecError> {
     codec::decode(VERSION, row, FRAME_BYTES_MAX)
 }
 
-/// A correction that waits for approval is no fault, and a lost run has already counted as a failure.
+/// A correction that awaits approval is not a fault, and a lost run has already counted as a failure.
 pub(crate) fn of_dispute(dispute: &Dispute) -> Option<Evidence> {
     let detail = match dispute.ground {
         Ground::NeedsApproval | Ground::RunLost => return None,

@@ -61,7 +61,7 @@ impl Credit {
     /// Admits new members and partners, so that none escapes probation, and then counts `evidence`.
     ///
     /// A suspended or expired partner counts as departed. Otherwise one with a low score could let its documents expire and
-    /// start afresh under a new name.
+    /// start again under a new name.
     pub(crate) fn count(&self, draft: &mut Draft<'_>, evidence: Vec<Evidence>) -> Result<(), ApiError> {
         let (me, partners) = (Subject::Member(self.parts.me), self.parts.intake.partner_states());
         let approved = partners.into_iter().filter(|(_, state)| *state == PartnerState::Approved);

@@ -51,7 +51,7 @@ pub(crate) fn host(address: IpAddr) -> IpNet {
     truncate(address, 32, 64)
 }
 
-/// What one subscriber can cheaply get: an IPv4 address or an IPv6 /48.
+/// The address range that one subscriber can cheaply obtain: an IPv4 address or an IPv6 /48.
 pub(crate) fn site(address: IpAddr) -> IpNet {
     truncate(address, 32, 48)
 }

@@ -20,7 +20,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; img-src 'self' data
 /// Adds the portal to the finished `api`, whose own routes are served as before. The portal is on if an enabled
 /// [`PortalSection`] is installed in `state`.
 pub fn add_to(api: Router, state: AppState) -> Router {
-    // A fallback that is set after the middleware is not wrapped by it. The clone keeps the one that is.
+    // A fallback set after the middleware is not wrapped by it. The clone keeps the API's original, wrapped fallback.
     api.clone().fallback(move |request: Request| {
         let is_enabled = state.extension::<PortalSection>().is_some_and(|portal| portal.enabled);
         let response = is_enabled.then(|| respond(request.method(), request.uri().path(), request.headers())).flatten();

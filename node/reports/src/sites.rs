@@ -22,7 +22,7 @@ struct Site {
     total: Quantity,
     /// `None` while it accepts no tasks.
     free: Option<Quantity>,
-    /// Whether it is closed for good. It then only describes the runs that remain.
+    /// Whether it is permanently closed. It then only describes the runs that remain.
     is_ended: bool,
     carbon_g_per_kwh: Option<u32>,
     /// The Unix time of its last digest, in milliseconds.

@@ -77,7 +77,7 @@ pub struct Custodians {
     pub checkpoints: Arc<dyn CheckpointTransfer>,
 }
 
-/// What only the bound run of a task may have.
+/// Inputs that only a task's bound run may receive: its secrets and the restored checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct BoundInputs {
     secrets: RunSecrets,

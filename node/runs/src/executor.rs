@@ -55,7 +55,7 @@ pub struct ExecutorParts {
 /// Returns how long a run may stay pending in a pool, if that is limited.
 pub type PendingLimit = Box<dyn Fn(&str) -> Option<Duration> + Send + Sync>;
 
-/// What the executor looks up while the node runs.
+/// Callbacks for settings that can change while the node runs.
 pub struct ExecutorSettings {
     /// Returns the name of a member's region.
     pub region_of: Box<dyn Fn(MemberId) -> String + Send + Sync>,

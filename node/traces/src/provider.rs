@@ -99,7 +99,7 @@ impl RunObserver for Tracer {
             }
             RunNotice::Ended(outcome) => {
                 if run.step == Step::Run {
-                    // After a restart, only the outcome tells when the run began.
+                    // After a restart, the run's start time is known only from its outcome.
                     run.since_ms = run.since_ms.min(now_ms().saturating_sub(outcome.wall_ms));
                 }
                 run.advance(attempt, Step::Ended).map(|mut span| {

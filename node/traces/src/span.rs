@@ -28,7 +28,7 @@ impl TaskTrace {
         u128::from_be_bytes(self.id) % 1000 < u128::from(permille)
     }
 
-    /// `key` tells apart the spans of one name.
+    /// `key` distinguishes spans with the same name.
     pub(crate) fn span_id(&self, name: &str, key: &str) -> Vec<u8> {
         ContentDigest::of(format!("{}/{name}/{key}", self.task).as_bytes()).0[..8].to_vec()
     }

@@ -142,7 +142,8 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     }
     let [key, other] = listed.map(|text| cpi::identifier::Cpi::parse(&text).unwrap().stable_key());
 
-    // A change that the plugin confirms is not overruled. One that it contradicts is, until precedence says otherwise.
+    // A change that the plugin confirms takes effect. One that it contradicts is overruled until the precedence is
+    // changed.
     let hardware = "--server-class std-8 --cpu-model INX8480P --cores 8 --memory 32G --chip NVH800S80 --chips 8";
     cli.ok(&format!("pool add added --backend site {hardware}"));
     assert_eq!(cli.ok("pool change added --servers 2")["notes"], Value::Null);

@@ -98,7 +98,7 @@ pub(super) fn unpack(work: &Path, input: &RunInput, into: &str, uid: Option<u32>
     unpacked.map(|unpacked| unpacked.bytes + unpacked.entries * BLOCK_BYTES).map_err(archive_failure)
 }
 
-/// Creates the folder `path` in `work`, which may have links by now.
+/// Creates the folder `path` in `work`, which may already contain links.
 pub(super) fn make_folder(work: &Path, path: &str, uid: Option<u32>) -> Result<(), AdapterError> {
     let options = UnpackOptions { owner: uid, ..UnpackOptions::default() };
     archive::unpack(io::empty(), work, path, &options).map(drop).map_err(archive_failure)

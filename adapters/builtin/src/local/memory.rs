@@ -31,7 +31,7 @@ impl Resident {
             // Kernels before 5.3, as in RHEL 8, have these sizes only per mapping.
             let proportional =
                 proportional.or_else(|| sum_mappings(BufReader::new(File::open(format!("/proc/{pid}/smaps")).ok()?)));
-            // The process cannot be examined. One that has exited has no size here.
+            // If the mappings are unreadable, use the upper bound. It is zero for a process that has exited.
             proportional.or_else(|| Some(Self::at_most(&[pid])).map(|bound| (bound.private, bound.shared)))
         })
     }

@@ -152,7 +152,7 @@ impl Checkpoints {
             let found = CheckpointFound { sequence, source: self.archive(sequence), digest, size_bytes };
             std::fs::rename(&draft, &found.source)?;
             self.write_state(&State { latest: Some(found.clone()), fingerprint })?;
-            // The one before this stays, because a reader may just have been given its path.
+            // Keep the previous checkpoint, because a reader may just have been given its path.
             let _ = std::fs::remove_file(self.archive(sequence.saturating_sub(2)));
             Ok(Outcome::Saved(found))
         });

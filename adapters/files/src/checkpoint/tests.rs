@@ -1,4 +1,4 @@
-//! Tests in which this process plays the run.
+//! Checkpoint tests in which the test process acts as the run.
 
 use super::*;
 use std::fs::File;

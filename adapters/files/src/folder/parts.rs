@@ -19,7 +19,7 @@ use tar::EntryType;
 
 /// The average length of an archive. Files of a quarter of that are large.
 const ARCHIVE_BYTES: u64 = 1 << 20;
-/// What each entry counts towards an archive's length, so that archives of tiny files have about 250 entries.
+/// Bytes added to each entry's size when splitting archives, so that archives of tiny files have about 250 entries.
 const ENTRY_BYTES: u64 = 4 << 10;
 /// Both lengths are multiplied by four until a folder has no more parts than this.
 const PARTS_WANTED: usize = 500;
@@ -75,7 +75,7 @@ pub struct Entry {
     pub path: PathBuf,
     /// The permission bits.
     pub mode: u32,
-    /// What it is.
+    /// The type of the entry.
     pub kind: EntryKind,
 }
 

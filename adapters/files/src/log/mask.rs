@@ -50,8 +50,8 @@ impl Masker {
         self.values.is_empty()
     }
 
-    /// The length of the longest value that `text` starts with. Any such value also begins the last one that is not
-    /// greater than `text`, which is the one before `next`.
+    /// The length of the longest value that is a prefix of `text`. Every such value is also a prefix of `values[next -
+    /// 1]`, the last value that is not greater than `text`, so only its prefixes are searched.
     fn longest_at(&self, text: &[u8], next: usize) -> Option<usize> {
         let index = next.checked_sub(1)?;
         let (value, lengths) = (&self.values[index], &self.prefixes[index]);

@@ -28,7 +28,7 @@ const FILES_AT_ONCE: usize = 8;
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a transfer may use. Credentials are never read from this process's environment, `~/.aws` or a metadata service.
+/// A transfer's settings. Credentials are never read from this process's environment, `~/.aws` or a metadata service.
 #[derive(Clone, Default)]
 pub struct Settings {
     /// The run's environment, overlaid with its storage secrets: `AWS_*`, the proxy variables and `SSL_CERT_FILE`.

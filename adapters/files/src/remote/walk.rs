@@ -11,7 +11,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// What a declared path stands for.
+/// The file or files that a declared output path resolves to.
 pub(super) enum Output {
     File(File),
     Files(Walk),

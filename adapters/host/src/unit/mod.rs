@@ -333,7 +333,7 @@ impl Unit {
         from.get(turn % from.len().max(1)).map(|instance| Arc::clone(instance))
     }
 
-    /// The error for a plugin that does not answer.
+    /// The error for a plugin that does not respond.
     pub(super) fn down(&self, why: &str) -> AdapterError {
         AdapterError::passing(ReasonCode::AdapterDown, format!("plugin {}: {why}", self.setting.spec.name))
     }

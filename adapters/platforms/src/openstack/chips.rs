@@ -70,7 +70,7 @@ impl Identified {
             return Some(&self.chip);
         }
         if models.is_empty() && self.device.is_alias {
-            // Only Nova's configuration links an alias to a resource class, so go by what the names allow.
+            // Only Nova's configuration links an alias to a resource class, so infer the possible links from the names.
             let can_be = |host: &&Installed| {
                 let is_generic = host.chip.model == generic_model(host.chip.kind);
                 let is_candidate = self.candidates.is_empty()

@@ -96,7 +96,7 @@ impl Cloud {
         Ok(servers.into_iter().find(|server| !server.is_live()))
     }
 
-    /// Deletes for good a server with this tag that someone else has soft-deleted. Returns its ID.
+    /// Permanently deletes a server with this tag that someone else has soft-deleted. Returns its ID.
     pub(super) async fn purge(&self, tag: &ServerTag) -> Result<Option<String>, CloudError> {
         let Some(server) = self.deleted_with(tag).await?.filter(|server| server.status == "SOFT_DELETED") else {
             return Ok(None);

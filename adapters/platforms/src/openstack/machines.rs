@@ -142,7 +142,7 @@ impl OpenStackAdapter {
             return self.resource_of(tag, &server).await;
         }
         self.cloud.act(&server.id, &json!({ "resize": { "flavorRef": target.id } })).await.map_err(self.refused())?;
-        // Nova sets the task state before it responds, so a server at rest has finished or failed.
+        // Nova sets the task state before it responds, so a server without one has finished or failed.
         let mut started = server;
         started.status = "RESIZE".to_owned();
         let (server, _) =

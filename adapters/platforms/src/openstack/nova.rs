@@ -188,7 +188,7 @@ impl Cloud {
         parsed("server", server).map(Some)
     }
 
-    /// Deletes a server for good. On a cloud with soft delete, a plain deletion would keep its capacity allocated.
+    /// Permanently deletes a server. On a cloud with soft delete, a plain deletion would keep its capacity allocated.
     pub(super) async fn delete_server(&self, id: &str) -> Result<(), CloudError> {
         match self.act(id, &json!({ "forceDelete": null })).await {
             Err(error) if error.is_status(403) => self.delete(Service::Compute, &format!("/servers/{id}")).await,

@@ -37,7 +37,7 @@ pub(super) struct Association {
     max: Value,
 }
 
-/// What slurmdbd has about the jobs' user. Empty if it cannot be read.
+/// The QOS and associations that slurmdbd has for the jobs' user. Empty if they cannot be read.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Accounting {

@@ -39,7 +39,7 @@ pub(super) struct VmwareAdapter {
     pub(super) rules: Converter,
     pub(super) catalog: ChipCatalog,
     pub(super) cards: Mutex<CardCache>,
-    /// What the last inventory found for the operator to fix.
+    /// Problems that the last inventory found, for the operator to fix.
     pub(super) inventory_notes: Mutex<BTreeSet<String>>,
     pub(super) probe: Probe,
     /// This node's owner ID. If `None`, every machine in its pools counts as its own.

@@ -52,7 +52,7 @@ pub fn agree(own: (u32, u32), other: (u32, u32)) -> Option<u32> {
 pub struct WireError {
     /// The field.
     pub field: &'static str,
-    /// What it should have been.
+    /// A description of the expected value.
     pub expected: &'static str,
 }
 

@@ -27,7 +27,7 @@ use week::Week;
 pub const TARIFFS_MAX: usize = 1_000;
 /// 100 %, in millionths of a percent.
 const WHOLE: u64 = 100_000_000;
-/// Every rate of a week occurs in this time, even one that a change of the clocks skips once.
+/// A span that contains every rate of a weekly schedule, even if a daylight saving change skips a rate once.
 const ALL_RATES_MS: u64 = 15 * DAY_MS;
 
 /// Why a tariff is refused.

@@ -22,7 +22,7 @@ fn cores(count: u64) -> Quantity {
 /// One allocation at node 0. A core costs one millionth for each millisecond.
 struct Site {
     world: World,
-    /// What a restart replays.
+    /// The persisted events, which are replayed after a restart.
     stored: Vec<Event>,
 }
 

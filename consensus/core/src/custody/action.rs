@@ -38,7 +38,7 @@ pub enum Input {
         /// The message received.
         message: Message,
     },
-    /// The answer to [`Action::Load`].
+    /// The response to [`Action::Load`].
     Loaded {
         /// The task.
         task: TaskId,
@@ -108,7 +108,7 @@ pub enum Action {
         /// The task.
         task: TaskId,
     },
-    /// A submission can be answered.
+    /// A submission can be acknowledged to its client.
     Durable {
         /// The task.
         task: TaskId,

@@ -111,7 +111,7 @@ pub enum Input {
         /// The message received.
         message: Box<crate::custody::Message>,
     },
-    /// The answer to [`super::Action::Load`].
+    /// The response to [`super::Action::Load`].
     Loaded {
         /// The task.
         task: TaskId,

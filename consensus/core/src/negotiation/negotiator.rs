@@ -320,7 +320,8 @@ impl Negotiator {
         self.origin.budget_refusal(project, currency, price_hour_micro)
     }
 
-    /// The limit of a project that keeps it from adding a task to the `deferred` ones that this machine does not know yet.
+    /// The project limit, if any, that refuses one more task, counting the `deferred` tasks that this state machine
+    /// does not know yet.
     pub fn admission_refusal(&self, project: &str, need: &Need, deferred: u64) -> Option<Reason> {
         self.origin.admission_refusal(project, need, deferred)
     }

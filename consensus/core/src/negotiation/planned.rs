@@ -21,7 +21,7 @@ pub struct PlannedOffer {
     pub terms: Terms,
     /// Round-trip time.
     pub rtt_ms: u32,
-    /// From the ask to the answer.
+    /// Time from sending the ask to receiving the response, in ms.
     pub answered_ms: u64,
     /// Input bytes that would have to be transferred there.
     pub data_bytes: u64,

@@ -1,4 +1,4 @@
-//! What to tell the author of an unknown field or a value of the wrong type.
+//! Hints for an unknown field or a value of the wrong type.
 
 use super::fields::{Field, Shape, TASK};
 use crate::text::{Content, Node};
@@ -80,7 +80,7 @@ pub(super) fn meant(name: &str, fields: &[Field], path: &str) -> Option<String> 
             path_of(&simplified(last)).filter(|target| target != path)
         };
     }
-    // One typing error for every four letters, so that `time` is no misspelt `name`.
+    // Allow one typo per four letters, so that `time` is not treated as a misspelling of `name`.
     let short: String = simple.chars().take(64).collect();
     let distances =
         fields.iter().map(|field| (strsim::damerau_levenshtein(&short, &simplified(field.name)), field.name));

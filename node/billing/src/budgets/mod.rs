@@ -36,7 +36,7 @@ fn key_of(budget: &Budget) -> String {
 /// The budgets, and what was last done about them. They are read before placement starts.
 pub struct StoredBudgets {
     budgets: BTreeMap<String, Budget>,
-    /// What the negotiator has, by project.
+    /// The allowances last passed to the negotiator, by project.
     allowances: BTreeMap<String, Allowance>,
     /// The projects and currencies with open runs that no budget covers. An alert was raised for each.
     uncovered: BTreeSet<(String, String)>,

@@ -12,7 +12,7 @@ use node_api::tasks::{LogEntry, LogEvent, LogRun};
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-/// Stands for a time that the region did not record, in the width of one.
+/// The placeholder for a timestamp that the region did not record, padded to a timestamp's width.
 const UNKNOWN_TIME: &str = "-                       ";
 
 /// Selects a task's logs and how to print them.

@@ -207,7 +207,8 @@ impl Credit {
         Ok(())
     }
 
-    /// Raises the disputes that probes hold, and clears those that they have withdrawn. `applied` remembers what is done.
+    /// Raises the disputes that probes hold, and clears those that they have withdrawn. `applied` records the changes
+    /// already made.
     async fn apply_disputes(
         &self,
         probes: &Rows<Probe>,

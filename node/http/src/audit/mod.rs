@@ -91,7 +91,7 @@ struct Shared {
 #[derive(Debug)]
 struct Queue {
     entries: Vec<AuditEntry>,
-    /// Entries that the writer has taken, and returns if it fails.
+    /// The number of entries that the writer has taken. It puts them back if the write fails.
     in_flight: usize,
     waiters: Vec<oneshot::Sender<Result<(), FlushError>>>,
     /// Dropped records that no gap record reports yet.
@@ -104,7 +104,7 @@ struct Queue {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriterState {
-    /// It may never run, so nobody waits for it.
+    /// The writer has not started and may never run, so callers do not wait for it.
     Optional,
     Running,
     Stopped,

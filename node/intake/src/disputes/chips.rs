@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a mismatch must last, so that one incomplete report disputes nothing.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 
-/// What the observations say about an identifier.
+/// The result of comparing an identifier with its plugins' observations.
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
     /// A pool that it describes has no usable report.

@@ -40,7 +40,7 @@ pub struct DisputeParts {
     pub records: Records,
     /// Has the identifiers.
     pub registry: Arc<dyn Registry>,
-    /// Tells CPUs from accelerators.
+    /// Used to distinguish CPUs from accelerators.
     pub dictionary: DictionaryService,
     /// The current members.
     pub members: KnownMembers,

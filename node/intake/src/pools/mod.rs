@@ -64,7 +64,7 @@ fn next_revision(state: &State, pool: &str) -> u64 {
     state.pools.get(pool).map_or(0, |old| old.revision) + 1
 }
 
-/// What became of a definition.
+/// The outcome of defining a pool: applied, or held for review.
 pub(crate) enum Defined {
     Applied(PoolDefinitionView),
     Held(SubmissionView),

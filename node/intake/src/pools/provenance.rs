@@ -39,7 +39,8 @@ pub(crate) fn rank(precedence: &[PoolSource], source: PoolSource) -> usize {
     precedence.iter().position(|listed| *listed == source).unwrap_or(unlisted)
 }
 
-/// Whether a declared value is the one that omitting it gives. It neither overrules nor contradicts a discovered one.
+/// Whether a declared value equals the default for an omitted field. Such a value neither overrules nor contradicts a
+/// discovered one.
 pub(crate) fn is_unstated(field: ClassField, class: &ServerClass) -> bool {
     match field {
         ClassField::CpuModel => class.cpu_model.is_empty(),
@@ -66,7 +67,7 @@ impl Provenance {
         ranked
     }
 
-    /// Records what `origin` says about a class. Saying it again changes nothing.
+    /// Records the values that `origin` reports for a class. Repeating a report changes nothing.
     pub(crate) fn state(&mut self, origin: &Origin, class: &ServerClass, precedence: &[PoolSource]) {
         let is_news = |field: &ClassField| {
             let ranked = self.ranked(&class.name, *field, precedence);

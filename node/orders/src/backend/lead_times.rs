@@ -38,7 +38,7 @@ pub(super) fn promise(orders: &Orders, kind: OrderKind, pool: &str) -> Option<Ti
     now().checked_add(std::time::Duration::from_millis(ms)).ok()
 }
 
-/// What an order says about the lead time. A rejection says nothing.
+/// The lead-time sample that an order provides. A rejected order provides none.
 fn sample(order: &OrderView, hours: &WorkingHours, now: Timestamp) -> Option<Sample> {
     let working_ms = |until| hours.between(unix_ms(order.times.opened_at), unix_ms(until));
     match order.times.ready_at {

@@ -1,4 +1,4 @@
-//! Who is notified of which event, and in what words. A notice has no secret, comment or requester to leak.
+//! The recipients and the text of each event's notice. Notices never include secrets, comments or the requester.
 
 use jiff::tz::TimeZone;
 use node_api::alerts::NewAlert;

@@ -56,7 +56,7 @@ impl Progress {
     }
 }
 
-/// What has passed the test.
+/// An adapter registration that has passed its test.
 struct Tested {
     registration: Registration,
     /// `None` in a dry run.

@@ -131,7 +131,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                // A task that names a region fails for good if the negotiator does not know that region yet.
+                // A task that names a region fails permanently if the negotiator does not know that region yet.
                 Ok(()) = members.changed() => self.sync_members().await,
                 Some(digest) = self.parts.received.digests.recv() => self.learn(digest).await,
                 event = events.recv() => {

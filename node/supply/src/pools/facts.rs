@@ -16,7 +16,7 @@ pub struct PoolFacts {
     pub access_mode: AccessMode,
     /// Its inactive server classes, which the digest shows as full.
     pub closed_classes: BTreeSet<String>,
-    /// Whether it is closed for good, because its partner is ended.
+    /// Whether it is permanently closed, because its partnership has ended.
     pub is_ended: bool,
 }
 

@@ -48,8 +48,8 @@ const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 enum Request {
     /// From the bound run: store this checkpoint. The response is a `(CopyStatus, CustodianSet)`.
     Offer { run: Attempt, checkpoint: Checkpoint, stage: Stage },
-    /// From the run bound under `fence`, or without one from a custodian. The response is a
-    /// `(CheckpointRecord, CustodianSet)`.
+    /// Requests the latest checkpoint. Sent by the run bound under `fence`, or by a custodian if `fence` is `None`. The
+    /// response is a `(CheckpointRecord, CustodianSet)`.
     Latest { task: TaskId, fence: Option<Fence> },
     /// From the bound run: add this to the task's history. The response is a `bool`: whether the recipient did.
     Note { run: Attempt, note: RunNote },

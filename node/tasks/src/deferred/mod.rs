@@ -69,7 +69,7 @@ impl DeferredTasks {
     pub fn restore(&self, read_model: &TaskReadModel) -> Result<(), TaskRecordsError> {
         let records = read_model.records();
         records.each(DEFERRED_TASKS, |_, bytes| {
-            // An unreadable task must not pass for one that was never created.
+            // Fail if a task is unreadable, so that it is not mistaken for one that was never created.
             let mut failure = None;
             let state_of = |id| Some(records.summary(id).map_err(|error| failure = Some(error)).ok()??.state);
             let damaged = |source| TaskRecordsError::Row { table: char::from(DEFERRED_TASKS.0), source };

@@ -19,7 +19,7 @@ const CONCURRENCY_DEFAULT: u32 = 100;
 /// Events kept. Only retries add more than a dozen.
 const EVENTS_MAX: usize = 1000;
 
-/// What is stored, apart from the schedule.
+/// The stored fields of a deferred task, apart from its schedule.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub id: TaskId,

@@ -27,7 +27,7 @@ pub enum TaskError {
     /// No task has this short id or name, or the task does not have what was asked for yet.
     #[error("{0}")]
     Unnamed(String),
-    /// The text stands for several tasks.
+    /// The text matches several tasks.
     #[error("{0}")]
     Ambiguous(String),
     /// The task has nothing to retry.

@@ -23,7 +23,7 @@ pub(super) struct Device {
     pub node: Node,
 }
 
-/// What was found of one vendor.
+/// The devices and driver files detected for one vendor.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Detected {
     pub devices: Vec<Device>,

@@ -136,7 +136,7 @@ impl Session<'_> {
         let mut command = self.command(&["pull", &image.to_string()]);
         command.env("DOCKER_CONFIG", self.folder).env("REGISTRY_AUTH_FILE", &config);
         if nix::unistd::geteuid().is_root() {
-            // Keep podman from root's own logins. Another user's storage is found through these variables.
+            // Prevent podman from using root's own logins. Another user's storage is found through these variables.
             command.env("HOME", self.folder).env_remove("XDG_CONFIG_HOME");
         }
         command.stdin(input).stdout(theirs.try_clone()?).stderr(theirs);

@@ -63,7 +63,7 @@ fn mapped(pid: i32, line: &str, folders: &[PathBuf]) -> Option<Unlinked> {
     let (start, end) = (u64::from_str_radix(start, 16).ok()?, u64::from_str_radix(end, 16).ok()?);
     match std::fs::metadata(format!("/proc/{pid}/map_files/{start:x}-{end:x}")) {
         Ok(meta) => as_unlinked(&meta, false),
-        // Only root may examine a mapped file. Others must go by the length of the mapping.
+        // Only root may examine a mapped file. Other users fall back to the length of the mapping.
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             Some(Unlinked { inode: inode.parse().ok()?, bytes: end.saturating_sub(start), in_memory: false })
         }

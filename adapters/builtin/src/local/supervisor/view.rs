@@ -115,7 +115,7 @@ impl View {
 
     /// Adds `path` to `sources`. If it contains a reserved path, adds its other entries one by one instead.
     fn select(&mut self, path: PathBuf, reserved: &[PathBuf], sources: &mut BTreeSet<PathBuf>) {
-        // The copy of /etc already has what is readable in it.
+        // Skip /etc: the run's copy of it already contains the readable files.
         if reserved.contains(&path) || path.starts_with(PROC) || path.starts_with(ETC) {
             return;
         }

@@ -39,7 +39,8 @@ fn sizes(need: &Need) -> impl Iterator<Item = Quantity> {
 }
 
 impl Project {
-    /// What stops a task that could run with any of `sizes`. Without a `rank`, it is behind all held tasks.
+    /// The quota limit, if any, that blocks a task that could run with any of `sizes`. A task without a `rank` queues
+    /// behind all held tasks.
     fn obstacle(&self, rank: Option<Rank>, sizes: impl Iterator<Item = Quantity>) -> Option<Obstacle> {
         let (quota, used) = (&self.account.quota, &self.account.usage);
         if !quota.limits_runs() {
@@ -73,7 +74,8 @@ impl Project {
         Reason::new(ReasonCode::QuotaExceeded, detail + remark)
     }
 
-    /// What stops a new task from being accepted or, with `at_once`, from starting now.
+    /// Why the project's budget or quota refuses a new task, if it does. With `at_once`, the task must also be able to
+    /// start now.
     fn refusal(&self, sizes: impl Iterator<Item = Quantity>, at_once: bool) -> Option<Reason> {
         let needed = Usage { open_tasks: 1, ..Usage::default() };
         let open = self.account.quota.exceeded(&self.account.usage, &needed);

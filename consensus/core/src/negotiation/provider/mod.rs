@@ -431,12 +431,12 @@ impl Provider {
         self.changes += u64::from(was != self.is_down(&pool));
     }
 
-    /// Whether a pool's backend does not answer.
+    /// Whether a pool's backend is unresponsive.
     pub fn is_down(&self, pool: &str) -> bool {
         self.down.contains_key(pool)
     }
 
-    /// Why a pool's backend does not answer, if it does not.
+    /// Why a pool's backend is unresponsive, if it is.
     pub fn down_reason(&self, pool: &str) -> Option<&str> {
         let awaited = || self.restrictions.awaited_pools.contains(pool).then_some("its servers are not known yet");
         self.down.get(pool).map(String::as_str).or_else(awaited)

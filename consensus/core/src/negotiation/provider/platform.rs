@@ -95,7 +95,7 @@ impl Provider {
     }
 
     /// Makes a lasting refusal transient if another pool could take the task later. The origin names only pools with
-    /// free capacity, and fails a task that all its candidates refuse for good.
+    /// free capacity, and fails a task that all its candidates refuse permanently.
     pub(super) fn unless_elsewhere(&self, wanted: FitRequest<'_>, refusal: Refusal, rng: &mut ChaCha8Rng) -> Refusal {
         if !is_lasting_refusal(&refusal.0) {
             return refusal;

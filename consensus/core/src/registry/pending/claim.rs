@@ -343,7 +343,7 @@ fn stands(
             return Err(ClaimRefused::ForeignEnterprise { enterprise, member: issuer });
         }
     }
-    // An unknown identifier is no reason to refuse: its registration may itself be pending.
+    // Do not refuse an unknown identifier: its registration may itself be pending.
     let Some(present) = registry.identifier(&claim.key) else { return Ok(()) };
     if present.owner != issuer {
         // An expelled member's identifiers may be registered again.

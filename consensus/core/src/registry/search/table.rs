@@ -54,7 +54,7 @@ fn term(field: FilterField, value: Option<&str>) -> u32 {
 pub(super) struct Row {
     /// Never reused, so that the terms of a removed row select nothing.
     pub id: u32,
-    /// The number of the value in each column.
+    /// For each column, the number that identifies the row's value.
     pub values: [u32; COLUMNS],
 }
 

@@ -41,7 +41,7 @@ fn the_same_bytes_repeat_their_outcome_and_other_bytes_are_equivocation() {
     assert_eq!(world.submit(envelope), first);
     let other = world.signed(&founder, 7, &Command::RenewRaftId { lost: 9 });
     assert_eq!(world.submit(other), Response::Refused(Refusal::Equivocation { sequence: 7 }));
-    // an older sequence that arrives later is no replay
+    // A lower sequence number that arrives later is not a replay.
     let late = world.signed(&founder, 3, &Command::RenewRaftId { lost: 9 });
     assert_eq!(world.submit(late), Response::MemberChanged { member: MemberId(1), revision: 1, raft_id: 1 });
 }

@@ -1,4 +1,4 @@
-//! What is found about a platform, and the helpers for finding it.
+//! The detected connection settings of a platform, and helpers for detecting them.
 
 use crate::exit::CliError;
 use cpi::text::Node;

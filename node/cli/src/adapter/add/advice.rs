@@ -1,4 +1,4 @@
-//! Classifies a failed addition by its step and the platform's words, and says what to do.
+//! Classifies a failure to add an adapter by its step and the platform's error message, and suggests a fix.
 
 use crate::exit::Exit;
 use node_api::additions::{AddAdapter, AdditionStep, AdditionView, PlatformKind};

@@ -139,7 +139,7 @@ fn print(content: &mut dyn Read) -> Result<(), CliError> {
     Ok(out.flush()?)
 }
 
-/// Saves outputs, and returns how many had anything to save. One that cannot be written does not keep the others back.
+/// Saves outputs, and returns how many had anything to save. If one cannot be written, the others are still saved.
 async fn save_all(
     client: &Client,
     output: &Output,

@@ -190,7 +190,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Returns a file and whether it is executable. What cannot be read twice is copied to a temporary file.
+    /// Returns a file and whether it is executable. A source that can be read only once, such as a pipe, is copied to a
+    /// temporary file.
     fn open(&mut self, path: &Path) -> io::Result<(SourceFile, bool)> {
         if let Some(copy) = self.pipes.get(path) {
             return Ok((copy.clone(), false));

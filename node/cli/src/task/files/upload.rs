@@ -125,7 +125,7 @@ async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<(), C
     Err(unreadable.get().map_or(error, CliError::usage))
 }
 
-/// Passes what a blocking thread writes to a request's body.
+/// Forwards a blocking thread's writes to a request body.
 struct PieceWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl io::Write for PieceWriter {

@@ -204,7 +204,7 @@ impl<'a> Supervision<'a> {
             Ok(namespaces) => namespaces,
             Err(error) => return failed(ReasonCode::StartFailed, error.to_string()),
         };
-        // As late as possible, so that the namespaces' helper processes have no copy.
+        // Fetch secrets as late as possible, so that the namespaces' helper processes have no copy.
         let secrets = match fetched.unwrap_or_else(fetch_secrets) {
             Ok(secrets) => secrets,
             Err(reason) => return Ok(Err(reason)),
