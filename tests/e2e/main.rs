@@ -25,6 +25,7 @@ mod lab;
 mod machine_billing;
 mod observability;
 mod operations;
+mod overload;
 mod ownership;
 mod pending;
 mod pool_identifiers;

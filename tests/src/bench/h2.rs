@@ -23,6 +23,8 @@ pub struct Connection {
 pub struct Answer {
     /// The HTTP status code.
     pub status: StatusCode,
+    /// The headers.
+    pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
     /// The trailers, where gRPC puts its status.
@@ -65,15 +67,14 @@ impl Connection {
         if let Some(body) = body {
             sending.send_data(body, true)?;
         }
-        let answer = answer.await?;
-        let status = answer.status();
-        let (mut reading, mut body) = (answer.into_body(), Bytes::new());
+        let (head, mut reading) = answer.await?.into_parts();
+        let mut body = Bytes::new();
         while let Some(data) = reading.data().await {
             let data = data?;
             reading.flow_control().release_capacity(data.len())?;
             body = if body.is_empty() { data } else { [body, data].concat().into() };
         }
-        Ok(Answer { status, body, trailers: reading.trailers().await? })
+        Ok(Answer { status: head.status, headers: head.headers, body, trailers: reading.trailers().await? })
     }
 }
 

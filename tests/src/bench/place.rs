@@ -38,7 +38,7 @@ pub(super) async fn runs(ring: &Ring) -> anyhow::Result<Vec<f64>> {
 }
 
 /// A no-op task without outputs.
-pub(super) fn empty_task(durability: Option<Durability>) -> Value {
+pub fn empty_task(durability: Option<Durability>) -> Value {
     let mut document = shell_task("bench", "exit 0", &[]);
     document["command"] = json!(["/bin/true"]);
     document["outputs"] = json!([]);
@@ -60,7 +60,7 @@ pub(super) async fn submit_load(ring: &Ring, at: usize, document: &Value, load: 
 }
 
 /// Waits until a node has no open task.
-pub(super) async fn all_ended(client: &Client) -> anyhow::Result<()> {
+pub async fn all_ended(client: &Client) -> anyhow::Result<()> {
     let wait = Instant::now();
     loop {
         let open =
@@ -76,7 +76,7 @@ pub(super) async fn all_ended(client: &Client) -> anyhow::Result<()> {
 }
 
 /// Lists all tasks that a node accepted.
-pub(super) async fn all_tasks(client: &Client) -> anyhow::Result<Vec<Value>> {
+pub async fn all_tasks(client: &Client) -> anyhow::Result<Vec<Value>> {
     let page = client.list("/v1/tasks", vec![("limit", Some("1000".to_owned()))], true).await;
     Ok(items(&page.map_err(|error| anyhow::anyhow!("{error}"))?))
 }

@@ -20,7 +20,7 @@ pub(super) const METRIC: &str = "causeway_resolve_duration_seconds";
 const COLD: u64 = 500;
 
 /// A node's HTTP address and API key.
-pub(super) fn api_endpoint(ring: &Ring, at: usize) -> anyhow::Result<(SocketAddr, String)> {
+pub fn api_endpoint(ring: &Ring, at: usize) -> anyhow::Result<(SocketAddr, String)> {
     let file = NodeFile::read(&ring.nodes[at].data_dir.join("node.json"))?;
     let address = file.url.rsplit('/').next().context("a URL")?.parse()?;
     Ok((address, read_key(&file.api_key_file)?.to_string()))
