@@ -70,7 +70,7 @@ impl ClassField {
     }
 }
 
-/// What one source says a value is.
+/// A value as reported by one source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SourcedValue {
     /// The value as text.
@@ -242,8 +242,8 @@ pub struct SubmissionView {
     pub pools: Vec<String>,
     /// Whether it is pending and one of its pools has changed since. It can then no longer be approved.
     pub stale: bool,
-    /// While it is pending, its differences from today's definitions; later, those when it was decided, for up to 100
-    /// pools. Empty in lists.
+    /// While it is pending, its differences from the current definitions; later, those when it was decided, for up to
+    /// 100 pools. Empty in lists.
     pub changes: Vec<ImportedPool>,
     /// Who approved, rejected or withdrew it.
     pub decided_by: Option<String>,

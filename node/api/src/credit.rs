@@ -236,7 +236,7 @@ pub enum ProbeState {
     Passed,
     /// It found less than it leased.
     Shortfall,
-    /// It did not run, or could not measure everything. This is no evidence.
+    /// It did not run, or could not measure everything. This does not count as evidence.
     Inconclusive,
 }
 

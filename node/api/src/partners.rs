@@ -25,7 +25,7 @@ pub enum PartnerState {
     Expired,
     /// It is suspended until someone resumes it.
     Suspended,
-    /// The partnership is over for good.
+    /// The partnership has ended permanently.
     Ended,
 }
 

@@ -107,7 +107,7 @@ pub struct PoolDefinitionView {
     pub name: String,
     /// Its place in the life cycle.
     pub state: PoolLifeCycle,
-    /// What it consists of.
+    /// The pool's definition.
     pub definition: PoolDefinition,
     /// The server classes that accept no new work.
     pub inactive_classes: BTreeSet<String>,

@@ -13,7 +13,7 @@ pub enum Interval {
     /// Kept for 1100 days.
     #[default]
     Day = 1,
-    /// Kept for good.
+    /// Kept forever.
     Month = 2,
 }
 

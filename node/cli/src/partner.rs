@@ -147,7 +147,7 @@ pub enum PartnerCommand {
     Suspend(Decision),
     /// Ends a suspension.
     Resume(Decision),
-    /// Ends a partnership for good, and cancels its orders that have not started. Runs continue.
+    /// Ends a partnership permanently, and cancels its orders that have not started. Runs continue.
     End {
         #[command(flatten)]
         decision: Decision,

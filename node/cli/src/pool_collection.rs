@@ -101,7 +101,7 @@ pub enum SubmissionCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Shows a submission with its differences from today's definitions.
+    /// Shows a submission with its differences from the current definitions.
     #[command(visible_alias = "get")]
     Show {
         /// The submission's number.

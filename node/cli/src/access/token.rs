@@ -39,7 +39,7 @@ pub enum TokenCommand {
         /// What it is for.
         #[arg(long, value_name = "TEXT")]
         name: Option<String>,
-        /// Limit it to these of the user's permissions, separated by commas.
+        /// Restrict the token to these permissions, separated by commas. The user must have them.
         #[arg(long, alias = "scope", value_delimiter = ',', value_name = "NAMES")]
         permissions: Option<Vec<Permission>>,
         /// How long it works, as in 12h or 30d. Default: 90d.

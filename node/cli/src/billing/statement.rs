@@ -124,7 +124,7 @@ pub async fn run(command: StatementCommand, context: &Context) -> Result<Exit, C
             let local =
                 |hours: i64| Timestamp((output.now.as_millisecond() + hours * 3_600_000).max(0).cast_unsigned());
             if [-12, 14].map(|hours| Calendar::default().period_of(local(hours))).contains(&period) {
-                confirm(&format!("close the current month {period} for good"), yes)?;
+                confirm(&format!("permanently close the current month {period}"), yes)?;
             }
             context.client()?.post("/v1/statements:close", json!(ClosePeriod { period: period.to_string() })).await?;
             output.say(format!("closed {period}; each buyer with charges gets its statement within seconds"));

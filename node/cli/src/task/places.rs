@@ -77,7 +77,7 @@ pub(crate) async fn audit(context: &Context, digest: ContentDigest, list: &ListA
 /// Builds one row per place, with the task and how it used the content (input, output or log).
 fn rows_of(record: &ResidencyRecord, digest: &str) -> anyhow::Result<Vec<Value>> {
     let uses = record.data.uses(digest).join(",");
-    ensure!(!uses.is_empty(), "the statement about task {:?} does not name {digest}", record.task);
+    ensure!(!uses.is_empty(), "the residency record of task {:?} does not name {digest}", record.task);
     let rows = record.places.iter().map(|place| {
         let mut row = json!(place);
         row["task"] = json!(record.task);

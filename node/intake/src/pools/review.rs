@@ -24,7 +24,7 @@ const DECIDED_MAX: (usize, usize) = (1_000, 100);
 /// A stored submission.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Submission {
-    /// While it is pending, `stale`, `changes` and `notes` are unset: they depend on today's definitions.
+    /// While it is pending, `stale`, `changes` and `notes` are unset: they depend on the current definitions.
     view: SubmissionView,
     /// Dropped with the decision.
     proposal: Option<Proposal>,

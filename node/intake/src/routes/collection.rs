@@ -93,7 +93,7 @@ pub(super) async fn submit(
     Ok((StatusCode::CREATED, Json(intake?.0.submit(&caller, request).await?)))
 }
 
-/// Returns a submission with its differences from today's definitions.
+/// Returns a submission with its differences from the current definitions.
 #[utoipa::path(get, path = "/v1/pool-submissions/{id}", tag = "pools",
     params(("id" = String, Path, description = "The submission's number")),
     responses((status = 200, description = "The submission", body = SubmissionView)))]

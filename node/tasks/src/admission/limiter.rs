@@ -15,7 +15,7 @@ pub(super) const SLOT_TTL: Duration = Duration::from_secs(1);
 /// Slow decisions lower the limit and lengthen that time in proportion, up to this factor. Otherwise expiry alone would
 /// admit more than a very slow node can decide.
 const SLOT_TTL_FACTOR_MAX: usize = 8;
-/// The queue holds this many requests plus the current limit. Clients with no more connections are never refused.
+/// The queue holds this many requests plus the current limit. With at most this many in flight, none is refused.
 pub(super) const QUEUE_MIN: usize = 256;
 
 /// Identifies a slot. Ids increase with time.

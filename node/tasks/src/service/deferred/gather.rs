@@ -154,7 +154,7 @@ pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>
                     return Err(io::Error::other(format!("{} is truncated", path.display())));
                 }
             }
-            _ => return Err(io::Error::other(format!("{} is no file, folder or link", path.display()))),
+            _ => return Err(io::Error::other(format!("{} is not a file, folder or link", path.display()))),
         }
         allowance.set(HEADER_BYTES_MAX);
     }

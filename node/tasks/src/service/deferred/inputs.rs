@@ -21,7 +21,7 @@ fn lost(detail: String) -> TaskError {
 }
 
 fn source(input: &TaskInput) -> Result<TaskId, TaskError> {
-    input.task.parse().map_err(|_| invalid("inputs", format!("{:?} is no task id", input.task)))
+    input.task.parse().map_err(|_| invalid("inputs", format!("{:?} is not a task id", input.task)))
 }
 
 /// Whether two paths are the same output. A folder may be written with or without its slash.
