@@ -11,10 +11,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 /// Makes a bundle under its default name, and returns its files by name.
-fn bundle(ring: &Ring) -> BTreeMap<String, String> {
+fn bundle(ring: &Ring, with_config: bool) -> BTreeMap<String, String> {
     let (node, folder) = (&ring.nodes[0], tempfile::tempdir().unwrap());
-    let mut causeway = command(&node.data_dir, &["debug", "bundle", "-o", "name", "--config"]).unwrap();
-    let name = stdout_of(causeway.arg(&node.config).arg("--log").arg(&node.log).current_dir(folder.path()));
+    let mut causeway = command(&node.data_dir, &["debug", "bundle", "-o", "name"]).unwrap();
+    if with_config {
+        causeway.arg("--config").arg(&node.config).arg("--log").arg(&node.log);
+    }
+    let name = stdout_of(causeway.current_dir(folder.path()));
     let archive = folder.path().join(name.trim());
     assert_eq!(archive.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     stdout_of(Command::new("tar").arg("-xzf").arg(&archive).current_dir(folder.path()));
@@ -47,6 +50,10 @@ async fn a_bundle_has_no_secrets_and_names_what_is_missing() {
     ring.put_secret(0, "own/token", b"PLANTED-vault").unwrap();
     let client = ring.client(0).unwrap();
     client.post("/v1/users", json!({ "name": "ann" })).await.unwrap();
+    let files = bundle(&ring, false);
+    assert!(files["manifest.json"].contains("cannot be removed without the configuration"), "{files:#?}");
+    assert!(!files.values().any(|text| text.contains("PLANTED-argument")), "{files:#?}");
+
     let token = client.post("/v1/tokens", json!({ "user": "ann" })).await.unwrap()["token"].take();
     let key = std::fs::read_to_string(ring.nodes[0].data_dir.join("api.key")).unwrap();
     let secrets = ["PLANTED", token.as_str().unwrap(), key.trim()];
@@ -78,9 +85,9 @@ async fn a_bundle_has_no_secrets_and_names_what_is_missing() {
         ("adapters/own.log", "started with [redacted]"),
         ("metrics.txt", "causeway_build_info"),
     ];
-    assert_eq!(check(&bundle(&ring), &[&local[..], &from_node[..]].concat()), json!({}));
+    assert_eq!(check(&bundle(&ring, true), &[&local[..], &from_node[..]].concat()), json!({}));
 
     ring.nodes[0].kill().unwrap();
-    let missing = check(&bundle(&ring), &local);
+    let missing = check(&bundle(&ring, true), &local);
     assert!(missing.to_string().contains("members, pools, adapters"), "{missing}");
 }

@@ -39,6 +39,8 @@ pub(super) struct Bundle {
     /// What could not be collected, and why.
     pub missing: BTreeMap<String, String>,
     pub redactor: Redactor,
+    /// Whether the configuration was read. Without it, the secrets that it holds or names cannot be recognised.
+    pub has_config: bool,
 }
 
 impl Bundle {
@@ -47,16 +49,20 @@ impl Bundle {
         let config = find_config(arguments.config.clone(), context);
         let loaded = config.as_ref().ok();
         let context = loaded.map_or_else(|| context.clone(), |(_, loaded)| context.on(&loaded.config.data.dir));
+        bundle.has_config = loaded.is_some();
         bundle.learn_secrets(loaded.map(|(_, loaded)| loaded), &context);
         let findings = crate::doctor::report(loaded.map(|(file, _)| file.as_path()), &context).await;
         bundle.files.insert("doctor.json".to_owned(), Content::Json(findings));
+        let data_dir = loaded.map(|(_, loaded)| loaded.config.data.dir.clone());
+        let data_dir = data_dir.or_else(|| Some(context.target().ok()?.node?.data_dir));
         bundle.add("config.toml", config.and_then(|(_, loaded)| effective(&loaded)));
         let log = match &arguments.log {
             Some(file) => tail(file).map_err(|error| format!("{}: {error}", file.display())),
             None if context.target().is_ok_and(|target| target.node.is_none()) => {
                 Err("the node was selected by its address; run this on its machine, or use --log".to_owned())
             }
-            None => journal(),
+            // Without systemd, `setup --start` sends the log to the data folder.
+            None => journal().or_else(|error| data_dir.and_then(|dir| tail(&dir.join("node.log")).ok()).ok_or(error)),
         };
         bundle.add("node.log", log.map(Content::Text));
         if let Err(error) = bundle.ask_node(&context).await {
@@ -120,10 +126,16 @@ impl Bundle {
             let route = format!("/v1/adapters/{name}");
             self.add(&format!("adapters/{name}.json"), client.get(&route, Vec::new()).await.map(Content::Json));
             // Built-in adapters have no state of a plugin, and write to the node's log.
-            if !adapter["state"].is_null() {
+            if adapter["state"].is_null() {
+                continue;
+            }
+            let file = format!("adapters/{name}.log");
+            if self.has_config {
                 let lines = vec![("lines", Some("500".to_owned()))];
                 let log = client.get_as::<AdapterLog>(&format!("{route}/logs"), lines).await;
-                self.add(&format!("adapters/{name}.log"), log.map(|log| Content::Text(log.lines.join("\n") + "\n")));
+                self.add(&file, log.map(|log| Content::Text(log.lines.join("\n") + "\n")));
+            } else {
+                self.missing.insert(file, "its secrets cannot be removed without the configuration".to_owned());
             }
         }
         self.add("adapters.json", adapters.map(Content::Json));

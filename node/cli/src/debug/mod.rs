@@ -31,7 +31,8 @@ pub struct BundleArgs {
     /// The node's configuration, which also selects the node. Default: the installed file, if it is this node's.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The file to which the node's log is redirected. Default: the journal of causeway.service.
+    /// The file to which the node's log is redirected. Default: the journal of causeway.service, or else
+    /// node.log in the data folder.
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
     /// Overwrite the archive without asking.
@@ -54,7 +55,7 @@ pub async fn run(command: DebugCommand, context: &Context, commit: &str) -> Resu
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let draft = tempfile::NamedTempFile::new_in(folder).map_err(unwritable)?;
 
-    let Bundle { mut files, missing, mut redactor } = Bundle::collect(&arguments, context).await;
+    let Bundle { mut files, missing, mut redactor, has_config } = Bundle::collect(&arguments, context).await;
     let manifest = json!({
         "created_at": now.to_string(),
         "version": env!("CARGO_PKG_VERSION"),
@@ -93,6 +94,11 @@ pub async fn run(command: DebugCommand, context: &Context, commit: &str) -> Resu
     }
     let written = json!({ "file": file.display().to_string(), "missing": missing.keys().collect::<Vec<_>>() });
     context.output.one(&written, &[column("FILE", "file", Kind::Text)], "file")?;
-    context.output.say("Secrets were removed; names and addresses were not. Look through it before you share it.");
+    let removed = if has_config {
+        "Secrets were removed; names and addresses were not."
+    } else {
+        "Secrets were removed, except any from the configuration that the node's log quotes; names and addresses were not."
+    };
+    context.output.say(format!("{removed} Look through it before you share it."));
     Ok(Exit::Ok)
 }
