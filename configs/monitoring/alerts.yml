@@ -95,7 +95,12 @@ groups:
         annotations:
           summary: "A task has not been placed for an hour. `causeway task explain` shows why."
       - alert: CausewayRunsFailingOver
-        expr: sum without (cause) (increase(causeway_failovers_total[15m])) > 5
+        # A cause's series appears with its first failover, which increase() would not count.
+        expr: |
+          sum without (cause) (
+            (causeway_failovers_total unless causeway_failovers_total offset 15m) and ignoring (cause) up offset 15m == 1
+            or increase(causeway_failovers_total[15m])
+          ) > 5
         labels:
           severity: warning
         annotations:

@@ -126,6 +126,17 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="CausewayRunsFailingOver",alertstate="firing"})
         eval_time: 1h
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+  # The first failovers of a node, and a node whose count is old but was not scraped before.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="causeway",instance="bad"}', values: 1x60 }
+      - { series: 'up{job="causeway",instance="good"}', values: _x55 1x5 }
+      - { series: 'causeway_failovers_total{job="causeway",instance="bad",cause="adapter_down"}', values: _x55 20x5 }
+      - { series: 'causeway_failovers_total{job="causeway",instance="good",cause="adapter_down"}', values: _x55 20x5 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CausewayRunsFailingOver",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
   - interval: 1m
     input_series:
       - { series: 'causeway_adapter_up{job="causeway",instance="bad",adapter="slurm"}', values: 0x60 }
