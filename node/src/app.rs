@@ -374,7 +374,11 @@ impl Node {
             members: Some(member_service.clone()),
             records: Some(records),
             readiness: vec![
-                Arc::new(parts::RegistryReady { registry: registry.clone(), me: membership.member }),
+                Arc::new(parts::RegistryReady {
+                    registry: registry.clone(),
+                    members: placement.members.clone(),
+                    me: membership.member,
+                }),
                 Arc::new(PlacementReady(placement.negotiation.clone())),
                 Arc::new(DiskReady(disk.clone())),
             ],

@@ -2,9 +2,9 @@
 //! record.
 
 use async_trait::async_trait;
-use consensus_core::registry::Command;
 use consensus_core::registry::command::MemberUpdate;
 use consensus_core::registry::propose_error::ProposeError;
+use consensus_core::registry::{Command, Standing};
 use consensus_core::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus};
 use cpi::ids::MemberId;
@@ -184,9 +184,10 @@ async fn replace_raft_id(
     }
 }
 
-/// The registry is ready once this node's own record is applied here and a leader is known.
+/// The registry is ready once this node's own record is applied here and a leader is known, unless it was expelled.
 pub(super) struct RegistryReady {
     pub registry: RegistryHandle,
+    pub members: Members,
     pub me: MemberId,
 }
 
@@ -195,7 +196,8 @@ impl ReadinessCheck for RegistryReady {
     async fn check(&self) -> Check {
         let status = self.registry.status();
         let freshness = status.freshness;
-        let fault = replica_fault(&status);
+        let standing = self.members.borrow().iter().find(|one| one.member == self.me).map(|one| one.standing);
+        let fault = expulsion(standing).or_else(|| replica_fault(&status));
         let known = self.registry.reader().member(self.me).is_some();
         let record = if known { "is" } else { "is not yet" };
         let leader = freshness.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
@@ -210,6 +212,12 @@ impl ReadinessCheck for RegistryReady {
             }),
         }
     }
+}
+
+/// Describes this member's expulsion and its remedy, if it was expelled.
+fn expulsion(standing: Option<Standing>) -> Option<String> {
+    let message = "this member was expelled; to take part again, join with a new invitation and an empty data folder";
+    (standing == Some(Standing::Expelled)).then(|| message.to_owned())
 }
 
 /// Describes a fault of the local replica and its remedy, if there is a fault.
@@ -329,6 +337,12 @@ pub(super) async fn prune_uploads(artifacts: node_artifacts::projects::ProjectAr
 mod tests {
     use super::*;
     use consensus_raft::{Freshness, Role};
+
+    #[test]
+    fn only_an_expelled_member_is_not_ready() {
+        assert!(expulsion(Some(Standing::Expelled)).is_some_and(|fault| fault.contains("new invitation")));
+        assert_eq!([None, Some(Standing::Active), Some(Standing::Suspended)].map(expulsion), [None, None, None]);
+    }
 
     #[test]
     fn a_diverged_or_stopped_replica_reports_the_remedy() {
