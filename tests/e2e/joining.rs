@@ -138,7 +138,10 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     let first = causeway(&ring.nodes[dying].data_dir, &expel).expect("starts");
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
     let printed = String::from_utf8_lossy(&first.stderr).into_owned();
-    assert!(printed.contains(&format!("{region} expelled: 1 of 2 members agreed; 1 is missing")), "{printed}");
+    assert!(
+        printed.contains(&format!("proposal \"{region} expelled\": 1 of 2 members agreed; 1 is missing")),
+        "{printed}"
+    );
     let witnessing = ring.client(witness).expect("runs");
     until(WAIT_TIMEOUT, || async { member(&witnessing, &region).await["motions"][0]["have"] == 1 })
         .await

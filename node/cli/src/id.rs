@@ -207,8 +207,7 @@ pub enum IdCommand {
         /// Prefix of the text.
         #[arg(long)]
         prefix: Option<String>,
-        /// Filter expression. Pool status fields (`free_chips`, `region`, …) are not in the registry and match nothing
-        /// here; see `pool list`.
+        /// Filter expression. Pool status fields (`free_chips`, `region`, …) match each pool's last reported status.
         #[arg(long, value_name = "EXPR")]
         filter: Option<String>,
         /// `active`, `retired`, `all` (both), or `pending` (uncommitted claims of all members).

@@ -294,7 +294,7 @@ async fn act(
             _ => format!("causeway member resume {member}"),
         };
         let change = if proposal.standing.is_empty() { "with other codes" } else { &proposal.standing };
-        context.output.say(missing(&format!("{member} {change}"), proposal.have, proposal.need, &command));
+        context.output.say(missing(&format!("proposal \"{member} {change}\""), proposal.have, proposal.need, &command));
         say_holders(context, &proposal.holders, "vote for it");
     }
     Ok(())

@@ -111,8 +111,8 @@ impl Output {
             let total = page["total"].as_u64().unwrap_or(shown as u64);
             if total > shown as u64 {
                 self.say(format!("{shown} of {total}"));
-            } else if page["next_page_token"].is_string() {
-                self.say(format!("{shown} shown, there are more: use --limit, --all or --page-token"));
+            } else if let Some(token) = page["next_page_token"].as_str() {
+                self.say(format!("{shown} shown, there are more: use --limit, --all or --page-token {token}"));
             } else if shown == 0 {
                 self.say("none");
             }

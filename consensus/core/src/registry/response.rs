@@ -49,7 +49,7 @@ pub enum Refusal {
         member: MemberId,
     },
     /// Another member owns the identifier.
-    #[error("{key} was registered by member {owner} at {since:?}; only the owner changes it")]
+    #[error("{key} was registered by member {owner}; only the owner can change it")]
     OwnedByOther {
         /// The identifier.
         key: StableKey,
