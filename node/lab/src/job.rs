@@ -19,6 +19,8 @@ const LU_ORDER: usize = 3200;
 const LU_SEED: u64 = 7;
 /// Target loss of the training task. Must match the task document.
 const LOSS_TARGET: f64 = 0.0005;
+/// The folder with one empty file for each task that the lab submitted, named by its ID.
+const SUBMITTED: &str = "submitted";
 
 /// The outcome of one task, for the report.
 #[derive(Debug, Clone)]
@@ -135,6 +137,16 @@ impl JobFolder {
     fn results_of(&self, name: &str) -> PathBuf {
         self.results.join(name)
     }
+
+    /// Records that the lab submitted task `id`. A user's task may have the same name and other outputs.
+    fn record_submitted(&self, id: &str) -> std::io::Result<()> {
+        std::fs::create_dir_all(self.folder.join(SUBMITTED))?;
+        std::fs::write(self.folder.join(SUBMITTED).join(id), "")
+    }
+
+    fn was_submitted(&self, id: &str) -> bool {
+        self.folder.join(SUBMITTED).join(id).is_file()
+    }
 }
 
 fn bytes_of(path: &Path) -> anyhow::Result<Vec<u8>> {
@@ -169,6 +181,7 @@ pub async fn run_task(
     typed(&run);
     let submitted = shell.json(&run).await?;
     let id = submitted["id"].as_str().context("the response to `task run` has no task ID")?.to_owned();
+    folder.record_submitted(&id).context("recording the task's ID")?;
     typed(&["task", "logs", "-f", &id]);
     shell.show(&["task", "logs", "-f", &id]).await?;
 
@@ -211,7 +224,8 @@ pub async fn run_task(
     })
 }
 
-/// Rechecks the newest successful run of each task from earlier starts, using the artifacts stored on the node.
+/// Rechecks the newest successful run of each task that the lab submitted at earlier starts, using the artifacts stored
+/// on the node.
 ///
 /// Returns the number of tasks found and whether all of their results are correct.
 pub async fn recheck_finished(
@@ -225,7 +239,7 @@ pub async fn recheck_finished(
     let mut all_right = true;
     for task in tasks.iter().filter(|task| task["state"] == "succeeded") {
         let (name, id) = (text_of(task, "/name"), text_of(task, "/id"));
-        if !["lu-fp64", "train-spirals", "infer-int8"].contains(&name.as_str()) || !seen.insert(name.clone()) {
+        if !folder.was_submitted(&id) || !seen.insert(name.clone()) {
             continue;
         }
         let target = tempfile::tempdir()?;
@@ -286,6 +300,15 @@ fn text_of(value: &Value, pointer: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_tasks_that_the_lab_submitted_are_its_own() {
+        let data = tempfile::tempdir().unwrap();
+        let folder = JobFolder { folder: data.path().join("job"), results: data.path().join("results") };
+        assert!(!folder.was_submitted("01LAB"));
+        folder.record_submitted("01LAB").unwrap();
+        assert!(folder.was_submitted("01LAB") && !folder.was_submitted("01USER"));
+    }
 
     #[test]
     fn the_plan_id_is_parsed_from_the_output() {
