@@ -12,6 +12,20 @@ use tokio::time::Instant;
 /// Duration of a stall: it may cause a missed heartbeat, but not enough for the process to be replaced.
 const STALL: Duration = Duration::from_millis(800);
 
+/// Describes a wrong response to a request for `size`, which no server has.
+fn not_refused<T>(size: &str, response: &Result<T, AdapterError>) -> String {
+    let happened = match response {
+        Ok(_) => "it was accepted".to_owned(),
+        Err(error) => {
+            let kind = if error.retryable { "retryable" } else { "permanent" };
+            format!("the error was a {kind} `{}`: {}", error.reason.code, error.reason.detail)
+        }
+    };
+    format!(
+        "expected a run with {size} to be refused permanently with `shape_too_large` or `quota_exceeded`, but {happened}"
+    )
+}
+
 impl Suite<'_> {
     /// A run survives the kill, is found by its tag, and is not started twice.
     pub(super) async fn work_is_found_again_after_a_kill(&self) -> Outcome {
@@ -96,7 +110,7 @@ impl Suite<'_> {
                 let typed = matches!(error.reason.code, ReasonCode::ShapeTooLarge | ReasonCode::QuotaExceeded);
                 typed && !error.retryable
             });
-            ensure(good, || format!("{refused:?}"))?;
+            ensure(good, || not_refused("1 EiB of memory", &refused))?;
             return self.ensure_absent(request.key).await;
         };
         quota(true).await;
@@ -183,9 +197,22 @@ impl Suite<'_> {
         let refused = self.adapter.submit(request.clone()).await;
         let code = refused.as_ref().err().map(|error| error.reason.code);
         let good = matches!(code, Some(ReasonCode::ShapeTooLarge | ReasonCode::QuotaExceeded));
-        ensure(good, || format!("{refused:?}"))?;
+        ensure(good, || not_refused("a billion cores", &refused))?;
         ensure(self.adapter.status(request.key).await.map_err(text)?.is_none(), || {
             "the rejected run has a status".to_owned()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_refusal_is_described_in_words() {
+        assert!(not_refused("a billion cores", &Ok(())).ends_with("`quota_exceeded`, but it was accepted"));
+        let other = AdapterError::passing(ReasonCode::NoCapacityNow, "full");
+        let text = not_refused::<()>("a billion cores", &Err(other));
+        assert!(text.ends_with("but the error was a retryable `no_capacity_now`: full"), "{text}");
     }
 }
