@@ -227,6 +227,10 @@ impl Instance {
     async fn configure(&self) -> Result<(), StartFailed> {
         let call_error = |verb: &'static str| {
             move |status: Status| match fault_of(&status) {
+                // Plugins reject their configuration with this code, whose sentence is about task documents.
+                Some(error) if !error.retryable && error.reason.code == ReasonCode::InvalidTask => {
+                    StartFailed::permanent(format!("{verb}: invalid configuration: {}", error.reason.detail))
+                }
                 // Restarting would repeat a refused login, which can lock the account.
                 Some(error) if !error.retryable || error.reason.code == ReasonCode::NotPermitted => {
                     StartFailed::permanent(format!("{verb}: {error}"))

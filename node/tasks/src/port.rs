@@ -50,6 +50,17 @@ impl From<TaskError> for ApiError {
                 .hint("Run the task again. The region's operator can raise `artifacts.result_ttl_s`."),
             TaskError::Key => Self::parameter("Idempotency-Key", detail),
             TaskError::Refused(reason) if reason.code == ReasonCode::QuotaExceeded => node_api::quotas::refusal(reason),
+            // The general sentences of these two codes name causes that need not apply to a submission.
+            TaskError::Refused(reason) if reason.code == ReasonCode::OfferExpired && !reason.detail.is_empty() => {
+                Self::new(Code::Conflict, reason.detail)
+                    .reason(reason.code)
+                    .hint("A plan creates at most one task, and expires. Create a new one with `causeway task plan`.")
+            }
+            TaskError::Refused(reason) if reason.code == ReasonCode::OriginUnreachable => {
+                Self::new(Code::Unavailable, reason.detail)
+                    .reason(reason.code)
+                    .hint("Send the request to the region that the key names. A new key would create another task.")
+            }
             TaskError::Refused(reason) => reason.into(),
             TaskError::PageToken => Self::new(Code::InvalidPageToken, detail),
             TaskError::Gone => Self::new(Code::Gone, detail),
@@ -223,5 +234,22 @@ impl TaskPort for Tasks {
         bytes_max: usize,
     ) -> Result<LogPiece, ApiError> {
         Ok(self.service.logs_as_written(id, run, stream, offset, bytes_max).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cpi::reason::Reason;
+
+    #[test]
+    fn a_used_plan_or_a_foreign_key_is_reported_with_its_own_cause() {
+        for code in [ReasonCode::OfferExpired, ReasonCode::OriginUnreachable] {
+            let reason = Reason::new(code, "the cause");
+            let (general, error) = (ApiError::from(reason.clone()), ApiError::from(TaskError::Refused(reason)));
+            assert_eq!((error.code, error.reason), (general.code, general.reason));
+            assert_eq!(error.detail, "the cause");
+            assert!(error.hint.is_some());
+        }
     }
 }

@@ -237,7 +237,7 @@ impl TaskService {
             return Ok(());
         }
         let region = origin.parse().map_or_else(|_| origin.to_owned(), |member| members.region(member));
-        let why = format!("the idempotency key belongs to {region}, and submissions are not forwarded: ask there");
+        let why = format!("the idempotency key belongs to {region}, and submissions are not forwarded");
         Err(TaskError::Refused(Reason::new(ReasonCode::OriginUnreachable, why)))
     }
 
@@ -289,7 +289,8 @@ impl TaskService {
             // inputs.
             guards.push(lock_stripe(&self.plan_locks, [task.0[14], task.0[15]]).await);
             if self.read_model().task(task)?.is_some() {
-                let reason = Reason::new(ReasonCode::OfferExpired, format!("the plan was used for task {task}"));
+                let reason =
+                    Reason::new(ReasonCode::OfferExpired, format!("the plan was already used for task {task}"));
                 return Err(TaskError::Refused(reason));
             }
         }
