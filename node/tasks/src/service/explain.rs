@@ -92,15 +92,10 @@ fn summary(task: &TaskView, decisions: &[Decision], members: &KnownMembers) -> S
     });
     let chosen = decisions.iter().find_map(|decision| {
         let chosen = decision.candidates.iter().position(|c| c.answer == Answer::Chosen)?;
-        let others = decision.candidates.len() - 1;
         let better = decision.candidates[..chosen].iter().map(|c| members.region(c.member)).collect::<Vec<_>>();
-        Some(match (better.is_empty(), others) {
-            (true, 0) => "the only candidate".to_owned(),
-            (true, _) => format!("the best of {} candidates", others + 1),
-            (false, _) => format!("after {} could not take it", better.join(", ")),
-        })
+        Some(why_chosen(&better, decision.candidates.len()))
     });
-    let chosen = chosen.map(|c| format!(": {c}")).unwrap_or_default();
+    let chosen = chosen.unwrap_or_default();
     let is_wait = |reason: &ReasonView| {
         reason.code == ReasonCode::Queued.code() || node_runs::waiting_reason(&reason.detail).is_some()
     };
@@ -131,6 +126,16 @@ fn summary(task: &TaskView, decisions: &[Decision], members: &KnownMembers) -> S
             (Some(why), false) => format!("It was not placed: {why}"),
             (None, _) => "It ended.".to_owned(),
         },
+    }
+}
+
+/// The clause that follows a task's place in the summary. `better` lists the regions that ranked higher.
+fn why_chosen(better: &[String], candidates: usize) -> String {
+    match (better.is_empty(), candidates) {
+        // The decision of a planned task lists only the plan's choice, however many offers the plan had.
+        (true, 1) => String::new(),
+        (true, _) => format!(": the best of {candidates} candidates"),
+        (false, _) => format!(": after {} could not take it", better.join(", ")),
     }
 }
 
@@ -186,5 +191,17 @@ fn candidate_view(ranked: &Ranked, members: &KnownMembers) -> CandidateView {
         rtt_ms: ranked.rtt_ms,
         answer: answer.to_owned(),
         reason,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_single_recorded_candidate_is_not_called_the_only_one() {
+        assert_eq!(why_chosen(&[], 1), "");
+        assert_eq!(why_chosen(&[], 2), ": the best of 2 candidates");
+        assert_eq!(why_chosen(&["jinhua".to_owned()], 2), ": after jinhua could not take it");
     }
 }
