@@ -81,6 +81,11 @@ pub struct Output {
 }
 
 impl Output {
+    /// A copy whose ages are relative to the present, for printing after a wait.
+    pub(crate) fn refreshed(&self) -> Self {
+        Self { now: jiff::Timestamp::now(), ..self.clone() }
+    }
+
     /// Prints a message on standard error, unless quiet.
     pub fn say(&self, text: impl AsRef<str>) {
         if !self.quiet {

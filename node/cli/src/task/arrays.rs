@@ -38,6 +38,6 @@ pub(super) async fn retry(context: &Context, id: &str, wait: bool) -> Result<Exi
     if wait {
         task = wait_for_end(&client, context.limit(), false).await?;
     }
-    context.output.one(&task.json, STATUS, "id")?;
+    context.output.refreshed().one(&task.json, STATUS, "id")?;
     if wait { verdict(&task) } else { Ok(Exit::Ok) }
 }

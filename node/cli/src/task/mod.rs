@@ -305,7 +305,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let client = TaskClient::open(context, &id)?;
             let mut task = wait_for_end(&client, context.limit(), false).await?;
             add_cost(&client, &mut task).await;
-            show_status(output, &task)?;
+            show_status(&output.refreshed(), &task)?;
             return verdict(&task);
         }
         TaskCommand::Retry { id, wait } => return arrays::retry(context, &id, wait).await,
@@ -347,7 +347,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             if wait {
                 task = wait_for_end(&client, context.limit(), false).await?;
             }
-            output.one(&task.json, STATUS, "id")?;
+            output.refreshed().one(&task.json, STATUS, "id")?;
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
         TaskCommand::Checkpoint { id, output: folder } => checkpoint::run(context, &id, folder.as_deref()).await?,

@@ -119,6 +119,7 @@ pub(super) async fn submit(
         }
     }
     warn_of_missing(output, &task);
+    let output = output.refreshed();
     match output.format {
         _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
         Format::Table if task.array.is_none() && arguments.no_summary => {}

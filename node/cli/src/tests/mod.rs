@@ -80,6 +80,12 @@ fn tables_of_tasks() {
 }
 
 #[test]
+fn ages_after_a_wait_count_from_the_present() {
+    let at_start = Output { now: jiff::Timestamp::UNIX_EPOCH, ..output(Format::Table) };
+    assert!(at_start.refreshed().now > at_start.now);
+}
+
+#[test]
 fn a_plan_shows_offers_and_refusals() {
     golden("task_plan.txt", &task::show::plan_text(&output(Format::Table), &complete(plan())).expect("text"));
     let none = json!({
