@@ -420,23 +420,23 @@ async fn plan(context: &Context, file: &str, env: &env::EnvArgs) -> Result<Exit,
     let client = context.client()?;
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
-    show_plan(&context.output, &plan)?;
+    show_plan(&context.output, &plan, file)?;
     if let Some(offer) = plan.offers.iter().find(|offer| offer.chosen && plan.feasible) {
         context.output.say(show::cost_text(&spec, offer));
     }
     if plan.feasible {
-        context.output.next(format!("causeway task run {file} --plan {}", plan.id));
+        context.output.next(show::accept_command(file, &plan));
     }
     Ok(if plan.feasible { Exit::Failed } else { Exit::Ok })
 }
 
-fn show_plan(output: &Output, plan: &Reply<PlanView>) -> Result<(), CliError> {
+fn show_plan(output: &Output, plan: &Reply<PlanView>, file: &str) -> Result<(), CliError> {
     match output.format {
         Format::Json | Format::Yaml => return print(&output.document(&plan.json)?),
         Format::Name => return print(&format!("{}\n", plan.id)),
         Format::Table | Format::Wide => {}
     }
-    print(&plan_text(output, plan)?)
+    print(&plan_text(output, plan, file)?)
 }
 
 /// Prints a task's status and, if it had several runs, their outcomes.

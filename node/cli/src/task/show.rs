@@ -46,8 +46,14 @@ pub(crate) const CANDIDATES: &[Column] = &[
     column("SCORE", "score", Kind::Text),
 ];
 
-/// Formats a plan: every offer, every refusal, and the outcome.
-pub(crate) fn plan_text(output: &Output, plan: &PlanView) -> Result<String, CliError> {
+/// The command that accepts a plan of the document `file`. It has a placeholder if the document is not in a file.
+pub(crate) fn accept_command(file: &str, plan: &PlanView) -> String {
+    let path = shlex::try_quote(file).ok().filter(|_| !matches!(file, "" | "-"));
+    format!("causeway task run {} --plan {}", path.as_deref().unwrap_or("FILE"), plan.id)
+}
+
+/// Formats a plan of the document `file`: every offer, every refusal, and the outcome.
+pub(crate) fn plan_text(output: &Output, plan: &PlanView, file: &str) -> Result<String, CliError> {
     let mut out = String::new();
     if !plan.offers.is_empty() {
         out.push_str(&output.list_text(&plan.offers.iter().map(offer_row).collect(), OFFERS, "region")?);
@@ -66,7 +72,7 @@ pub(crate) fn plan_text(output: &Output, plan: &PlanView) -> Result<String, CliE
         reason.code == "quota_exceeded" || (reason.code == "budget_exceeded" && reason.detail.contains("project "))
     };
     let line = if plan.feasible {
-        let take = format!("To run it as planned: causeway task run FILE --plan {id}");
+        let take = format!("To run it as planned: {}", accept_command(file, plan));
         format!("\nPlan {id}: would place, decided in {took} ms, held for {held} s\n{take}\n")
     } else if let Some(quota) = plan.reason.as_ref().filter(is_project_limit) {
         format!("\nPlan {id}: the task would not start now: {}. {}\n", quota.detail, quota.next_step)

@@ -81,7 +81,7 @@ pub(super) async fn submit(
     }
     if arguments.dry_run {
         let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
-        show_plan(output, &plan)?;
+        show_plan(output, &plan, file)?;
         return Ok(Exit::Ok);
     }
     inputs.upload(&client, output).await?;

@@ -87,12 +87,14 @@ fn ages_after_a_wait_count_from_the_present() {
 
 #[test]
 fn a_plan_shows_offers_and_refusals() {
-    golden("task_plan.txt", &task::show::plan_text(&output(Format::Table), &complete(plan())).expect("text"));
+    let text = task::show::plan_text(&output(Format::Table), &complete(plan()), "my task.yaml").expect("text");
+    golden("task_plan.txt", &text);
+    assert!(task::show::accept_command("-", &complete(plan())).starts_with("causeway task run FILE --plan "));
     let none = json!({
         "id": "P", "feasible": false, "took_ms": 3, "offers": [], "refusals": plan()["refusals"],
         "reason": { "sentence": "No region of the federation can take the task.", "next_step": "Ask for less." },
     });
-    golden("task_plan_none.txt", &task::show::plan_text(&output(Format::Table), &complete(none)).expect("text"));
+    golden("task_plan_none.txt", &task::show::plan_text(&output(Format::Table), &complete(none), "-").expect("text"));
 }
 
 #[test]
