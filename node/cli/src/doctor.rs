@@ -28,7 +28,7 @@ const CERTIFICATE_NOTICE: jiff::SignedDuration = jiff::SignedDuration::from_hour
 pub(super) const COLUMNS: &[Column] = &[
     column("CHECK", "check", Kind::Text),
     column("", "verdict", Kind::Text),
-    column("FACTS", "facts", Kind::Text),
+    column("FACTS", "facts", Kind::Notes),
     column("FIX", "mend", Kind::Text),
 ];
 

@@ -7,6 +7,11 @@ use comfy_table::{Cell, CellAlignment, Color, ContentArrangement, Table};
 use serde_json::Value;
 use std::io::{IsTerminal as _, Write as _};
 
+/// The most characters by which a [`Kind::Notes`] cell widens its column.
+const NOTES_WIDTH_MAX: usize = 80;
+/// Replaces a longer cell during layout. No cell contains it, because control characters are escaped.
+const LONG_CELL: char = '\u{1}';
+
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
@@ -28,7 +33,7 @@ pub enum Format {
 pub enum Kind {
     /// Unchanged; lists are joined by commas.
     Text,
-    /// A list of sentences, joined by semicolons.
+    /// A list of sentences, joined by semicolons. A long one widens only its own row.
     Notes,
     /// How long ago an RFC 3339 instant was.
     Age,
@@ -357,9 +362,13 @@ fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
     }
     table.set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(columns.iter().map(|column| column.title));
+    let mut long_cells: Vec<String> = Vec::new();
     for item in items {
         table.add_row(columns.iter().map(|column| {
-            let text = cell(item, column, output.format, output.now);
+            let mut text = cell(item, column, output.format, output.now);
+            if column.kind == Kind::Notes && text.chars().count() > NOTES_WIDTH_MAX {
+                long_cells.push(std::mem::replace(&mut text, LONG_CELL.to_string()));
+            }
             let color = color_of(&text);
             let cell = Cell::new(if text.is_empty() { "-".to_owned() } else { text });
             match color.filter(|_| output.color) {
@@ -376,5 +385,12 @@ fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
             }
         }
     }
-    table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
+    let mut long_cells = long_cells.into_iter();
+    let restore = |mut line: String| {
+        while let Some((before, after)) = line.split_once(LONG_CELL) {
+            line = format!("{before}{}  {}", long_cells.next().unwrap_or_default(), after.trim_start());
+        }
+        format!("{}\n", line.trim_end())
+    };
+    table.lines().map(restore).collect()
 }

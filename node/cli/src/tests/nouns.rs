@@ -81,6 +81,11 @@ fn adapters_and_the_doctor() {
         { "check": "peers", "verdict": "warn", "facts": "3 of 4 connected; away: jinhua", "mend": "check their addresses" },
     ]);
     golden("doctor.txt", &output(Format::Table).list_text(&findings, doctor::COLUMNS, "check").expect("text"));
+    let long = "x".repeat(500);
+    let findings = json!([findings[0], { "check": "images", "verdict": "warn", "facts": long, "mend": "install it" }]);
+    let text = output(Format::Table).list_text(&findings, doctor::COLUMNS, "check").expect("text");
+    assert!(text.lines().take(2).all(|line| line.len() < 80), "a long cell widens other rows:\n{text}");
+    assert!(text.ends_with(&format!("images  warn  {long}  install it\n")), "{text}");
 }
 
 #[test]
