@@ -332,11 +332,21 @@ pub async fn run(command: AdapterCommand, context: &Context) -> Result<Exit, Cli
     Ok(Exit::Ok)
 }
 
-fn show(context: &Context, detail: &Reply<AdapterDetail>) -> Result<(), CliError> {
-    context.output.one(&detail.json, PLUGIN, "adapter.name")?;
-    if matches!(context.output.format, Format::Table | Format::Wide)
-        && let Some(plugin) = &detail.plugin
+/// Removes the last failure of a plugin that is ready again. Its history still lists the failure.
+fn without_past_failure(mut detail: Value) -> Value {
+    if detail["adapter"]["ready"] == true
+        && let Some(reason) = detail.pointer_mut("/plugin/reason")
     {
+        *reason = Value::Null;
+    }
+    detail
+}
+
+fn show(context: &Context, detail: &Reply<AdapterDetail>) -> Result<(), CliError> {
+    let is_table = matches!(context.output.format, Format::Table | Format::Wide);
+    let shown = if is_table { without_past_failure(detail.json.clone()) } else { detail.json.clone() };
+    context.output.one(&shown, PLUGIN, "adapter.name")?;
+    if is_table && let Some(plugin) = &detail.plugin {
         print("\n")?;
         context.output.list(&json!(plugin.processes), PROCESSES, "place")?;
         for line in &plugin.history {
@@ -426,4 +436,17 @@ fn tell(context: &Context, cases: &[CaseView], document: &Value) -> Result<Exit,
     let all = held + not_offered + failed;
     context.output.say(format!("{all} cases: {held} held, {not_offered} not offered, {failed} failed"));
     Ok(if failed == 0 { Exit::Ok } else { Exit::Failed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_shown_only_until_the_plugin_is_ready() {
+        for (ready, reason) in [(false, json!("no credential")), (true, Value::Null)] {
+            let detail = json!({ "adapter": { "ready": ready }, "plugin": { "reason": "no credential" } });
+            assert_eq!(without_past_failure(detail)["plugin"]["reason"], reason);
+        }
+    }
 }
