@@ -65,9 +65,10 @@ impl Machine {
         let servers = classes.iter().map(|(servers, _)| *servers).max().unwrap_or(0);
         let excesses = [
             (servers > 1).then(|| format!("{servers} servers on 1 machine")),
-            (cpu_milli > self.cores * 1000).then(|| format!("{} cores on {}", thousandths(cpu_milli), self.cores)),
+            (cpu_milli > self.cores * 1000)
+                .then(|| format!("{} cores on a machine with {}", thousandths(cpu_milli), self.cores)),
             (memory > self.memory_bytes)
-                .then(|| format!("{} of memory on {}", bytes(memory), bytes(self.memory_bytes))),
+                .then(|| format!("{} of memory on a machine with {}", bytes(memory), bytes(self.memory_bytes))),
             (storage > self.disk_bytes)
                 .then(|| format!("{} of storage on a disk of {}", bytes(storage), bytes(self.disk_bytes))),
         ];
@@ -153,8 +154,8 @@ mod tests {
             machine("").overcommitted(&[(3, half), (1, half)]),
             [
                 "3 servers on 1 machine",
-                "4 cores on 2",
-                "48 GiB of memory on 24 GiB",
+                "4 cores on a machine with 2",
+                "48 GiB of memory on a machine with 24 GiB",
                 "200 GiB of storage on a disk of 100 GiB"
             ]
         );

@@ -401,11 +401,12 @@ impl Lab {
                 .run()
                 .await;
         }
+        let partner = if self.partner.is_some() { ", and one more at the partner" } else { "" };
         let earlier =
             if found > 0 { format!("; {found} results from earlier starts were rechecked") } else { String::new() };
         self.print(&if held {
             format!(
-                "all checks passed: {} tasks ran in the expected regions with correct results{earlier}",
+                "all checks passed: {} tasks ran in the expected regions with correct results{partner}{earlier}",
                 outcomes.len()
             )
         } else {

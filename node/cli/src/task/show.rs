@@ -121,15 +121,15 @@ fn unscored<'a>(mut terms: impl Iterator<Item = &'a TermsView>) -> &'static str 
 fn kept_out(clauses: &[ClauseCount]) -> String {
     let in_words = |clause: &ClauseCount| {
         let parts = clause.parts.iter().filter(|part| part.regions != 0);
-        let parts: Vec<String> = parts.map(|part| format!("`{}` {}", part.text, part.regions)).collect();
-        let whole = format!("{} {}", clause.clause, clause.regions);
+        let parts: Vec<String> = parts.map(|part| format!("`{}` excludes {}", part.text, part.regions)).collect();
+        let whole = format!("{} excludes {}", clause.clause, clause.regions);
         if parts.is_empty() { whole } else { format!("{whole} ({})", parts.join(", ")) }
     };
     let clauses: Vec<String> = clauses.iter().filter(|clause| clause.regions != 0).map(in_words).collect();
     if clauses.is_empty() {
         String::new()
     } else {
-        format!("Regions excluded by each constraint: {}\n", clauses.join(", "))
+        format!("Constraints that exclude regions: {}\n", clauses.join(", "))
     }
 }
 
@@ -197,7 +197,7 @@ fn learned_text(region: &LearnedView) -> String {
     let history = match region.runs {
         // Without any run, the failure rate is only the prior and says nothing about this region.
         0 => "no run has ended there yet".to_owned(),
-        runs => format!("{runs} runs, {} of 1000 expected to fail", region.failure_permille),
+        runs => format!("{runs} runs, estimated failure rate {:.1}%", region.failure_permille as f64 / 10.0),
     };
     let mut text = format!("History of {}: {history}", region.region);
     let figures = [
@@ -234,10 +234,10 @@ mod tests {
     #[test]
     fn region_statistics_show_typical_ranges() {
         let mut region: LearnedView = complete(json!({ "region": "dalian", "runs": 12, "failure_permille": 31 }));
-        assert_eq!(learned_text(&region), "History of dalian: 12 runs, 31 of 1000 expected to fail\n");
+        assert_eq!(learned_text(&region), "History of dalian: 12 runs, estimated failure rate 3.1%\n");
         (region.wait_ms_min, region.wait_ms_max) = (Some(200), Some(1_400));
         (region.bytes_per_s_min, region.bytes_per_s_max) = (Some(11_000_000), Some(14_500_000));
-        let history = "History of dalian: 12 runs, 31 of 1000 expected to fail; wait 0.2 to 1.4 s; transfer speed 11.0 to 14.5 MB/s\n";
+        let history = "History of dalian: 12 runs, estimated failure rate 3.1%; wait 0.2 to 1.4 s; transfer speed 11.0 to 14.5 MB/s\n";
         assert_eq!(learned_text(&region), history);
         let none = json!({ "region": "jinhua", "runs": 0, "failure_permille": 50 });
         assert_eq!(learned_text(&complete(none)), "History of jinhua: no run has ended there yet\n");

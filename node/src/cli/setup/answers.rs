@@ -157,7 +157,8 @@ impl Answers {
             _ => "",
         };
         let offered = self.offered();
-        let tickets = self.ticket_port.map(|port| format!("\ntheir users present tickets on TCP port {port}"));
+        let tickets =
+            self.ticket_port.map(|port| format!("\ntheir users can reach their tasks here on TCP port {port}"));
         format!(
             "region {} in {place}\noffers {} cores ({}), {} of memory and {} of storage\nother regions dial {}{reach}{}",
             self.name,

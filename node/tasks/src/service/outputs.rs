@@ -35,10 +35,8 @@ pub(crate) fn outputs_view(declared: &[OutputFile], outcome: &RunOutcome) -> Vec
 pub(crate) fn missing(declared: &[OutputFile], returned: &[FileRef]) -> Vec<MissingOutputView> {
     let view = |output: &OutputFile| MissingOutputView {
         path: output.path.clone(),
-        detail:
-            "the run left nothing there that can be returned; if something was there, the end of its standard error \
-            gives the cause"
-                .to_owned(),
+        detail: "the run did not create it, or the end of the run's standard error explains why it was skipped"
+            .to_owned(),
     };
     let is_missing = |output: &&OutputFile| !returned.iter().any(|file| is_result_of(&output.path, &file.path));
     declared.iter().filter(is_missing).map(view).collect()

@@ -55,7 +55,7 @@ impl Inputs {
         let missing = self.missing(client).await.unwrap_or_default();
         if !missing.is_empty() {
             let total = bytes(missing.iter().map(|part| part.size_bytes).sum());
-            output.say(format!("{total} of inputs are not uploaded yet; the plan counts them"));
+            output.say(format!("{total} of inputs are not uploaded yet; `task run` uploads them, and the plan allows for their transfer"));
         }
     }
 
