@@ -255,7 +255,7 @@ impl Node {
             records: records.clone(),
             mesh: mesh.clone(),
             registry: registry.clone(),
-            members,
+            members: members.clone(),
             release: dictionary.watch(),
             dictionary: Arc::new(move || active.current()),
             supervisor_exe: std::env::current_exe().context("finding this program's own path")?,
@@ -374,11 +374,7 @@ impl Node {
             members: Some(member_service.clone()),
             records: Some(records),
             readiness: vec![
-                Arc::new(parts::RegistryReady {
-                    registry: registry.clone(),
-                    members: placement.members.clone(),
-                    me: membership.member,
-                }),
+                Arc::new(parts::RegistryReady { registry: registry.clone(), members, me: membership.member }),
                 Arc::new(PlacementReady(placement.negotiation.clone())),
                 Arc::new(DiskReady(disk.clone())),
             ],
