@@ -60,11 +60,10 @@ async fn a_flood_is_refused_without_effect_while_another_project_is_served() {
     let (client, round) = refused.get().expect("a submission was refused");
 
     let succeeded_in = async |project: &str| {
-        let client = ring.client(0).unwrap().in_project(Some(project.to_owned()));
-        all_ended(&client).await.unwrap();
-        let tasks = all_tasks(&client).await.unwrap();
+        all_ended(&admin).await.unwrap();
+        let tasks = all_tasks(&admin).await.unwrap();
         assert_eq!(tasks.iter().find(|task| task["state"] != "succeeded"), None);
-        tasks.len()
+        tasks.iter().filter(|task| task["project"] == project).count()
     };
     assert_eq!(succeeded_in("flood").await, accepted.get());
     assert_eq!(succeeded_in("quiet").await, 5);
