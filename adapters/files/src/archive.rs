@@ -4,12 +4,14 @@
 //! program is changing, so every path is opened relative to a descriptor and the kernel never follows a link
 //! (`tree`). All calls block.
 
+mod merge;
 mod pack;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod tree;
 mod unpack;
 
+pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack, pack_to_file};
 pub(crate) use pack::{Packer, header, relative_link, to_file};
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, place_file, unpack, unpack_only};

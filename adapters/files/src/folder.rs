@@ -2,15 +2,19 @@
 //! of the folder's contents, such as an output of an earlier task.
 
 mod hashing;
+mod index;
 mod manifest;
 mod parts;
 mod pattern;
+mod rules;
 mod scan;
 #[cfg(test)]
 mod tests;
 
 pub use hashing::{Hashing, digest_of};
+pub use index::FileIndex;
+pub(crate) use index::link_digest;
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
 pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
 pub use pattern::{Pattern, Position, is_pattern, split_pattern};
-pub use scan::{IGNORE_FILE, Scan, Selection, scan};
+pub use scan::{IGNORE_FILE, Listing, Scan, Selection, list, scan};

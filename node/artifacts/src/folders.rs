@@ -1,7 +1,7 @@
 //! Reads the artifact of a folder input, which is either a manifest or a single tar archive.
 
 use crate::store::ArtifactStore;
-use adapter_files::folder::{ArchivePart, MANIFEST_BYTES_MAX, Manifest, ManifestError};
+use adapter_files::folder::{ArchivePart, FileIndex, MANIFEST_BYTES_MAX, Manifest, ManifestError};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::FolderInput;
 use std::io;
@@ -42,6 +42,12 @@ impl FolderError {
 }
 
 impl ArtifactStore {
+    /// Whether a folder input is a stored [`FileIndex`]. Blocking.
+    pub fn is_file_index(&self, folder: &FolderInput) -> bool {
+        let source = self.source(&folder.digest).ok().flatten();
+        source.is_some_and(|source| source.read(0).is_ok_and(|head| FileIndex::is_index(&head)))
+    }
+
     /// Returns the validated parts of a stored folder input. A tar archive is its own only part. The parts need not be
     /// stored, and together are no longer than the input's `size_bytes`. Blocking.
     pub fn folder_parts(&self, folder: &FolderInput) -> Result<Manifest, FolderError> {

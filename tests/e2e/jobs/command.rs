@@ -1,6 +1,7 @@
 //! `causeway run` and `--env`.
 
-use e2e::ring::{Ring, RingOptions, command};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, submit};
+use futures::TryStreamExt as _;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
@@ -28,6 +29,9 @@ async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
     let (code, stdout, stderr) = run(&project, "task run task.yaml --env B --wait --logs");
     assert_eq!((code, stdout.lines().next()), (0, Some("documentshell")), "{stderr}");
 
+    a_terminal_shows_the_program_and_not_the_protocol(&ring, &project);
+    a_follower_that_is_behind_gets_every_attempt(&ring).await;
+
     assert!(run(&project, "run --time 30 --print -- true").2.contains("30 seconds"));
     for (start, is_joined) in [("", true), (" echo", true), (" |", false), (" >", false)] {
         std::fs::write(project.join("lines.yaml"), format!("name: t\nrun:{start}\n  echo a\n  echo b\n")).unwrap();
@@ -50,4 +54,39 @@ async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
         let (code, _, stderr) = run(folder, line);
         assert!(code == 2 && stderr.contains(expected) && !stderr.contains("line 1"), "{line}: {code} {stderr}");
     }
+}
+
+fn a_terminal_shows_the_program_and_not_the_protocol(ring: &Ring, project: &std::path::Path) {
+    let shown = |line: &str| {
+        let inner = command(&ring.nodes[0].data_dir, &[]).unwrap();
+        // script(1) provides the terminal.
+        let mut script = std::process::Command::new("script");
+        script.args(["-qec", &format!(r#""$PROGRAM" --data-dir "$DATA" {line}"#), "/dev/null"]).current_dir(project);
+        script.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let done = script.env("PROGRAM", inner.get_program()).env("DATA", &ring.nodes[0].data_dir).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stdout).unwrap()
+    };
+    std::fs::write(project.join("train.sh"), "echo epoch 1").unwrap();
+    let run = shown("run --memory 64M -- sh train.sh");
+    assert!(
+        run.contains("epoch 1\r\n") && run.contains("train.sh succeeded in r0") && !run.contains("origin:"),
+        "{run}"
+    );
+    let status = shown("task status train.sh");
+    let rows: Vec<&str> = status.lines().skip(2).collect();
+    assert!(rows[0].ends_with("sh train.sh") && rows[1].contains("64 MiB") && rows[2].ends_with("1h"), "{status}");
+}
+
+async fn a_follower_that_is_behind_gets_every_attempt(ring: &Ring) {
+    let (client, retry) = (ring.client(0).unwrap(), serde_json::json!({ "max_attempts": 3, "on_exit": [75] }));
+    let document = serde_json::json!({ "name": "t", "run": "printf ab; exit 75", "retry": retry });
+    let task = submit(&client, &document, "attempts").await.unwrap();
+    let id = task["id"].as_str().unwrap();
+    let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
+    let after = format!("{}:1", task["ended_runs"][0]["fence"].as_str().unwrap());
+    let events = client.events(&format!("/v1/tasks/{id}/logs"), vec![], Some(&after)).await.unwrap();
+    let events: Vec<_> = events.try_collect().await.unwrap();
+    let found: Vec<&str> = events.iter().map(|event| event.data["base64"].as_str().unwrap_or(&event.kind)).collect();
+    assert_eq!(found, ["Yg==", "run", "YWI=", "run", "YWI=", "end"]);
 }

@@ -124,7 +124,8 @@ async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring)
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
     until(WAIT_TIMEOUT, is_copied).await.unwrap();
-    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [1, 1, 1]);
+    // One archive and the file index.
+    assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [2, 2, 2]);
 
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "absent.txt" }] }), "").expect(2, "absent.txt");
     user.run("true", json!({ "inputs": [{ "path": "a", "from": "many/*.csv" }] }), "").expect(2, "many/*.csv");

@@ -5,11 +5,12 @@
 //! leave the root, whatever their order and whichever archive made them. Folders are never replaced or moved.
 
 use super::tree::{Folder, Resolved};
-use super::{ArchiveError, Limits};
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use super::{ArchiveError, Limits, Merge};
+use crate::folder::FileIndex;
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 use std::cell::Cell;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
 use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -66,7 +67,16 @@ pub fn unpack_only(
     only: &Path,
     options: &UnpackOptions,
 ) -> Result<Unpacked, ArchiveError> {
-    let mut writer = Writer::open(root, options)?;
+    extract(archive, Writer::open(root, options, None)?, into, only)
+}
+
+pub(super) fn extract(
+    archive: impl Read,
+    mut writer: Writer<'_>,
+    into: &str,
+    only: &Path,
+) -> Result<Unpacked, ArchiveError> {
+    let options = writer.options;
     let into = inside(Path::new(into))?;
     if into.starts_with(only) {
         writer.folder(&into)?;
@@ -97,7 +107,9 @@ pub fn unpack_only(
             EntryType::Directory => writer.folder_entry(&path, mode)?,
             EntryType::Symlink => writer.link(&path, &target)?,
             EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?), mode)?,
-            EntryType::XGlobalHeader => {}
+            // On a user's machine, an archive must not change files that it does not contain.
+            EntryType::XGlobalHeader if options.apply_umask => {}
+            EntryType::XGlobalHeader => writer.set_times(&into, &mut entry)?,
             _ => return Err(ArchiveError::Unsafe { path, why: "is a device or another special file" }),
         }
         allowance.set(HEADER_BYTES_MAX);
@@ -114,7 +126,7 @@ pub fn place_file(
     mode: u32,
     options: &UnpackOptions,
 ) -> Result<u64, ArchiveError> {
-    Writer::open(root, options)?.file(&inside(Path::new(path))?, mode, 0, &mut content, None)
+    Writer::open(root, options, None)?.place(path, mode, &mut content)
 }
 
 /// `path` without `.` components, if it is relative and has no `..`.
@@ -138,7 +150,8 @@ impl<R: Read> Read for Metered<'_, R> {
     }
 }
 
-struct Writer<'a> {
+pub(super) struct Writer<'a> {
+    merge: Option<&'a Merge>,
     root: Folder,
     options: &'a UnpackOptions,
     /// The folder of the previous entry, which is usually that of the next.
@@ -151,8 +164,9 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn open(root: &Path, options: &'a UnpackOptions) -> Result<Self, ArchiveError> {
+    pub fn open(root: &Path, options: &'a UnpackOptions, merge: Option<&'a Merge>) -> Result<Self, ArchiveError> {
         Ok(Self {
+            merge,
             root: Folder::root(root)?,
             options,
             last: None,
@@ -160,6 +174,46 @@ impl<'a> Writer<'a> {
             entries: 0,
             implied_folders: 0,
         })
+    }
+
+    pub fn place(&mut self, path: &str, mode: u32, content: &mut dyn Read) -> Result<u64, ArchiveError> {
+        self.file(&inside(Path::new(path))?, mode, 0, content, None)
+    }
+
+    /// Applies one header of a file index. What it lists may have been replaced by another input, and is then skipped.
+    fn set_times(&mut self, into: &Path, header: &mut dyn Read) -> Result<(), ArchiveError> {
+        let mut index = FileIndex::default();
+        index.read_header(header).map_err(ArchiveError::Malformed)?;
+        for (path, item) in index.items {
+            let path = into.join(inside(&path)?);
+            let Some((parent, name)) = path.parent().zip(path.file_name()) else { continue };
+            if self.last.as_ref().is_none_or(|(last, _)| last != parent) {
+                self.last = self.root.folder(parent).ok().map(|folder| (parent.to_owned(), folder));
+            }
+            let Some((_, folder)) = &self.last else { continue };
+            let times = Timestamps {
+                last_access: Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT },
+                last_modification: Timespec { tv_sec: item.modified.0, tv_nsec: item.modified.1.into() },
+            };
+            match rustix::fs::utimensat(folder.file(), name, &times, AtFlags::SYMLINK_NOFOLLOW) {
+                // Some network file systems do not let times be set.
+                Ok(()) | Err(Errno::NOENT | Errno::PERM | Errno::NOTSUP) => {}
+                Err(error) => return Err(ArchiveError::io(&path, error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The name that a complete draft gets, or `None` to discard it.
+    fn destination(&self, draft: &Draft<'_>, name: &OsStr) -> io::Result<Option<OsString>> {
+        match self.merge {
+            Some(merge) => merge.destination(draft.folder.path(), &draft.name, name),
+            None => Ok(Some(name.to_owned())),
+        }
+    }
+
+    fn commit(&self, draft: Draft<'_>, name: &OsStr) -> io::Result<()> {
+        self.destination(&draft, name)?.map_or(Ok(()), |name| draft.rename(&name))
     }
 
     fn own(&self, file: &File) -> io::Result<()> {
@@ -252,7 +306,7 @@ impl<'a> Writer<'a> {
         if let Some(time) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).filter(|_| mtime > 0) {
             file.set_modified(time).map_err(failed)?;
         }
-        draft.rename(name).map_err(failed)?;
+        self.commit(draft, name).map_err(failed)?;
         Ok(written)
     }
 
@@ -269,7 +323,7 @@ impl<'a> Writer<'a> {
             let (user, group) = (Some(Uid::from_raw(id)), Some(Gid::from_raw(id)));
             rustix::fs::chownat(parent.file(), &draft.name, user, group, AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?;
         }
-        draft.rename(name).map_err(|error| ArchiveError::io(path, error))
+        self.commit(draft, name).map_err(|error| ArchiveError::io(path, error))
     }
 
     /// Also sets the mode, so that a link from a file to itself gives one to a file that was placed earlier.
@@ -285,6 +339,7 @@ impl<'a> Writer<'a> {
         if !self.options.apply_umask {
             file.set_permissions(Permissions::from_mode((mode & 0o777) | 0o400)).map_err(failed)?;
         }
+        let Some(name) = self.destination(&draft, name).map_err(failed)? else { return Ok(()) };
         // Renaming onto another name of the same file leaves both, so let the draft remove its own.
         rustix::fs::renameat(parent.file(), &draft.name, parent.file(), name).map_err(|error| failed(error.into()))
     }

@@ -124,9 +124,16 @@ pub enum Content {
     Bytes(Vec<u8>),
 }
 
+type CopyFile<'a> = dyn FnMut(&Path, &SourceFile, &mut dyn Write) -> Result<(), ArchiveError> + 'a;
+
 impl Content {
     /// Writes the content. Blocking.
     pub fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
+        self.write(out, &mut |_, file, out| file.write_to(out))
+    }
+
+    /// Leaves it to `copy` to write the files of an archive.
+    fn write(&self, out: &mut dyn Write, copy: &mut CopyFile<'_>) -> Result<(), ArchiveError> {
         let entries = match self {
             Self::File(file) => return file.write_to(out),
             Self::Bytes(bytes) => return out.write_all(bytes).map_err(ArchiveError::Write),
@@ -143,7 +150,7 @@ impl Content {
                     // Only the header; the content follows directly, so that its errors name the file.
                     let appended = tar.append_data(&mut header(EntryType::Regular), &entry.path, io::empty());
                     appended.map_err(ArchiveError::Write)?;
-                    file.write_to(tar.get_mut())?;
+                    copy(&entry.path, file, tar.get_mut())?;
                     let padding = file.size_bytes.next_multiple_of(512) - file.size_bytes;
                     tar.get_mut().write_all(&[0; 512][..padding as usize])
                 }
@@ -204,6 +211,15 @@ impl Write for Reporting<'_> {
 
 /// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
 pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
+    split_with(entries, progress, &mut |_, _| ())
+}
+
+/// Like [`split`]. `hashed` receives the digest of each file, from the same read as the digest of its part.
+pub(super) fn split_with(
+    entries: &[Entry],
+    progress: &(dyn Fn(u64) + Sync),
+    hashed: &mut dyn FnMut(&Path, ContentDigest),
+) -> Result<(Part, Vec<Part>), ArchiveError> {
     let count =
         |bytes| entries.iter().filter(|entry| entry.own_path(bytes).is_some() || entry.ends_archive(bytes)).count();
     let mut sizes = std::iter::successors(Some(ARCHIVE_BYTES), |bytes| bytes.checked_mul(4));
@@ -213,6 +229,7 @@ pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part
         if let Some((path, file)) = entry.own_path(archive_bytes).zip(entry.file()) {
             let part = Part::of(Content::File(file.clone()), progress)?;
             let (digest, size_bytes, executable) = (part.digest, part.size_bytes, entry.mode & 0o100 != 0);
+            hashed(&entry.path, digest);
             files.push(FilePart { path: path.to_owned(), digest, size_bytes, executable });
             parts.push(part);
             small.push(Entry { path: entry.path.clone(), mode: entry.mode, kind: EntryKind::Mode });
@@ -226,9 +243,16 @@ pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part
         groups.push(&[]);
     }
     for group in groups {
-        let part = Part::of(Content::Archive(group.to_vec()), progress)?;
-        archives.push(ArchivePart { digest: part.digest, size_bytes: part.size_bytes });
-        parts.push(part);
+        let (content, mut archive) = (Content::Archive(group.to_vec()), Hashing::new(Reporting(progress)));
+        content.write(&mut archive, &mut |path, file, out| {
+            let mut out = Hashing::new(out);
+            file.write_to(&mut out)?;
+            hashed(path, out.finish().0);
+            Ok(())
+        })?;
+        let (digest, size_bytes) = archive.finish();
+        archives.push(ArchivePart { digest, size_bytes });
+        parts.push(Part { digest, size_bytes, content });
     }
     Ok((Part::of(Content::Bytes(Manifest::new(archives, files).to_bytes()), progress)?, parts))
 }

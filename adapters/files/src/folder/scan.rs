@@ -1,10 +1,10 @@
 //! Lists what a folder input or a pattern selects on the submitter's machine.
 
-use super::parts::{Entry, EntryKind, SourceFile};
+use super::index::{FileIndex, Item, link_digest, modified};
+use super::parts::{Entry, EntryKind, Part, SourceFile, split_with};
 use super::pattern::{Pattern, Position};
+use super::rules::{Inherited, Rules, ignored_by_git};
 use crate::archive::{ArchiveError, ENTRIES_MAX, is_safe_link};
-use ignore::Match;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io;
@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 pub const IGNORE_FILE: &str = ".causewayignore";
 /// Files that keep an otherwise empty folder in Git.
 const PLACEHOLDERS: [&str; 3] = [IGNORE_FILE, ".gitignore", ".gitkeep"];
+/// The folders in which Hugging Face, DVC and git-annex store files by their content.
+const CACHES: [&str; 3] = ["blobs", ".dvc/cache", "annex/objects"];
 
 /// What to list.
 #[derive(Debug, Clone, Copy)]
@@ -42,43 +44,111 @@ pub struct Scan {
     pub special: Vec<PathBuf>,
 }
 
-/// Lists a selection. `.git` and Python virtual environments are left out. A link that leaves the folder is an error.
-pub fn scan(selection: &Selection<'_>) -> Result<Scan, ArchiveError> {
-    let scan = Scanner::run(selection, true)?;
-    let is_content = |entry: &Entry| {
-        !matches!(entry.kind, EntryKind::Folder) && !PLACEHOLDERS.iter().any(|name| entry.path.ends_with(name))
-    };
-    if selection.is_named && !scan.ignored.is_empty() && !scan.entries.iter().any(is_content) {
-        return Scanner::run(selection, false);
+/// A [`Scan`] with modification times, and with what it includes that a user may not expect.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The entries.
+    pub scan: Scan,
+    /// Links that leave the folder, and were replaced by their targets.
+    pub followed: Vec<PathBuf>,
+    /// Entries of a named folder that Git ignores.
+    pub ignored_by_git: Vec<PathBuf>,
+    /// One for each entry.
+    times: Vec<(i64, u32)>,
+    /// Whether the ignore rules themselves left a file other than a placeholder.
+    has_content: bool,
+}
+
+impl Listing {
+    /// Like [`super::split`]. Also adds the entries to `index`, as the contents of the run's folder `into`.
+    pub fn split(
+        &self,
+        into: &str,
+        index: &mut FileIndex,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<(Part, Vec<Part>), ArchiveError> {
+        let into = Path::new(if into == "." { "" } else { into });
+        for (entry, &modified) in self.scan.entries.iter().zip(&self.times) {
+            let digest = if let EntryKind::Link(target) = &entry.kind { Some(link_digest(target)) } else { None };
+            index.items.insert(into.join(&entry.path), Item { modified, digest });
+        }
+        split_with(&self.scan.entries, progress, &mut |path, digest| {
+            index.items.entry(into.join(path)).and_modify(|item| item.digest = Some(digest));
+        })
     }
-    Ok(scan)
+}
+
+/// The entries of [`list`], without `follows_links`.
+pub fn scan(selection: &Selection<'_>) -> Result<Scan, ArchiveError> {
+    list(selection, false).map(|listing| listing.scan)
+}
+
+/// Lists a selection. `.git` and Python virtual environments are left out. A link that leaves the folder is replaced by
+/// its target with `follows_links`, or if it leads from a named folder to a file in a cache. Otherwise it is an error.
+pub fn list(selection: &Selection<'_>, follows_links: bool) -> Result<Listing, ArchiveError> {
+    // A repository ignores its data sets, which is why they are named as inputs.
+    let (first, fallback) = match selection.is_named {
+        true => (Inherited::None, None),
+        false => (Inherited::All, Some(Inherited::Specific)),
+    };
+    let mut listing = Scanner::run(selection, Some(first), follows_links)?;
+    if !listing.has_content && !listing.scan.ignored.is_empty() {
+        listing = Scanner::run(selection, fallback, follows_links)?;
+    }
+    if selection.is_named
+        && selection.pattern.is_none()
+        && let Ok(root) = selection.folder.canonicalize()
+    {
+        let is_sent = |path: &PathBuf| listing.scan.entries.binary_search_by(|entry| entry.path.cmp(path)).is_ok();
+        listing.ignored_by_git = ignored_by_git(&root).into_iter().filter(is_sent).collect();
+    }
+    Ok(listing)
 }
 
 struct Scanner<'a> {
     root: PathBuf,
-    replaced: &'a [PathBuf],
+    selection: Selection<'a>,
     pattern: Option<Pattern>,
-    uses_ignore_files: bool,
-    /// The rules of `.causewayignore` and of `.gitignore` files, outermost first.
-    rules: [Vec<Gitignore>; 2],
-    scan: Scan,
+    /// `None` disregards all ignore files.
+    inherited: Option<Inherited>,
+    follows_links: bool,
+    /// The rules of `.causewayignore` files.
+    own_rules: Rules,
+    git_rules: Rules,
+    /// Set within what Git's rules exclude, where only tracked files are listed.
+    is_excluded: bool,
+    listing: Listing,
 }
 
 impl<'a> Scanner<'a> {
-    fn run(selection: &Selection<'a>, uses_ignore_files: bool) -> Result<Scan, ArchiveError> {
+    fn run(
+        selection: &Selection<'a>,
+        inherited: Option<Inherited>,
+        follows_links: bool,
+    ) -> Result<Listing, ArchiveError> {
         let root = selection.folder.canonicalize().map_err(|error| ArchiveError::io(selection.folder, error))?;
-        let mut outer = Vec::new();
+        let mut own_rules = Rules::default();
         if let Ok(base) = selection.base.canonicalize() {
-            for folder in root.ancestors().skip(1).take_while(|folder| folder.starts_with(&base)) {
-                outer.insert(0, read_rules(folder, IGNORE_FILE)?);
-            }
+            let above: Vec<&Path> = root.ancestors().skip(1).take_while(|folder| folder.starts_with(&base)).collect();
+            above.iter().rev().try_for_each(|folder| own_rules.push(folder, IGNORE_FILE))?;
         }
         let pattern = selection.pattern.map(Pattern::new);
         let start = pattern.as_ref().map(Pattern::start);
-        let (replaced, rules) = (selection.replaced, [outer, Vec::new()]);
-        let mut scanner = Self { root, replaced, pattern, uses_ignore_files, rules, scan: Scan::default() };
+        let (selection, git_rules, listing) = (*selection, Rules::default(), Listing::default());
+        let mut scanner = Self {
+            root,
+            selection,
+            pattern,
+            inherited,
+            follows_links,
+            own_rules,
+            git_rules,
+            is_excluded: false,
+            listing,
+        };
         scanner.folder(Path::new(""), start.as_ref())?;
-        Ok(scanner.scan)
+        Ok(scanner.listing)
     }
 
     /// Adds the contents of the folder `path`: those that the pattern matches from `position` on, or else all.
@@ -87,15 +157,25 @@ impl<'a> Scanner<'a> {
         let listed = std::fs::read_dir(&folder).and_then(|list| list.map(|entry| Ok(entry?.file_name())).collect());
         let mut names: Vec<std::ffi::OsString> = listed.map_err(|error| ArchiveError::io(&folder, error))?;
         names.sort_unstable();
-        for (rules, name) in self.rules.iter_mut().zip([IGNORE_FILE, ".gitignore"]) {
-            let has_file = names.iter().any(|one| one == name);
-            rules.push(if has_file { read_rules(&folder, name)? } else { Gitignore::empty() });
+        // The rules of a repository end at a submodule.
+        let mut outer = None;
+        if let Some(inherited) = self.inherited
+            && (folder == self.root || names.iter().any(|name| name == ".git"))
+        {
+            outer = Some(std::mem::replace(&mut self.git_rules, Rules::of_repository(&folder, inherited)?));
+            self.is_excluded = false;
         }
+        self.own_rules.push(&folder, IGNORE_FILE)?;
+        self.git_rules.push(&folder, ".gitignore")?;
+        let is_excluded = self.is_excluded;
         for name in names {
+            self.is_excluded = is_excluded;
             self.entry(&path.join(&name), &name, position)?;
         }
-        for rules in &mut self.rules {
-            rules.pop();
+        self.own_rules.pop();
+        match outer {
+            Some(outer) => self.git_rules = outer,
+            None => self.git_rules.pop(),
         }
         Ok(())
     }
@@ -103,7 +183,8 @@ impl<'a> Scanner<'a> {
     fn entry(&mut self, path: &Path, name: &OsStr, position: Option<&Position>) -> Result<(), ArchiveError> {
         let source = self.root.join(path);
         let next = self.pattern.as_ref().zip(position).map(|(pattern, position)| pattern.step(position, name));
-        if next.as_ref().is_some_and(Position::is_dead_end) || self.replaced.iter().any(|other| other == path) {
+        if next.as_ref().is_some_and(Position::is_dead_end) || self.selection.replaced.iter().any(|other| other == path)
+        {
             return Ok(());
         }
         let meta = match std::fs::symlink_metadata(&source) {
@@ -111,44 +192,49 @@ impl<'a> Scanner<'a> {
             found => found.map_err(|error| ArchiveError::io(&source, error))?,
         };
         match self.pattern.as_ref().zip(next.as_ref()) {
-            Some((pattern, next)) if pattern.is_match(next, meta.is_dir()) => self.add(path, source, meta, true),
-            Some((_, next)) if meta.is_dir() => self.folder(path, Some(next)),
-            Some(_) => Ok(()),
-            None => match self.verdict(&source, meta.is_dir()).or_else(|| self.default_verdict(&source, &meta)) {
-                Some(false) => {
-                    self.scan.ignored.push(path.to_owned());
-                    Ok(())
-                }
-                None if name == ".git" => Ok(()),
-                _ => self.add(path, source, meta, false),
-            },
+            Some((pattern, next)) if pattern.is_match(next, meta.is_dir()) => {
+                return self.add(path, source, meta, true);
+            }
+            Some((_, next)) if meta.is_dir() => return self.folder(path, Some(next)),
+            Some(_) => return Ok(()),
+            None => {}
         }
-    }
-
-    /// Whether the ignore files include or exclude an entry, if any of their rules matches it.
-    fn verdict(&self, source: &Path, is_folder: bool) -> Option<bool> {
-        let innermost_first = self.rules.iter().flat_map(|rules| rules.iter().rev());
-        innermost_first.filter(|_| self.uses_ignore_files).find_map(|rules| match rules.matched(source, is_folder) {
-            Match::None => None,
-            found => Some(found.is_whitelist()),
-        })
-    }
-
-    /// Excludes a Python virtual environment, which links to this machine's interpreter and works nowhere else.
-    fn default_verdict(&self, source: &Path, meta: &Metadata) -> Option<bool> {
-        (self.uses_ignore_files && meta.is_dir() && source.join("pyvenv.cfg").is_file()).then_some(false)
+        let is_included = match self.inherited.and_then(|_| self.own_rules.includes(&source, meta.is_dir())) {
+            Some(is_included) => {
+                self.is_excluded = false;
+                is_included
+            }
+            None if name == ".git" => return Ok(()),
+            None if self.inherited.is_none() => true,
+            None => {
+                let verdict = self.git_rules.includes(&source, meta.is_dir());
+                self.is_excluded |= verdict == Some(false);
+                // A virtual environment links to this machine's interpreter, and works nowhere else.
+                let is_environment = verdict != Some(true) && meta.is_dir() && source.join("pyvenv.cfg").is_file();
+                !is_environment && (!self.is_excluded || self.git_rules.tracks(&source))
+            }
+        };
+        if !is_included {
+            self.listing.scan.ignored.push(path.to_owned());
+            return Ok(());
+        }
+        self.add(path, source, meta, false)
     }
 
     fn add(&mut self, path: &Path, source: PathBuf, mut meta: Metadata, is_match: bool) -> Result<(), ArchiveError> {
-        if self.scan.entries.len() as u64 == ENTRIES_MAX {
+        if self.listing.scan.entries.len() as u64 == ENTRIES_MAX {
             return Err(ArchiveError::TooManyEntries(ENTRIES_MAX));
         }
         let mut link = None;
         if meta.is_symlink() {
-            link = Some(self.link_target(path, &source)?);
-            // The pattern may not match the link's target, so send the file itself.
-            if let Some(target) = std::fs::metadata(&source).ok().filter(|target| is_match && target.is_file()) {
-                (link, meta) = (None, target);
+            match (self.link_target(path, &source), std::fs::metadata(&source)) {
+                // The pattern may not match the link's target, so send the file itself.
+                (Ok(_), Ok(target)) if is_match && target.is_file() => meta = target,
+                (Err(ArchiveError::Unsafe { .. }), Ok(target)) if self.may_follow(&source, &target)? => {
+                    self.listing.followed.push(path.to_owned());
+                    meta = target;
+                }
+                (target, _) => link = Some(target?),
             }
         }
         let kind = match link {
@@ -156,12 +242,31 @@ impl<'a> Scanner<'a> {
             None if meta.is_dir() => EntryKind::Folder,
             None if meta.is_file() => EntryKind::File(SourceFile::new(source, &meta)),
             None => {
-                self.scan.special.push(path.to_owned());
+                self.listing.scan.special.push(path.to_owned());
                 return Ok(());
             }
         };
-        self.scan.entries.push(Entry { path: path.to_owned(), mode: meta.mode() & 0o777, kind });
+        // A tracked README does not make a named folder's data unwanted.
+        let is_placeholder =
+            PLACEHOLDERS.iter().any(|name| path.ends_with(name)) || (self.selection.is_named && self.is_excluded);
+        self.listing.has_content |= !meta.is_dir() && !is_placeholder;
+        self.listing.times.push(modified(&meta));
+        self.listing.scan.entries.push(Entry { path: path.to_owned(), mode: meta.mode() & 0o777, kind });
         if meta.is_dir() { self.folder(path, None) } else { Ok(()) }
+    }
+
+    /// Whether to send the `target` of a link that leaves the folder. A cloned project could link to the user's keys.
+    fn may_follow(&self, link: &Path, target: &Metadata) -> Result<bool, ArchiveError> {
+        let real = link.canonicalize().map_err(|error| ArchiveError::io(link, error))?;
+        if !self.follows_links {
+            let is_cached = real.ancestors().skip(1).any(|folder| CACHES.iter().any(|cache| folder.ends_with(cache)));
+            return Ok(self.selection.is_named && target.is_file() && is_cached);
+        }
+        let is_in_target = |above: &Path| above.canonicalize().is_ok_and(|above| above.starts_with(&real));
+        if target.is_dir() && link.ancestors().skip(1).any(is_in_target) {
+            return Err(ArchiveError::io(link, io::Error::other("a link to a folder that contains it")));
+        }
+        Ok(true)
     }
 
     /// The target of a link that stays in the folder, in a form that unpacking accepts.
@@ -175,27 +280,4 @@ impl<'a> Scanner<'a> {
             _ => Err(ArchiveError::Unsafe { path: source.to_owned(), why: "is a link that leaves the folder" }),
         }
     }
-}
-
-/// Reads an ignore file, also as editors on Windows save it. A file that does not exist has no rules.
-fn read_rules(folder: &Path, name: &str) -> Result<Gitignore, ArchiveError> {
-    let path = folder.join(name);
-    if !path.is_file() {
-        return Ok(Gitignore::empty());
-    }
-    let bytes = std::fs::read(&path).map_err(|error| ArchiveError::io(&path, error))?;
-    let (mut text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
-    if has_errors {
-        text = encoding_rs::GB18030.decode(&bytes).0;
-    }
-    let mut rules = GitignoreBuilder::new(folder);
-    for line in text.split(['\r', '\n']) {
-        // Git skips a line that is not a pattern. In our own file, that could send what was meant to stay.
-        if let Err(error) = rules.add_line(None, line).map(drop)
-            && name == IGNORE_FILE
-        {
-            return Err(ArchiveError::io(&path, io::Error::other(error)));
-        }
-    }
-    rules.build().map_err(|error| ArchiveError::io(&path, io::Error::other(error)))
 }

@@ -112,6 +112,32 @@ fn the_parts_of_a_random_tree_rebuild_it() {
 }
 
 #[test]
+fn the_index_restores_times_and_is_all_that_a_touch_changes() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut paths: Vec<String> = (0..700).map(|number| format!("src/a b\n{number}")).collect();
+    paths.iter().for_each(|path| write(from.path(), path, ""));
+    paths.push("src".to_owned());
+    let before = parts_of(from.path()).0.digest;
+    let time = std::time::UNIX_EPOCH + std::time::Duration::new(1_700_000_000, 5);
+    fs::File::open(from.path().join(&paths[9])).unwrap().set_modified(time).unwrap();
+    let mut index = FileIndex::default();
+    index.set_source(from.path());
+    index.add_file("absent/file", before, None);
+    let (manifest, parts) = list(&whole(from.path()), false).unwrap().split(".", &mut index, &|_| ()).unwrap();
+    assert_eq!(manifest.digest, before);
+    for archive in parts.iter().map(bytes_of).chain([index.to_bytes()]) {
+        unpack(&archive[..], to.path(), ".", &UnpackOptions::default()).unwrap();
+    }
+    for path in paths {
+        let [sent, found] = [&from, &to].map(|root| root.path().join(&path).metadata().unwrap().modified().unwrap());
+        assert_eq!(found, sent, "{path}");
+    }
+    assert_eq!(snapshot(to.path()), snapshot(from.path()));
+    assert_eq!(FileIndex::read(&bytes_of(&parts[0])[..]).unwrap(), None);
+    assert_eq!(FileIndex::read(&index.to_bytes()[..]).unwrap(), Some(index));
+}
+
+#[test]
 fn one_change_alters_at_most_two_parts() {
     let dir = tempfile::tempdir().unwrap();
     (0..1500).for_each(|number| write(dir.path(), &number.to_string(), number.to_string()));

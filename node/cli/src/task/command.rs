@@ -2,6 +2,7 @@
 
 use super::document::check_task;
 use super::env::EnvArgs;
+use super::files::LinkArgs;
 use super::submit::{SubmitOptions, submit};
 use crate::Context;
 use crate::exit::{CliError, Exit};
@@ -9,6 +10,7 @@ use crate::output::print;
 use clap::Args;
 use cpi::task::{Format, ParsedTask, Places};
 use serde_json::{Value, json};
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `causeway run`. Values are written as in a task document.
@@ -17,7 +19,7 @@ use std::path::{Path, PathBuf};
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
 pub struct CommandArgs {
-    /// The task's name. Default: the program's.
+    /// The task's name. Default: the program's, or the script's if the task is followed at a terminal.
     #[arg(long)]
     name: Option<String>,
     /// Container image.
@@ -26,13 +28,13 @@ pub struct CommandArgs {
     /// Accelerators: a number, a model, or both as in A100:8.
     #[arg(long, visible_alias = "chips", alias = "gpu", value_name = "MODEL:N")]
     gpus: Option<String>,
-    /// Cores. Default 1.
+    /// Cores. Default: the accelerators' share of the server, or 1.
     #[arg(long, alias = "cpus", value_name = "N")]
     cpu: Option<String>,
-    /// Memory, as in 16G. Default 256 MiB.
+    /// Memory, as in 16G. Default: the accelerators' share of the server, or 256 MiB.
     #[arg(long, alias = "mem", value_name = "SIZE")]
     memory: Option<String>,
-    /// Scratch storage. Default 1 GiB.
+    /// Scratch storage. Default: the accelerators' share of the server, or 1 GiB.
     #[arg(long, value_name = "SIZE")]
     storage: Option<String>,
     /// Time limit, as in 30m or 1-00:00:00. Default 1h.
@@ -55,6 +57,8 @@ pub struct CommandArgs {
     /// Another input: a file, folder, pattern, URL or `task:TASK/OUTPUT`.
     #[arg(long, value_name = "SOURCE")]
     input: Vec<String>,
+    #[command(flatten)]
+    links: LinkArgs,
     /// Bring back this file, folder or pattern of the run's directory.
     #[arg(long, value_name = "PATH")]
     fetch: Vec<String>,
@@ -112,7 +116,15 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     let wait = !arguments.detach;
     let output = (wait && !arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;
-    let options = SubmitOptions { wait, logs: wait, output, dry_run, no_summary: true, ..SubmitOptions::default() };
+    let options = SubmitOptions {
+        wait,
+        logs: wait,
+        output,
+        dry_run,
+        links: arguments.links,
+        no_summary: true,
+        ..SubmitOptions::default()
+    };
     submit(context, task, "", options).await
 }
 
@@ -140,9 +152,11 @@ impl CommandArgs {
         Ok(document)
     }
 
-    /// The last part of the program's or the image's path.
+    /// The last part of the script's, the program's or the image's path.
     fn default_name(&self) -> String {
-        let path = self.command.first().or(self.image.as_ref()).map_or("", String::as_str);
+        // Shell scripts may refer to a task by its program's name.
+        let script = script_in(&self.command).filter(|_| !self.detach && std::io::stdout().is_terminal());
+        let path = script.or(self.command.first()).or(self.image.as_ref()).map_or("", String::as_str);
         let last = path.rsplit('/').next().unwrap_or_default();
         let name: String = last.chars().filter(|c| !c.is_control()).take(64).collect();
         if name.is_empty() { "run".to_owned() } else { name }
@@ -165,6 +179,18 @@ impl CommandArgs {
     }
 }
 
+/// The script or module that an interpreter or launcher is asked to run.
+fn script_in(command: &[String]) -> Option<&String> {
+    const LAUNCHERS: [&str; 11] =
+        ["python", "torchrun", "accelerate", "deepspeed", "uv", "sh", "bash", "Rscript", "julia", "node", "perl"];
+    const SCRIPTS: [&str; 6] = [".py", ".sh", ".R", ".jl", ".js", ".pl"];
+    let (program, arguments) = command.split_first()?;
+    let program = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let words = || arguments.iter().take_while(|word| *word != "-c" && !word.contains(char::is_whitespace));
+    let script = words().find(|word| !word.starts_with('-') && SCRIPTS.iter().any(|suffix| word.ends_with(suffix)));
+    script.or_else(|| words().skip_while(|word| *word != "-m").nth(1)).filter(|_| LAUNCHERS.contains(&program))
+}
+
 /// Removes the fields that are null, an empty list or an empty map. Empty text stays.
 fn remove_empty_fields(value: &mut Value) {
     let Value::Object(fields) = value else { return };
@@ -174,4 +200,23 @@ fn remove_empty_fields(value: &mut Value) {
 
 fn without_line(message: &str) -> &str {
     message.strip_prefix("line 1: ").unwrap_or(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::script_in;
+
+    #[test]
+    fn only_an_interpreter_or_launcher_has_a_script() {
+        for (line, script) in [
+            ("/usr/bin/python3.12 -u src/train.py conf.py", Some("src/train.py")),
+            ("torchrun --nproc-per-node 8 train.py", Some("train.py")),
+            ("python -m lab.train", Some("lab.train")),
+            ("sh -c a.sh", None),
+            ("cat a.py", None),
+        ] {
+            let command: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(script_in(&command).map(String::as_str), script, "{line}");
+        }
+    }
 }

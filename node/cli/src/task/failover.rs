@@ -2,6 +2,7 @@
 //!
 //! Each custodian gets a client of its own that holds only the ticket, so the user's token cannot reach another region.
 
+use super::status_line::StatusLine;
 use super::tickets::{TicketFolder, is_usable};
 use crate::Context;
 use crate::client::{Client, encode};
@@ -26,6 +27,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Consecutive failed probes after which a node counts as unreachable.
 const PROBES_MISSED_MAX: u32 = 2;
+/// The shortest and the longest delay before trying a node that is down again.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(5));
 
 /// A client for one task.
 pub(crate) struct TaskClient<'a> {
@@ -33,6 +36,8 @@ pub(crate) struct TaskClient<'a> {
     pub id: &'a str,
     /// Where to print.
     pub output: &'a Output,
+    /// Drawn while a command waits at a terminal.
+    pub line: StatusLine,
     /// The selected node, or why none runs.
     node: Result<Client, String>,
     timeout: Duration,
@@ -48,12 +53,22 @@ struct State {
     current: usize,
     /// Retries repeat no message.
     printed: BTreeSet<String>,
+    has_responded: bool,
+    /// Since when no route has responded.
+    outage: Option<Instant>,
 }
 
 impl<'a> TaskClient<'a> {
     /// A client of `node` that has no ticket yet.
     pub fn new(node: Client, output: &'a Output, id: &'a str) -> Self {
-        Self { id, output, timeout: node.timeout(), node: Ok(node), state: Mutex::default() }
+        Self {
+            id,
+            output,
+            timeout: node.timeout(),
+            node: Ok(node),
+            state: Mutex::default(),
+            line: StatusLine::default(),
+        }
     }
 
     /// A client of the selected node, with the task's saved ticket.
@@ -70,7 +85,14 @@ impl<'a> TaskClient<'a> {
         };
         let renew_at = Some(Instant::now() + RENEW_AFTER.saturating_sub(age));
         let state = Mutex::new(State { ticket: Some(ticket), renew_at, ..State::default() });
-        Ok(Self { id, output: &context.output, node, timeout: context.request_timeout(), state })
+        Ok(Self {
+            id,
+            output: &context.output,
+            node,
+            timeout: context.request_timeout(),
+            state,
+            line: StatusLine::default(),
+        })
     }
 
     /// Makes the client request a ticket if it has none. For commands that wait.
@@ -228,7 +250,58 @@ impl<'a> TaskClient<'a> {
     /// Prints a message on standard error, once.
     pub fn say(&self, message: String) {
         if self.state().printed.insert(message.clone()) {
-            self.output.say(message);
+            self.report(message);
+        }
+    }
+
+    /// Prints a message on standard error, above the status line.
+    pub fn report(&self, message: impl AsRef<str>) {
+        self.line.clear();
+        self.output.say(message);
+    }
+
+    /// Records a response. From then on, an unreachable node is waited for.
+    pub fn note_response(&self) {
+        self.state().has_responded = true;
+        if self.state().outage.take().is_some() {
+            self.report("connected again");
+        }
+    }
+
+    pub fn has_responded(&self) -> bool {
+        self.state().has_responded
+    }
+
+    pub fn is_disconnected(&self) -> bool {
+        self.state().outage.is_some()
+    }
+
+    /// If `error` means that a node which has responded is now down, returns when to try again.
+    pub fn note_outage(&self, error: &CliError) -> Option<Duration> {
+        if !self.has_responded() || !is_unreachable(error) {
+            return None;
+        }
+        if !self.is_disconnected() {
+            self.report(format!("warning: {error}; the task continues, and this command waits for the node"));
+        }
+        let lasted = self.state().outage.get_or_insert_with(Instant::now).elapsed();
+        Some((lasted / 10).clamp(RETRY_PAUSE.0, RETRY_PAUSE.1))
+    }
+
+    /// Like [`Self::call`], and waits for a node that is down, for up to `limit`.
+    pub async fn persist<T>(
+        &self,
+        limit: Option<Duration>,
+        mut operation: impl AsyncFnMut(&Client) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let began = Instant::now();
+        loop {
+            let error = match self.call(&mut operation).await {
+                Err(error) if limit.is_none_or(|limit| began.elapsed() < limit) => error,
+                result => return result.inspect(|_| self.note_response()),
+            };
+            let is_starting = self.is_disconnected() && status_of(&error) == Some(503);
+            sleep(self.note_outage(&error).or(is_starting.then_some(RETRY_PAUSE.1)).ok_or(error)?).await;
         }
     }
 

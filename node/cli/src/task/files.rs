@@ -1,12 +1,14 @@
 //! The files of tasks. [`read_inputs`] and `Inputs::upload` send a document's inputs, and [`fetch_outputs`] brings a
 //! task's outputs. Both directions are verified by content digest.
 
+mod baseline;
 mod download;
 mod inputs;
+mod planned;
 mod upload;
 
-pub(crate) use download::{check_target, fetch_archive, fetch_outputs, is_stdout};
-pub(crate) use inputs::read_inputs;
+pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
+pub(crate) use inputs::{LinkArgs, read_inputs};
 
 use crate::output::{Column, Kind, Output, column};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};

@@ -2,6 +2,7 @@
 
 use super::failover::TaskClient;
 use super::logs::show_until_end;
+use super::overview::{Activity, is_brief, time_limit};
 use crate::client::{Client, StreamEvent};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print_stream};
@@ -9,15 +10,16 @@ use crate::reply::Reply;
 use crate::terminal;
 use futures::StreamExt as _;
 use node_api::tasks::{EventView, TaskView};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long to retry a node that has responded before: long enough for a restart with recovery. `--timeout` replaces
-/// this limit.
+/// How long to wait for an adoption, or for an ended task's record or log. `--timeout` replaces this limit.
 pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry a node that has not responded yet.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before reconnecting.
 const RESUME_PAUSE: Duration = Duration::from_millis(300);
+const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) const EVENTS: &[Column] = &[
     column("AT", "at", Kind::Text),
@@ -43,6 +45,8 @@ pub(super) struct Subscription<'a> {
     pub part: &'a str,
     pub query: Vec<(&'a str, Option<String>)>,
     pub limit: Option<Duration>,
+    /// The id of the event after which to begin.
+    pub after: Option<&'a str>,
 }
 
 /// Calls `each` for every event until it returns false, the task has ended and the stream is exhausted, or the time
@@ -59,8 +63,8 @@ pub(super) async fn follow(
         what: format!("waiting for the end of the {}", if what.part == "events" { "task" } else { "log" }),
         limit: what.limit.unwrap_or_default(),
     };
-    let mut last_id: Option<String> = None;
-    let (mut away_since, mut has_answered) = (None, false);
+    let mut last_id = what.after.map(str::to_owned);
+    let mut away_since = None;
     // Whether the task had ended before the current stream was opened. If so, an empty stream is the last one.
     let mut is_over = false;
     loop {
@@ -71,7 +75,8 @@ pub(super) async fn follow(
         let mut received_event = false;
         let one = task.call(async |client: &Client| {
             let mut events = client.events(&path, what.query.clone(), last_id.as_deref()).await?;
-            (away_since, has_answered) = (None, true);
+            away_since = None;
+            task.note_response();
             while let Some(event) = events.next().await {
                 let event = event?;
                 received_event = true;
@@ -93,8 +98,17 @@ pub(super) async fn follow(
                 is_over = task.status().await.is_ok_and(|task| is_ended(&task.state));
             }
             Ok(Err(error)) if error.exit() == Exit::Unavailable => {
-                let retry_timeout = if has_answered { RECONNECT_TIMEOUT } else { FIRST_CONNECT_TIMEOUT };
-                if away_since.get_or_insert_with(Instant::now).elapsed() > retry_timeout && what.limit.is_none() {
+                if let Some(pause) = task.note_outage(&error) {
+                    away_since = None;
+                    tokio::time::sleep(pause.min(left)).await;
+                    continue;
+                }
+                let away = away_since.get_or_insert_with(Instant::now).elapsed();
+                let is_hopeless = match task.has_responded() {
+                    true => away > RECONNECT_TIMEOUT && task.status().await.is_ok_and(|task| is_ended(&task.state)),
+                    false => away > FIRST_CONNECT_TIMEOUT,
+                };
+                if is_hopeless && what.limit.is_none() {
                     return Err(error);
                 }
             }
@@ -110,7 +124,7 @@ async fn follow_events(
     limit: Option<Duration>,
     each: impl Fn(&Reply<EventView>) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    follow(task, Subscription { part: "events", query: Vec::new(), limit }, |event| {
+    follow(task, Subscription { part: "events", query: Vec::new(), limit, after: None }, |event| {
         // Only task events have this type. `message` is the SSE default for an event without a type.
         if !matches!(event.kind.as_str(), "event" | "message") || !event.data.is_object() {
             return Ok(true);
@@ -166,30 +180,50 @@ pub(crate) fn event_line(event: &EventView) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// Waits for a task to end and returns it. Prints its events meanwhile and, with `logs`, its two streams.
+/// Shows a task's progress until it ends: at a terminal as a status line, and otherwise event by event.
+async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), CliError> {
+    let (is_brief, activity) = (is_brief(task.output), Mutex::new(Activity::default()));
+    let activity = || activity.lock().unwrap_or_else(PoisonError::into_inner);
+    let events = follow_events(task, limit, |event| {
+        if let Some(message) = if is_brief { activity().apply(event) } else { Some(event_line(event)) } {
+            task.report(message.trim_end());
+        }
+        Ok(())
+    });
+    let redraws = async {
+        let time_limit = time_limit(task).await;
+        loop {
+            match task.is_disconnected() {
+                true => task.line.draw("waiting for the node"),
+                false => task.line.draw(&activity().text(time_limit, jiff::Timestamp::now())),
+            }
+            tokio::time::sleep(REDRAW_EVERY).await;
+        }
+    };
+    tokio::select! {
+        followed = events => followed,
+        never = redraws, if is_brief => never,
+    }
+}
+
+/// Waits for a task to end and returns it. Shows its progress meanwhile and, with `logs`, its two streams.
 pub(crate) async fn wait_for_end(
     task: &TaskClient<'_>,
     limit: Option<Duration>,
     logs: bool,
 ) -> Result<Reply<TaskView>, CliError> {
-    let watch = follow_events(task, limit, |event| {
-        task.output.say(event_line(event).trim_end());
-        Ok(())
-    });
-    if logs {
-        let (watched, logged) = tokio::join!(watch, show_until_end(task, limit));
-        watched?;
-        // The task decides the exit code, and its outputs are still wanted.
-        if let Err(error) = logged {
-            task.output.say(format!("warning: the log is incomplete: {error}"));
-        }
-    } else {
-        watch.await?;
+    let log = async { if logs { show_until_end(task, limit).await } else { Ok(()) } };
+    let followed = tokio::try_join!(watch(task, limit), async { Ok(log.await) });
+    task.line.clear();
+    // The task decides the exit code, and its outputs are still wanted.
+    if let ((), Err(error)) = followed? {
+        task.output.say(format!("warning: the log is incomplete: {error}"));
     }
     // After a failover, this custodian may not have recorded the end yet.
     let began = Instant::now();
     loop {
-        let status = task.status().await?;
+        let status =
+            task.persist(limit, async |node| node.get_as::<TaskView>(&task.path(""), Vec::new()).await).await?;
         if is_ended(&status.state) {
             return Ok(status);
         }

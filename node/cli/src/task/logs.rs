@@ -2,6 +2,7 @@
 
 use super::failover::TaskClient;
 use super::follow::{Subscription, follow};
+use super::status_line::StatusLine;
 use crate::client::Client;
 use crate::exit::{CliError, Exit};
 use crate::output::{ignore_closed_pipe, print_stream};
@@ -10,10 +11,13 @@ use crate::terminal::LogFilter;
 use futures::StreamExt as _;
 use node_api::tasks::{LogEntry, LogEvent, LogRun};
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::os::unix::fs::FileTypeExt as _;
 use std::time::Duration;
 
 /// The placeholder for a timestamp that the region did not record, padded to a timestamp's width.
 const UNKNOWN_TIME: &str = "-                       ";
+/// The event id that precedes the log of a task's first run.
+const START: &str = "start:0:0";
 
 /// Selects a task's logs and how to print them.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -51,14 +55,14 @@ pub(crate) async fn print_logs(
     options: LogOptions,
     limit: Option<Duration>,
 ) -> Result<(), CliError> {
-    copy(task, options, limit, &mut Printer::new(options, false)).await
+    copy(task, options, limit, &mut Printer::new(options, false, &task.line)).await
 }
 
 /// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output
 /// leaves, standard error is still shown.
 pub(super) async fn show_until_end(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), CliError> {
     let options = LogOptions { follow: true, ..LogOptions::default() };
-    let mut printer = Printer::new(options, true);
+    let mut printer = Printer::new(options, true, &task.line);
     let copied = copy(task, options, limit, &mut printer).await;
     for to_stderr in [false, true] {
         if !printer.sinks[usize::from(to_stderr)].at_line_start {
@@ -72,7 +76,7 @@ async fn copy(
     task: &TaskClient<'_>,
     options: LogOptions,
     limit: Option<Duration>,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     let is_single = options.stdout || options.stderr || options.offset.is_some();
     let only = is_single.then_some(if options.stderr { "stderr" } else { "stdout" });
@@ -98,14 +102,14 @@ async fn copy_merged(
     options: LogOptions,
     only: Option<&str>,
     limit: Option<Duration>,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     let query = vec![
         ("stream", only.map(str::to_owned)),
         ("tail", options.tail.map(|lines| lines.to_string())),
         ("run", options.run.map(|run| run.to_string())),
     ];
-    let what = Subscription { part: "logs:merged", query, limit };
+    let what = Subscription { part: "logs:merged", query, limit, after: printer.is_waiting.then_some(START) };
     let mut print = |entry: &LogEntry| printer.print(&entry.stream, entry.at.as_deref(), &decode(&entry.base64)?);
     if options.follow {
         return follow_log(task, what, |data| print(&*Reply::<LogEntry>::parse(data)?)).await;
@@ -126,14 +130,14 @@ async fn copy_stream(
     options: LogOptions,
     stream: &str,
     limit: Option<Duration>,
-    printer: &mut Printer,
+    printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     let query = vec![
         ("stream", Some(stream.to_owned())),
         ("offset", Some(options.offset.unwrap_or(0).to_string())),
         ("run", options.run.map(|run| run.to_string())),
     ];
-    let what = Subscription { part: "logs", query, limit };
+    let what = Subscription { part: "logs", query, limit, after: None };
     let mut print = |bytes: &[u8]| printer.print(stream, None, bytes);
     if options.follow {
         follow_log(task, what, |data| print(&decode(&Reply::<LogEvent>::parse(data)?.base64)?)).await
@@ -175,12 +179,14 @@ async fn follow_log(
     mut each: impl FnMut(serde_json::Value) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     what.query.push(("follow", Some("true".to_owned())));
+    let mut awaits_first_run = what.after.is_some();
     follow(task, what, |event| match event.kind.as_str() {
         "log" => each(event.data.clone()).map(|()| true),
+        "run" if std::mem::take(&mut awaits_first_run) => Ok(true),
         "run" => {
             let next = Reply::<LogRun>::parse(event.data.clone())?;
             let (run, region) = (next.fence.as_deref().unwrap_or_default(), &next.region);
-            task.output.say(format!("the task was placed again: continuing with the log of run {run} in {region}"));
+            task.report(format!("the task was placed again: continuing with the log of run {run} in {region}"));
             Ok(true)
         }
         "end" => Ok(false),
@@ -190,10 +196,13 @@ async fn follow_log(
 }
 
 /// Writes a task's streams to those of this program.
-struct Printer {
+struct Printer<'a> {
+    line: &'a StatusLine,
+    /// Whether standard error is a terminal that the reader of standard output may write to as well.
+    shares_terminal: bool,
     options: LogOptions,
-    /// Whether to continue after the reader of standard output has left.
-    outlives_reader: bool,
+    /// Whether the command waits for the task. It then shows all runs, and outlives the reader of standard output.
+    is_waiting: bool,
     /// Standard output and standard error.
     sinks: [Sink; 2],
     has_printed: bool,
@@ -205,11 +214,13 @@ struct Sink {
     at_line_start: bool,
 }
 
-impl Printer {
-    fn new(options: LogOptions, outlives_reader: bool) -> Self {
+impl<'a> Printer<'a> {
+    fn new(options: LogOptions, is_waiting: bool, line: &'a StatusLine) -> Self {
         let sinks = [std::io::stdout().is_terminal(), std::io::stderr().is_terminal()]
             .map(|is_terminal| Sink { filter: is_terminal.then(LogFilter::default), at_line_start: true });
-        Self { options, outlives_reader, sinks, has_printed: false }
+        let is_piped = std::fs::metadata("/dev/stdout").is_ok_and(|meta| meta.file_type().is_fifo());
+        let shares_terminal = is_piped && sinks[1].filter.is_some();
+        Self { line, shares_terminal, options, is_waiting, sinks, has_printed: false }
     }
 
     fn print(&mut self, stream: &str, at: Option<&str>, bytes: &[u8]) -> Result<(), CliError> {
@@ -225,10 +236,15 @@ impl Printer {
         let bytes = prefixed.as_deref().unwrap_or(bytes);
         let filtered = sink.filter.as_mut().map(|filter| filter.filter(bytes));
         let bytes = filtered.as_deref().unwrap_or(bytes);
+        if sink.filter.is_some() {
+            self.line.make_way(!sink.at_line_start);
+        } else if self.shares_terminal {
+            self.line.disable();
+        }
         let written =
             if to_stderr { std::io::stderr().write_all(bytes).map_err(Into::into) } else { print_stream(bytes) };
         // A closed standard error must not cut standard output short.
-        if self.outlives_reader || to_stderr { ignore_closed_pipe(written) } else { written }
+        if self.is_waiting || to_stderr { ignore_closed_pipe(written) } else { written }
     }
 }
 

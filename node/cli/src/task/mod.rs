@@ -12,12 +12,13 @@ pub(crate) mod follow;
 #[doc(hidden)] // for the fuzz targets
 pub mod import;
 pub(crate) mod logs;
+mod overview;
 pub(crate) mod places;
 pub(crate) mod show;
+mod status_line;
 pub(crate) mod submit;
 mod tickets;
 
-use crate::billing::add_cost;
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, column, items, print, wide};
@@ -281,6 +282,8 @@ pub struct PlanArgs {
     file: String,
     #[command(flatten)]
     env: env::EnvArgs,
+    #[command(flatten)]
+    links: files::LinkArgs,
 }
 
 /// Runs a subcommand.
@@ -292,7 +295,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Import(arguments) => return import::import(output, arguments),
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
-        TaskCommand::Plan(PlanArgs { file, env }) => return plan(context, &file, &env).await,
+        TaskCommand::Plan(PlanArgs { file, env, links }) => return plan(context, &file, &env, links).await,
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List { state, name, placed_in, user, array, list } => {
             let mut query = list.query();
@@ -304,7 +307,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Wait { id } | TaskCommand::Status { id, wait: true } => {
             let client = TaskClient::open(context, &id)?;
             let mut task = wait_for_end(&client, context.limit(), false).await?;
-            add_cost(&client, &mut task).await;
+            overview::complete(&client, &mut task).await;
             show_status(&output.refreshed(), &task)?;
             return verdict(&task);
         }
@@ -312,7 +315,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Status { id, wait: false } => {
             let client = TaskClient::open(context, &id)?;
             let mut task = client.status().await?;
-            add_cost(&client, &mut task).await;
+            overview::complete(&client, &mut task).await;
             show_status(output, &task)?;
             next_for(output, &task);
         }
@@ -414,9 +417,9 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
     print(&format!("{}\n", ticket.ticket))
 }
 
-async fn plan(context: &Context, file: &str, env: &env::EnvArgs) -> Result<Exit, CliError> {
+async fn plan(context: &Context, file: &str, env: &env::EnvArgs, links: files::LinkArgs) -> Result<Exit, CliError> {
     let mut spec = read_task(file, env, context).await?;
-    let inputs = read_inputs(&mut spec, file, &context.output)?;
+    let inputs = read_inputs(&mut spec, file, links, &context.output)?;
     let client = context.client()?;
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
@@ -425,6 +428,7 @@ async fn plan(context: &Context, file: &str, env: &env::EnvArgs) -> Result<Exit,
         context.output.say(show::cost_text(&spec, offer));
     }
     if plan.feasible {
+        inputs.save_times(&plan.id, &context.output);
         context.output.next(show::accept_command(file, &plan));
     }
     Ok(if plan.feasible { Exit::Failed } else { Exit::Ok })
@@ -441,7 +445,7 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>, file: &str) -> Result<(), 
 
 /// Prints a task's status and, if it had several runs, their outcomes.
 fn show_status(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> {
-    output.one(&task.json, STATUS, "id")?;
+    overview::print(output, task)?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
         print(&runs_text(task))?;
         print(&checkpoint::status_line(task))?;

@@ -134,7 +134,7 @@ fn kept_out(clauses: &[ClauseCount]) -> String {
 }
 
 /// Formats a price given in millionths, rounded up to hundredths: `3.60 CNY`.
-fn price(micro: u64, currency: &str) -> String {
+pub(super) fn price(micro: u64, currency: &str) -> String {
     let hundredths = micro.div_ceil(10_000);
     format!("{}.{:02} {currency}", hundredths / 100, hundredths % 100)
 }
@@ -157,7 +157,7 @@ fn run_line(run: &RunView) -> String {
             true => reason.code.clone(),
             false => format!("{} ({})", reason.code, reason.detail),
         }),
-        run.logs.is_none().then(|| "its log is lost".to_owned()),
+        run.logs.is_none().then(|| "its log may be incomplete".to_owned()),
     ];
     let ends: Vec<String> = ends.into_iter().flatten().collect();
     format!("Run {} in {}: {}\n", run.run, run.region, ends.join(", "))

@@ -3,7 +3,7 @@
 use super::document::read_task;
 use super::env::EnvArgs;
 use super::failover::TaskClient;
-use super::files::{check_target, fetch_outputs, is_stdout, read_inputs, warn_of_missing};
+use super::files::{LinkArgs, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
 use super::follow::wait_for_end;
 use super::{COLUMNS, STATUS, show_plan, verdict};
 use crate::client::{Client, Extra};
@@ -18,7 +18,7 @@ use node_api::tasks::ticket::TICKET_HEADER;
 use node_api::tasks::{PlanView, TaskView, key_for_origin};
 use reqwest::Method;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Arguments of `task run`.
 #[derive(Debug, Args)]
@@ -46,6 +46,8 @@ pub(super) struct SubmitOptions {
     /// With --wait, download the outputs into this folder, also those of a task that fails.
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
+    #[command(flatten)]
+    pub links: LinkArgs,
     /// Validate and plan only; nothing is submitted.
     #[arg(long)]
     pub dry_run: bool,
@@ -73,7 +75,10 @@ pub(super) async fn submit(
 ) -> Result<Exit, CliError> {
     let output = &context.output;
     arguments.output.as_deref().map(check_target).transpose()?;
-    let inputs = read_inputs(&mut spec, file, output)?;
+    // With the user's key, the task may be from an earlier submission.
+    let submitted = arguments.idempotency_key.is_none().then(SystemTime::now);
+    let mut inputs = read_inputs(&mut spec, file, arguments.links, output)?;
+    inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
     let origin = own_member(&client).await?;
     if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
@@ -81,6 +86,7 @@ pub(super) async fn submit(
     }
     if arguments.dry_run {
         let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
+        inputs.save_times(&plan.id, output);
         show_plan(output, &plan, file)?;
         return Ok(Exit::Ok);
     }
@@ -108,11 +114,15 @@ pub(super) async fn submit(
     if arguments.logs && task.array.is_some() {
         output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
     }
-    let task = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await?;
+    client.note_response();
+    let ended = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await;
+    let task = ended.inspect_err(|_| output.say(format!("the task continues: causeway task wait {id}")))?;
+    super::overview::report_end(&client, &task).await;
     if let Some(folder) = &arguments.output
         && (task.state == "succeeded" || !task.artifacts.is_empty() || task.array.is_some())
     {
-        match client.call(async |client| fetch_outputs(client, output, &id, None, folder).await).await {
+        let fetch = async |client: &Client| fetch_outputs_since(client, output, &id, None, folder, submitted).await;
+        match client.persist(context.limit(), fetch).await {
             // The task's own failure decides the exit code.
             Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
             fetched => fetched?,

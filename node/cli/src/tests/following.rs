@@ -33,9 +33,13 @@ async fn events(State(streams): State<Streams>) -> Events {
     Sse::new(stream::iter(event.into_iter().collect::<Vec<_>>()))
 }
 
-async fn task(State(streams): State<Streams>) -> Json<Value> {
+/// Right after the task's end, the node behind the proxy is down for one request.
+async fn task(State(streams): State<Streams>) -> Result<Json<Value>, axum::http::StatusCode> {
+    if streams.compare_exchange(4, 5, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
+        return Err(axum::http::StatusCode::BAD_GATEWAY);
+    }
     let state = if streams.load(Ordering::SeqCst) > 3 { "succeeded" } else { "running" };
-    Json(reply::<TaskView>(json!({ "id": "t", "state": state })).json)
+    Ok(Json(reply::<TaskView>(json!({ "id": "t", "state": state })).json))
 }
 
 #[tokio::test]
@@ -53,6 +57,6 @@ async fn a_stream_that_ends_is_not_the_end_of_the_task() {
     let client = client.expect("a client");
     let output = output(Format::Table);
     let ended = wait_for_end(&TaskClient::new(client, &output, "t"), None, false).await.expect("followed to the end");
-    assert_eq!((ended.state.as_str(), streams.load(Ordering::SeqCst)), ("succeeded", 4));
+    assert_eq!((ended.state.as_str(), streams.load(Ordering::SeqCst)), ("succeeded", 5));
     server.abort();
 }

@@ -122,6 +122,23 @@ impl Place {
         }
     }
 
+    /// Moves to the start of a run and announces it, unless this position is in that run.
+    async fn enter(&mut self, fence: Option<String>, region: String, sink: &EventSink) -> Result<(), ReaderGone> {
+        if self.fence == fence {
+            return Ok(());
+        }
+        *self = Self { fence: fence.clone(), offset: 0 };
+        sink.send(Some(self.id()), "run", &LogStreamEvent::Run { fence, region }).await
+    }
+
+    /// Sends `piece` and moves past it.
+    async fn send(&mut self, piece: &LogPiece, sink: &EventSink) -> Result<(), ReaderGone> {
+        self.offset = piece.offset + piece.bytes.len() as u64;
+        let base64 = data_encoding::BASE64.encode(&piece.bytes);
+        let event = LogEvent { offset: piece.offset, base64, region: piece.region.clone(), fence: self.fence.clone() };
+        sink.send(Some(self.id()), "log", &LogStreamEvent::Log(event)).await
+    }
+
     /// Whether `piece` belongs to a different run than this position.
     fn is_superseded_by(&self, piece: &LogPiece) -> bool {
         piece.fence.is_some() && self.fence.is_some() && piece.fence != self.fence
@@ -238,20 +255,28 @@ async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: 
     loop {
         match log.read(&tasks, place.offset).await {
             Ok(piece) if place.is_superseded_by(&piece) => {
-                // Discard the piece: it comes from the new run's log at the old run's offset.
-                let run = LogStreamEvent::Run { fence: piece.fence.clone(), region: piece.region };
-                place = Place { fence: piece.fence, offset: 0 };
-                sink.send(Some(place.id()), "run", &run).await?;
+                // Discard the piece: it comes from the new run's log at the old run's offset. The rest of the old
+                // run's log comes first, and the logs of any runs between them.
+                let runs = tasks.get(log.task).await.map(|task| task.ended_runs).unwrap_or_default();
+                let first = runs.iter().position(|run| Some(&run.fence) == place.fence.as_ref()).unwrap_or(runs.len());
+                let next = runs.iter().position(|run| Some(&run.fence) == piece.fence.as_ref()).unwrap_or(runs.len());
+                for run in runs.get(first..next).unwrap_or_default() {
+                    place.enter(Some(run.fence.clone()), run.region.clone(), sink).await?;
+                    let ended = Log { run: Some(run.run), ..log };
+                    while let Ok(piece) = ended.read(&tasks, place.offset).await
+                        && !piece.bytes.is_empty()
+                    {
+                        place.send(&piece, sink).await?;
+                    }
+                }
+                let region = runs.get(next).map_or(piece.region, |run| run.region.clone());
+                place.enter(piece.fence, region, sink).await?;
                 continue;
             }
             Ok(piece) => {
-                place.fence = piece.fence.or(place.fence);
+                place.fence = piece.fence.clone().or(place.fence);
                 if !piece.bytes.is_empty() {
-                    place.offset = piece.offset + piece.bytes.len() as u64;
-                    let base64 = data_encoding::BASE64.encode(&piece.bytes);
-                    let fence = place.fence.clone();
-                    let event = LogEvent { offset: piece.offset, base64, region: piece.region, fence };
-                    sink.send(Some(place.id()), "log", &LogStreamEvent::Log(event)).await?;
+                    place.send(&piece, sink).await?;
                     pause = LOG_PAUSE.0;
                 }
                 if piece.end {

@@ -21,6 +21,7 @@ pub mod places;
 mod plan_owners;
 pub mod plans;
 pub(crate) mod render;
+mod repeats;
 mod results;
 pub mod retention;
 
@@ -259,7 +260,7 @@ impl TaskService {
             if let Some(before) = self.read_model().records().repeated(&row)?
                 && now_ms().saturating_sub(before.at.0) < self.parts.idempotency_ttl_ms
             {
-                if ContentDigest::of(&document_of(&spec)?) != before.document {
+                if ContentDigest::of(&document_of(&spec)?) != before.document && !self.repeats(before.task, &spec) {
                     return Err(TaskError::KeyReused { task: before.task });
                 }
                 if !self.deferred().contains(before.task) && self.read_model().task(before.task)?.is_none() {

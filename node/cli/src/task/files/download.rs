@@ -1,11 +1,12 @@
 //! Downloads the outputs of a task into a folder, or one of them to standard output.
 
-use super::progress;
+use super::baseline::merge_into;
+use super::{NAMES_SHOWN, progress};
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
-use adapter_files::archive::{ArchiveError, UnpackOptions, place_file, unpack_only};
+use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, place_file, unpack_only};
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
@@ -17,7 +18,8 @@ use node_api::tasks::{ArtifactView, TaskView};
 use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc;
 
 /// Pieces that are received ahead of the disk.
@@ -42,13 +44,25 @@ pub(crate) fn check_target(target: &Path) -> Result<(), CliError> {
 /// Downloads a task's outputs into the folder `target`, however the task ended. `name` selects one output, or a file or
 /// folder inside one. If `target` is `-`, the selected file or tar archive goes to standard output.
 ///
-/// A file replaces an existing one only once it is complete and verified.
+/// A file replaces an existing one only once it is complete and verified, and never undoes a local change.
 pub(crate) async fn fetch_outputs(
     client: &Client,
     output: &Output,
     id: &str,
     name: Option<&str>,
     target: &Path,
+) -> Result<(), CliError> {
+    fetch_outputs_since(client, output, id, name, target, None).await
+}
+
+/// Like [`fetch_outputs`], with the time of the submission by this machine's clock.
+pub(crate) async fn fetch_outputs_since(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    name: Option<&str>,
+    target: &Path,
+    submitted: Option<SystemTime>,
 ) -> Result<(), CliError> {
     check_target(target)?;
     let task = client.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
@@ -65,8 +79,32 @@ pub(crate) async fn fetch_outputs(
             return Ok(());
         }
     }
-    let (selected, inside) = select(&page.items, name);
-    let names = page.items.iter().map(shown_name).collect::<Vec<_>>().join(", ");
+    fetch_selected(client, output, id, &page.items, name, target, submitted).await
+}
+
+/// Like [`fetch_outputs`], for these results of the task, which the node must have.
+pub(crate) async fn fetch_results(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    items: &[ArtifactView],
+    name: Option<&str>,
+    target: &Path,
+) -> Result<(), CliError> {
+    fetch_selected(client, output, id, items, name, target, None).await
+}
+
+async fn fetch_selected(
+    client: &Client,
+    output: &Output,
+    id: &str,
+    items: &[ArtifactView],
+    name: Option<&str>,
+    target: &Path,
+    submitted: Option<SystemTime>,
+) -> Result<(), CliError> {
+    let (selected, inside) = select(items, name);
+    let names = items.iter().map(shown_name).collect::<Vec<_>>().join(", ");
     let absent =
         || CliError::NotFound(format!("the task has no output {:?}; it has: {names}", name.unwrap_or_default()));
     if is_stdout(target) && inside.is_none() {
@@ -80,7 +118,14 @@ pub(crate) async fn fetch_outputs(
     let scratch = is_stdout(target).then(tempfile::tempdir).transpose()?;
     let folder = scratch.as_ref().map_or(target, |scratch| scratch.path());
     let quiet = Output { quiet: true, columns: Vec::new(), ..*output };
-    let saved = save_all(client, if scratch.is_some() { &quiet } else { output }, &selected, inside, folder).await?;
+    let saved = if scratch.is_some() {
+        save_all(client, &quiet, &selected, inside, folder, None).await?
+    } else {
+        let merge = Arc::new(merge_into(client, id, folder, submitted).await?);
+        let saved = save_all(client, output, &selected, inside, folder, Some(&merge)).await;
+        report_conflicts(output, &merge.take_conflicts());
+        saved?
+    };
     if saved == 0 {
         return Err(absent());
     }
@@ -103,7 +148,20 @@ pub(crate) async fn fetch_archive(
 ) -> Result<(), CliError> {
     match is_stdout(target) {
         true => print_whole(client, item).await,
-        false => save_all(client, output, &[item], None, target).await.map(drop),
+        false => save_all(client, output, &[item], None, target, None).await.map(drop),
+    }
+}
+
+/// Also with `--quiet`, because a result is not where the user expects it.
+fn report_conflicts(output: &Output, conflicts: &[(PathBuf, PathBuf)]) {
+    let output = Output { quiet: false, ..output.clone() };
+    for (local, returned) in conflicts.iter().take(NAMES_SHOWN) {
+        output.say(format!(
+            "warning: {local:?} changed here after the submission and is kept; the run's version is {returned:?}"
+        ));
+    }
+    if conflicts.len() > NAMES_SHOWN {
+        output.say(format!("warning: the same applies to {} more files", conflicts.len() - NAMES_SHOWN));
     }
 }
 
@@ -146,12 +204,18 @@ async fn save_all(
     items: &[&ArtifactView],
     only: Option<&str>,
     folder: &Path,
+    merge: Option<&Arc<Merge>>,
 ) -> Result<usize, CliError> {
     let bar =
         progress(output, Some(items.iter().map(|item| item.size_bytes).fold(0, u64::saturating_add)), "downloading");
     let (mut saved, mut failure) = (0, None);
     for item in items {
-        let job = Save { item: (*item).clone(), only: only.unwrap_or_default().into(), folder: folder.to_owned() };
+        let job = Save {
+            item: (*item).clone(),
+            only: only.unwrap_or_default().into(),
+            folder: folder.to_owned(),
+            merge: merge.cloned(),
+        };
         match receive(client, item, &bar, move |content| job.run(content)).await {
             Ok(None) => {}
             Ok(Some(line)) => {
@@ -176,12 +240,14 @@ struct Save {
     /// Empty for all of an archive.
     only: PathBuf,
     folder: PathBuf,
+    /// Without it, existing files are replaced.
+    merge: Option<Arc<Merge>>,
 }
 
 impl Save {
     /// Returns a line for the user, or `None` if the archive has no entry at `only`.
     fn run(self, content: &mut dyn Read) -> Result<Option<String>, CliError> {
-        let Self { item, only, folder } = self;
+        let Self { item, only, folder, merge } = self;
         let failed = |why: String| anyhow!("failed to save {:?} in {}: {why}", shown_name(&item), folder.display());
         let disk = |error: io::Error| failed(error.to_string());
         let refused = |error: ArchiveError| match error {
@@ -193,7 +259,11 @@ impl Save {
         let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
         let Some(into) = &item.unpack_into else {
             let mode = if item.executable { 0o777 } else { 0o666 };
-            let size_bytes = place_file(content, &folder, &item.path, mode, &options).map_err(refused)?;
+            let placed = match merge {
+                Some(merge) => merge.place_file(content, &item.path, mode, &options),
+                None => place_file(content, &folder, &item.path, mode, &options),
+            };
+            let size_bytes = placed.map_err(refused)?;
             return Ok(Some(format!("{} {}", folder.join(&item.path).display(), bytes(size_bytes))));
         };
         // Nothing is unpacked before the whole archive is verified.
@@ -201,7 +271,11 @@ impl Save {
         let size_bytes = io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive).map_err(disk)?;
         archive.rewind().map_err(disk)?;
         let options = UnpackOptions { limits: adapter_files::archive::Limits::bytes(size_bytes), ..options };
-        let done = unpack_only(archive, &folder, into, &only, &options).map_err(refused)?;
+        let unpacked = match merge {
+            Some(merge) => merge.unpack(archive, into, &only, &options),
+            None => unpack_only(archive, &folder, into, &only, &options),
+        };
+        let done = unpacked.map_err(refused)?;
         let is_whole = only.as_os_str().is_empty();
         let shown = folder.join(if is_whole { Path::new(shown_name(&item)) } else { &only });
         let entries = if done.entries == 1 { String::new() } else { format!(" in {} entries", done.entries) };
@@ -237,6 +311,15 @@ async fn receive<T: Send + 'static>(
         return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
     }
     let expected = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
+    receive_digest(client, expected, bar, consume).await
+}
+
+pub(super) async fn receive_digest<T: Send + 'static>(
+    client: &Client,
+    expected: ContentDigest,
+    bar: &ProgressBar,
+    consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
     let (sender, received) = mpsc::channel(PIECES_AHEAD);
     let mut content = Verified { received, piece: Bytes::new(), hash: Sha256::new(), expected };
     let (_, mut pieces) = client.bytes(&format!("/v1/artifacts/{}", content.expected), Vec::new()).await?;

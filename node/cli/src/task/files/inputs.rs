@@ -7,12 +7,12 @@ use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
 use adapter_files::folder::{
-    Content, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, scan, split, split_pattern,
+    Content, FileIndex, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, list, split_pattern,
 };
 use adapter_files::outputs::archive_folder;
 use cpi::ids::ContentDigest;
-use cpi::task::InputFile;
 use cpi::task::job::{FolderInput, TaskDocument};
+use cpi::task::{FILES_MAX, InputFile};
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -36,6 +36,14 @@ const USUALLY_IGNORED: [&str; 12] = [
     ".ruff_cache",
 ];
 
+/// How links in input folders are sent.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(crate) struct LinkArgs {
+    /// Send the targets of links that leave the workdir or an input folder.
+    #[arg(long)]
+    follow_links: bool,
+}
+
 /// A folder or pattern to send.
 struct LocalFolder {
     /// `workdir` or `input "data"`.
@@ -56,16 +64,25 @@ struct Reader<'a> {
     pipes: BTreeMap<PathBuf, SourceFile>,
     bar: ProgressBar,
     inputs: Inputs,
+    index: FileIndex,
+    links: LinkArgs,
 }
 
 /// Hashes the local inputs of `spec` and fills in their digests and sizes. Nothing is sent. Paths are relative to the
 /// file `document`, or to the current folder if that is `-`, a pipe or empty.
-pub(crate) fn read_inputs(spec: &mut TaskDocument, document: &str, output: &Output) -> Result<Inputs, CliError> {
+pub(crate) fn read_inputs(
+    spec: &mut TaskDocument,
+    document: &str,
+    links: LinkArgs,
+    output: &Output,
+) -> Result<Inputs, CliError> {
     let is_stored = Path::new(document).is_file() && !is_descriptor(document);
     let base = Path::new(document).parent().filter(|_| is_stored).unwrap_or(Path::new("")).to_owned();
     let bar = progress(output, None, "reading");
     let (is_stdin_used, pipes, inputs) = (is_stdin(document), BTreeMap::new(), Inputs::default());
-    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs };
+    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index: FileIndex::default(), links };
+    let source = reader.locate(spec.job.workdir.as_deref().unwrap_or_default());
+    reader.index.set_source(&source);
     let mut folders = Vec::new();
     if let Some(workdir) = spec.job.workdir.take() {
         let (label, path, source) = ("workdir".to_owned(), ".".to_owned(), reader.locate(&workdir));
@@ -84,6 +101,11 @@ pub(crate) fn read_inputs(spec: &mut TaskDocument, document: &str, output: &Outp
     let read = folders.iter().map(|folder| reader.folder(folder, &replaced(folder, &folders, spec)));
     let read: Vec<FolderInput> = read.collect::<Result<_, _>>()?;
     spec.job.folders.splice(0..0, read);
+    let count = spec.inputs.len() + spec.job.folders.len() + spec.job.downloads.len() + spec.job.task_inputs.len();
+    // A task without folders must still run in regions that support none.
+    if !folders.is_empty() && count < FILES_MAX {
+        reader.inputs.set_index(spec, reader.index.to_bytes());
+    }
     Ok(reader.inputs)
 }
 
@@ -120,9 +142,12 @@ fn replaced(folder: &LocalFolder, folders: &[LocalFolder], spec: &TaskDocument) 
 
 fn refused(label: &str, error: &ArchiveError) -> CliError {
     let (code, hint) = match error {
-        ArchiveError::Unsafe { .. } => {
-            (" (unsafe_path)", Some(format!("list the link in {IGNORE_FILE}, or name it as an input of its own")))
-        }
+        ArchiveError::Unsafe { .. } => (
+            " (unsafe_path)",
+            Some(format!(
+                "list the link in {IGNORE_FILE}, or send its target: name it as an input, or pass --follow-links"
+            )),
+        ),
         ArchiveError::TooManyEntries(_) => ("", Some(format!("list what the task does not need in {IGNORE_FILE}"))),
         _ => ("", None),
     };
@@ -186,6 +211,9 @@ impl Reader<'_> {
                 path.display()
             ));
         }
+        if let Some(meta) = path.metadata().ok().filter(|meta| meta.is_file() && !is_descriptor(from)) {
+            self.index.add_file(&input.path, part.digest, Some(&meta));
+        }
         self.inputs.files.push(part);
         Ok(())
     }
@@ -226,21 +254,28 @@ impl Reader<'_> {
         let base = self.locate("");
         let selection =
             Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
-        let mut found = scan(&selection).map_err(|error| refused(label, &error))?;
+        let mut listing = list(&selection, self.links.follow_links).map_err(|error| refused(label, &error))?;
+        let found = &mut listing.scan;
         let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
         if pattern.is_some() && found.entries.is_empty() && !is_replaced() {
             return Err(CliError::usage(format!("{label}: nothing in {} matches", source.display())));
         }
-        found.ignored.retain(|path| {
-            !USUALLY_IGNORED.iter().any(|name| path.ends_with(name)) && path.extension().is_none_or(|end| end != "pyc")
-        });
-        if !found.ignored.is_empty() {
-            self.say(format!("{label}: ignored by {IGNORE_FILE} or .gitignore: {}", some_of(&found.ignored)));
+        for ignored in [&mut found.ignored, &mut listing.ignored_by_git] {
+            ignored.retain(|path| {
+                !USUALLY_IGNORED.iter().any(|name| path.ends_with(name))
+                    && path.extension().is_none_or(|end| end != "pyc")
+            });
         }
-        if !found.special.is_empty() {
-            self.say(format!("{label}: sockets, pipes and devices are not sent: {}", some_of(&found.special)));
+        let notes = [
+            ("ignored by Git or .causewayignore, and not sent", &listing.scan.ignored),
+            ("sent, although Git ignores them", &listing.ignored_by_git),
+            ("links are sent with their targets' contents", &listing.followed),
+            ("sockets, pipes and devices are not sent", &listing.scan.special),
+        ];
+        for (note, paths) in notes.into_iter().filter(|(_, paths)| !paths.is_empty()) {
+            self.say(format!("{label}: {note}: {}", some_of(paths)));
         }
-        let split = split(&found.entries, &|count| self.bar.inc(count));
+        let split = listing.split(path, &mut self.index, &|count| self.bar.inc(count));
         let (manifest, parts) = split.map_err(|error| refused(label, &error))?;
         if stated.is_some_and(|stated| stated != manifest.digest) {
             let why = "does not match the digest in the document";

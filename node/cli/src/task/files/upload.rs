@@ -1,13 +1,14 @@
 //! Uploads those artifacts of a task's inputs that the node does not have.
 
-use super::{progress, some_of};
+use super::{planned, progress, some_of};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::{Output, bytes};
 use adapter_files::archive::ArchiveError;
-use adapter_files::folder::Part;
+use adapter_files::folder::{Content, Part};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
+use cpi::task::job::{FolderInput, TaskDocument};
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
 use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts};
@@ -29,9 +30,36 @@ pub(crate) struct Inputs {
     pub(super) files: Vec<Part>,
     /// The parts and manifests of folders.
     pub(super) parts: Vec<Part>,
+    /// The file index, which is the document's last folder.
+    index: Option<Part>,
 }
 
 impl Inputs {
+    /// Adds the file index to `spec`, or replaces it.
+    pub(super) fn set_index(&mut self, spec: &mut TaskDocument, index: Vec<u8>) {
+        let (digest, size_bytes) = (ContentDigest::of(&index), index.len() as u64);
+        if self.index.replace(Part { digest, size_bytes, content: Content::Bytes(index) }).is_some() {
+            spec.job.folders.pop();
+        }
+        spec.job.folders.push(FolderInput { path: ".".to_owned(), digest, size_bytes });
+    }
+
+    /// Saves the files' times for [`Self::restore_times`].
+    pub(crate) fn save_times(&self, plan: &str, output: &Output) {
+        if let Some(Part { content: Content::Bytes(index), .. }) = &self.index
+            && let Err(error) = planned::save(plan, index)
+        {
+            output.say(format!("warning: cannot save the files' times, so touching one invalidates the plan: {error}"));
+        }
+    }
+
+    /// Gives the files the times that they had when `plan` was made.
+    pub(crate) fn restore_times(&mut self, spec: &mut TaskDocument, plan: Option<&str>) {
+        if let Some(index) = plan.filter(|_| self.index.is_some()).and_then(planned::load) {
+            self.set_index(spec, index);
+        }
+    }
+
     /// Uploads what the node does not have, with a progress bar.
     ///
     /// A single file must not change meanwhile. A file in a folder may grow, as a log does; the task then gets what it
@@ -60,7 +88,7 @@ impl Inputs {
     }
 
     async fn missing(&self, client: &Client) -> Result<Vec<&Part>, CliError> {
-        let all = self.files.iter().chain(&self.parts);
+        let all = self.files.iter().chain(&self.parts).chain(&self.index);
         let distinct: BTreeMap<ContentDigest, &Part> = all.map(|part| (part.digest, part)).collect();
         let distinct: Vec<&Part> = distinct.into_values().collect();
         let mut missing = Vec::new();

@@ -1,0 +1,205 @@
+//! A task as its submitter sees it at a terminal: the command, the time left, the events that matter, and the cost.
+
+use super::STATUS;
+use super::failover::TaskClient;
+use super::follow::is_ended;
+use crate::Reply;
+use crate::billing::add_cost;
+use crate::exit::CliError;
+use crate::output::{Column, Format, Kind, Output, bytes, column, text_at, thousandths};
+use cpi::task::script_of;
+use cpi::units::DurationText;
+use jiff::Timestamp;
+use node_api::tasks::{EventView, TaskView};
+use serde_json::{Value, json};
+use std::io::IsTerminal as _;
+
+const COMMAND_CHARS_MAX: usize = 200;
+/// The first rows of a status.
+const LEADING: &[Column] = &[
+    column("NAME", "name", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("COMMAND", "command", Kind::Text),
+    column("RESOURCES", "resources", Kind::Text),
+    column("TIME", "time", Kind::Text),
+    column("PRICE", "price", Kind::Text),
+    column("COST", "cost.summary", Kind::Text),
+];
+/// Rows about the protocol, which `-o wide` shows.
+const PROTOCOL: [&str; 3] = ["FENCE", "DURABILITY", "DECIDED IN"];
+
+/// Whether waiting shows a status line instead of every event.
+pub(super) fn is_brief(output: &Output) -> bool {
+    output.draws() && output.format == Format::Table && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
+}
+
+fn is_shown(output: &Output) -> bool {
+    output.format == Format::Table && output.columns.is_empty() && std::io::stdout().is_terminal()
+}
+
+/// A part of the task, such as `/document`. Null if the node does not provide it.
+async fn part(client: &TaskClient<'_>, part: &str) -> Value {
+    client.call(async |node| node.get(&client.path(part), Vec::new()).await).await.unwrap_or_default()
+}
+
+/// The task's time limit in seconds.
+pub(super) async fn time_limit(client: &TaskClient<'_>) -> Option<i64> {
+    part(client, "/document").await["document"]["max_runtime"].as_i64()
+}
+
+/// Adds the cost to a task's JSON and, for a terminal, the other leading rows.
+pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    add_cost(client, task).await;
+    if !is_shown(client.output) {
+        return;
+    }
+    let (view, purchase) = tokio::join!(part(client, "/document"), part(client, "/purchase"));
+    let document = &view["document"];
+    let command: Vec<String> = serde_json::from_value(document["command"].clone()).unwrap_or_default();
+    let command = match script_of(&command) {
+        Some(script) => script.trim().lines().collect::<Vec<_>>().join("; "),
+        None => shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default(),
+    };
+    task.json["command"] = match command.char_indices().nth(COMMAND_CHARS_MAX) {
+        Some((end, _)) => json!(format!("{} ...", &command[..end])),
+        None => json!(command),
+    };
+    task.json["resources"] = json!(resources_text(&purchase));
+    let limit = document["max_runtime"].as_i64();
+    task.json["time"] = match attempt_start(client, task).await {
+        Some(started) => json!(time_text(started, limit, Timestamp::now())),
+        None => json!(limit.map(|limit| format!("at most {}", duration(limit)))),
+    };
+    let price = task.place.as_ref().map(|place| super::show::price(place.price_hour_micro, &place.currency));
+    task.json["price"] = json!(price.map(|price| format!("{price} an hour")));
+}
+
+/// When the running attempt started. The task's own start is that of its first attempt.
+async fn attempt_start(client: &TaskClient<'_>, task: &TaskView) -> Option<Timestamp> {
+    let first = task.started_at.as_ref().filter(|_| task.state == "running" && task.array.is_none())?;
+    if task.runs <= 1 {
+        return first.parse().ok();
+    }
+    let (path, query) = (client.path("/events"), vec![("limit", Some("1000".to_owned()))]);
+    let events = client.call(async |node| node.list_as::<EventView>(&path, query.clone(), true).await).await.ok()?;
+    let mut activity = Activity::default();
+    events.items.iter().for_each(|event| drop(activity.apply(event)));
+    activity.started
+}
+
+/// Prints the status of a task that [`complete`] has seen.
+pub(super) fn print(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> {
+    if !is_shown(output) {
+        return output.one(&task.json, STATUS, "id");
+    }
+    let follows = |row: &&Column| !PROTOCOL.contains(&row.title) && LEADING.iter().all(|one| one.title != row.title);
+    let rows: Vec<Column> = LEADING.iter().chain(STATUS.iter().filter(follows)).copied().collect();
+    output.one(&task.json, &rows, "id")
+}
+
+fn resources_text(purchase: &Value) -> Option<String> {
+    let amount = |field: &str| purchase[field].as_u64();
+    let chips = amount("chip_milli").filter(|milli| *milli > 0).map(thousandths);
+    let chips = chips.map(|count| format!("{count} x {}, ", purchase["chip_model"].as_str().unwrap_or("chip")));
+    let ranks = amount("ranks").filter(|ranks| *ranks > 1).map(|ranks| format!("{ranks} ranks, each with "));
+    let (ranks, chips, cpu) = (ranks.unwrap_or_default(), chips.unwrap_or_default(), thousandths(amount("cpu_milli")?));
+    let (memory, storage) = (bytes(amount("memory_bytes")?), bytes(amount("storage_bytes")?));
+    Some(format!("{ranks}{chips}{cpu} CPU, {memory} memory, {storage} storage"))
+}
+
+/// In whole minutes from an hour on.
+fn duration(seconds: i64) -> DurationText {
+    let seconds = seconds.max(0) as u64;
+    DurationText { ms: (if seconds < 3600 { seconds } else { seconds - seconds % 60 }).saturating_mul(1000) }
+}
+
+fn time_text(started: Timestamp, limit: Option<i64>, now: Timestamp) -> String {
+    let used = now.duration_since(started).as_secs().max(0);
+    let left = limit.map(|limit| format!(", {} left of {}", duration(limit.saturating_sub(used)), duration(limit)));
+    format!("{} so far{}", duration(used), left.unwrap_or_default())
+}
+
+/// Reports where and how long an ended task ran, and its cost.
+pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
+    let mut task = task.clone();
+    add_cost(client, &mut task).await;
+    let mut text = format!("{} {}", task.name, task.state);
+    text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
+    text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
+    let cost = text_at(&task.json, "cost.summary");
+    client.output.say(if cost.is_empty() { text } else { format!("{text}; cost {cost}") });
+}
+
+/// What a task is doing, according to its events.
+#[derive(Default)]
+pub(super) struct Activity {
+    state: String,
+    region: Option<String>,
+    started: Option<Timestamp>,
+    detail: String,
+    /// The cause of the last message, which a long wait does not repeat.
+    reported: String,
+}
+
+impl Activity {
+    /// Applies an event. Returns a message if the user should still see it later.
+    pub fn apply(&mut self, event: &EventView) -> Option<String> {
+        if self.state != event.state {
+            (self.state, self.detail) = (event.state.clone(), String::new());
+        }
+        match event.kind.as_str() {
+            "bound" => self.region.clone_from(&event.region),
+            "started" => self.started = self.started.or(event.at.parse().ok()),
+            "progress" => self.detail.clone_from(&event.detail),
+            "checkpoint" => return Some(event.detail.clone()),
+            "attempt_ended" => *self = Self { state: event.state.clone(), ..Self::default() },
+            // One region's refusal is routine.
+            "declined" | "timed_out" => return None,
+            _ => {}
+        }
+        let reason = event.reason.as_ref().filter(|_| event.kind != "run_ended" && !is_ended(&event.state))?;
+        let detail = if reason.detail.is_empty() { String::new() } else { format!(" ({})", reason.detail) };
+        let why = format!("{}{detail}", reason.sentence);
+        if event.kind == "attempt_ended" {
+            let region = event.region.as_ref().map(|region| format!(" in {region}")).unwrap_or_default();
+            return Some(format!("warning: the attempt{region} ended: {why}"));
+        }
+        self.detail.clone_from(&why);
+        let is_new = std::mem::replace(&mut self.reported, reason.code.clone()) != reason.code;
+        is_new.then(|| format!("{}: {why} {}", event.kind.replace('_', " "), reason.next_step))
+    }
+
+    /// The status line.
+    pub fn text(&self, limit: Option<i64>, now: Timestamp) -> String {
+        let mut text = self.state.clone();
+        text.extend(self.region.as_ref().map(|region| format!(" in {region}")));
+        let started = self.started.filter(|_| self.state == "running" && self.region.is_some());
+        text.extend(started.map(|started| format!(", {}", time_text(started, limit, now))));
+        if self.detail.is_empty() { text } else { format!("{text}: {}", self.detail) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cpi::reason::{Reason, ReasonCode};
+
+    fn event(kind: &str, state: &str, reason: Option<ReasonCode>) -> EventView {
+        let fields = json!({ "kind": kind, "state": state, "region": "dalian", "at": "2026-03-01T00:00:00Z" });
+        EventView { reason: reason.map(|code| (&Reason::from(code)).into()), ..crate::tests::complete(fields) }
+    }
+
+    #[test]
+    fn routine_events_change_the_line_and_trouble_is_reported_once() {
+        let mut activity = Activity::default();
+        assert_eq!(activity.apply(&event("declined", "placing", Some(ReasonCode::NoCapacityNow))), None);
+        assert_eq!(activity.apply(&event("bound", "staging", None)), None);
+        assert_eq!(activity.apply(&event("started", "running", None)), None);
+        let line = activity.text(Some(14 * 86_400), "2026-03-03T01:00:00Z".parse().unwrap());
+        assert_eq!(line, "running in dalian, 2d1h so far, 11d23h left of 14d");
+        let lost = activity.apply(&event("attempt_ended", "pending", Some(ReasonCode::RunLost))).unwrap();
+        assert!(lost.starts_with("warning: the attempt in dalian ended"), "{lost}");
+        let full = event("waiting", "finishing", Some(ReasonCode::DiskFull));
+        assert!(activity.apply(&full).is_some() && activity.apply(&full).is_none());
+    }
+}
