@@ -64,9 +64,34 @@ def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
 
 
 def test_an_array_has_a_folder_for_each_index(client, tmp_path):
-    run = "mkdir o; echo $CAUSEWAY_ARRAY_INDEX > o/i"
-    client.outputs(client.wait(client.submit({"name": "a", "array": "1-2", "run": run, "outputs": ["o/"]})), tmp_path)
+    for index in "12":
+        (tmp_path / f"{index}.txt").write_text(f"{index}\n")
+    inputs = [{"path": "i", "from": "$DATA/${CAUSEWAY_ARRAY_INDEX}.txt"}]
+    document = {"name": "a", "array": "1-2", "run": "mkdir o; cp i o", "outputs": ["o/"]}
+    client.outputs(client.wait(client.submit({**document, "inputs": inputs, "env": {"DATA": tmp_path}})), tmp_path)
     assert [(tmp_path / index / "o/i").read_text() for index in "12"] == ["1\n", "2\n"]
+
+
+def test_following_shows_every_attempt_however_late_it_begins(client):
+    task = client.submit({"name": "r", "run": "echo try; exit 75", "retry": {"max_attempts": 3, "on_exit": [75]}})
+    client.wait(task, timeout=120, check=False)
+    assert "".join(client.follow(task, stream="stdout")) == "try\n" * 3
+
+
+def test_work_continues_from_a_checkpoint_and_nothing_is_dropped_until_it_is_deleted(client, tmp_path, caplog):
+    run = "mkdir -p state; test -e state/a || { echo 1 > state/a; exit 3; }; cp state/a model"
+    document = {"name": "resumed", "workdir": tmp_path, "run": run, "checkpoint": "state"}
+    failed = client.wait(client.submit(document), timeout=120, check=False)
+    [saved] = client.checkpoints(failed)
+    client.wait(client.submit(document, resume=failed, checkpoint=saved), timeout=120)
+    assert client.download_checkpoint(failed, tmp_path / "saved", checkpoint=saved) == [tmp_path / "saved/a"]
+    task = client.wait(client.retry(failed, max_runtime="2h"), timeout=120)
+    assert client.purchase(task).max_runtime_s == 7200
+    assert "not outputs" in caplog.text
+    assert tmp_path / "model" in client.left_behind(task, tmp_path)
+    client.delete_results(failed)
+    with pytest.raises(ApiError, match="deleted"):
+        client.download_checkpoint(failed, tmp_path)
 
 
 def test_waiting_times_out_and_cancelling_ends_the_task(client):

@@ -2,19 +2,22 @@
 
 from .client import Client, Document
 from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeout
-from .models import Artifact, LogEntry, Offer, Plan, Reason, Refusal, Task
+from .models import Artifact, Checkpoint, LogEntry, Offer, Plan, Purchase, Reason, Refusal, RunReport, Task
 
 __all__ = [
     "ApiError",
     "Artifact",
     "CausewayError",
+    "Checkpoint",
     "Client",
     "Document",
     "LogEntry",
     "Offer",
     "Plan",
+    "Purchase",
     "Reason",
     "Refusal",
+    "RunReport",
     "Task",
     "TaskFailed",
     "Unreachable",

@@ -1,68 +1,178 @@
 """Selects the entries of an input folder or pattern, with the rules of docs/files.md."""
 
-import glob
 import os
-from collections.abc import Iterator, Sequence
-from pathlib import Path
+import stat
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
+from pathlib import Path, PurePosixPath
 
-from pathspec import GitIgnoreSpec
-
+from ._rules import IGNORE_FILE, Inherited, Rules, git
 from .errors import CausewayError
 
-# Each folder with ignore files, outermost first, and its rules.
-Rules = Sequence[tuple[Path, GitIgnoreSpec]]
+ENTRIES_MAX = 1_000_000
+PLACEHOLDERS = (IGNORE_FILE, ".gitignore", ".gitkeep")
+# The folders in which Hugging Face, DVC and git-annex store files by their content.
+CACHES = ("/blobs/", "/.dvc/cache/", "/annex/objects/")
 
 
-def _rules(folder: Path, names: Sequence[str]) -> Rules:
-    files = [folder / name for name in names if (folder / name).is_file()]
-    lines = [line for file in files for line in file.read_text("utf-8-sig", "surrogateescape").splitlines()]
-    return [(folder, GitIgnoreSpec.from_lines(lines))] if lines else []
+@dataclass(frozen=True)
+class Selection:
+    """A local folder, or the matches of a pattern in it, and its place in the run's folder."""
+
+    place: str
+    root: Path
+    pattern: str | None = None
+    is_named: bool = True
 
 
-def _is_ignored(path: Path, is_folder: bool, rules: Rules) -> bool:
-    for folder, spec in reversed(rules):
-        verdict = spec.check_file(path.relative_to(folder).as_posix() + "/" * is_folder).include
-        if verdict is not None:
-            return verdict
-    return path.name in (".git", ".causeway") or (is_folder and (path / "pyvenv.cfg").is_file())
+@dataclass(frozen=True)
+class Entry:
+    """A file, folder or link to send."""
+
+    path: Path
+    status: os.stat_result
+    link: str | None
 
 
-def _walk(folder: Path, rules: Rules | None) -> Iterator[Path]:
-    """Yields the files, folders and links below `folder`. Without `rules`, ignore files have no effect."""
-    if rules is not None:
-        rules = [*rules, *_rules(folder, [".gitignore", ".causewayignore"])]
-    for path in sorted(folder.iterdir()):
-        is_folder = path.is_dir() and not path.is_symlink()
-        if (is_folder or path.is_symlink() or path.is_file()) and not _is_ignored(path, is_folder, rules or []):
-            yield path
-            if is_folder:
-                yield from _walk(path, rules)
+@dataclass
+class Listing:
+    """The selected entries, and what a user may not expect about them."""
+
+    entries: list[Entry] = field(default_factory=list)
+    ignored: list[Path] = field(default_factory=list)
+    ignored_by_git: list[Path] = field(default_factory=list)
+    followed: list[Path] = field(default_factory=list)
+    special: list[Path] = field(default_factory=list)
+    has_content: bool = False
 
 
-def folder_entries(folder: Path, base: Path, is_named: bool) -> list[Path]:
-    """The entries to send of `folder`. `base` is the document's folder."""
-    entries = list(_walk(folder, _rules(base, [".causewayignore"]) if base in folder.parents else []))
-    if is_named and not any(path.is_file() and not path.name.endswith("ignore") for path in entries):
-        return list(_walk(folder, None))
-    return entries
+def select(selection: Selection, base: Path, replaced: set[Path], follows_links: bool) -> Listing:
+    """Lists a selection without the entries that other inputs replace. `base` is the document's folder."""
+    # A repository ignores its data sets, which is why they are named as inputs.
+    scanner = _Scanner(selection, replaced, follows_links, "none" if selection.is_named else "all", Listing())
+    listing = scanner.run(base)
+    if listing.ignored and not listing.has_content:
+        listing = replace(scanner, inherited=None if selection.is_named else "specific", listing=Listing()).run(base)
+    if selection.is_named and not selection.pattern:
+        names = git(selection.root, "ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
+        ignored = {selection.root / name for name in names}
+        listing.ignored_by_git = [entry.path for entry in listing.entries if entry.path in ignored]
+    return listing
 
 
-def pattern_entries(pattern: str, base: Path) -> tuple[Path, list[Path]]:
-    """The pattern's last folder without a wildcard, and the entries that it selects."""
-    parts = Path(pattern).parts
-    fixed = next(index for index, part in enumerate(parts) if glob.has_magic(part))
-    root = base.joinpath(*parts[:fixed]).resolve()
-    rest = "/".join(parts[fixed:]) + "/" * pattern.endswith("/")
-    matches = {root / match for match in glob.glob(rest, root_dir=root, recursive=True)}
-    if not matches:
-        raise CausewayError(f"no file matches the input {pattern!r}")
-    folders = [match for match in matches if match.is_dir() and not match.is_symlink()]
-    return root, sorted(matches.union(*(folder_entries(folder, base, True) for folder in folders)))
+def is_safe_link(target: str, depth: int) -> bool:
+    """Allows `..` only at the start, where it climbs real folders, so that no chain of links can leave."""
+    parts = PurePosixPath(target).parts
+    climbs = parts.count("..")
+    return not target.startswith("/") and ".." not in parts[climbs:] and climbs <= depth
 
 
-def link_target(link: Path, root: Path) -> str:
-    """The target of a link, relative to its folder. It must stay inside `root`."""
-    target = Path(os.path.realpath(link))
-    if not target.is_relative_to(root):
-        raise CausewayError(f"{link} points outside {root}: list it in .causewayignore, or name it as an input")
-    return os.path.relpath(target, link.parent)
+# What is left of a pattern, name by name, in each way of matching it so far.
+_Rests = set[tuple[str, ...]]
+
+
+def _closure(rests: _Rests) -> _Rests:
+    after = {rest[1:] for rest in rests if rest[:1] == ("**",)}
+    return rests | _closure(after) if after else rests
+
+
+def _step(rests: _Rests, name: str) -> _Rests:
+    visible = (rest for rest in rests if rest and (rest[0].startswith(".") or not name.startswith(".")))
+    matching = (rest for rest in visible if fnmatchcase(name, rest[0].replace("[^", "[!")))
+    return _closure({rest if rest[0] == "**" else rest[1:] for rest in matching})
+
+
+@dataclass(frozen=True)
+class _Scope:
+    own: Rules
+    git: Rules
+    # Set within what Git's rules exclude, where only tracked files are listed.
+    is_excluded: bool = False
+
+
+@dataclass
+class _Scanner:
+    selection: Selection
+    replaced: set[Path]
+    follows_links: bool
+    # None disregards all ignore files.
+    inherited: Inherited | None
+    listing: Listing
+
+    def run(self, base: Path) -> Listing:
+        root, pattern, own = self.selection.root, self.selection.pattern, Rules()
+        for above in reversed(root.parents):
+            if above.is_relative_to(base):
+                own = own.with_file(above, above / IGNORE_FILE)
+        self._folder(root, _Scope(own, Rules()), _closure({PurePosixPath(pattern).parts}) if pattern else None)
+        return self.listing
+
+    def _folder(self, folder: Path, scope: _Scope, rests: _Rests | None = None) -> None:
+        names = sorted(os.listdir(folder))
+        # The rules of a repository end at a submodule.
+        if self.inherited and (folder == self.selection.root or ".git" in names):
+            scope = _Scope(scope.own, Rules.of_repository(folder, self.inherited))
+        own = scope.own.with_file(folder, folder / IGNORE_FILE)
+        scope = replace(scope, own=own, git=scope.git.with_file(folder, folder / ".gitignore"))
+        for name in names:
+            path = folder / name
+            if path in self.replaced or not os.path.lexists(path):
+                continue
+            is_folder = not path.is_symlink() and path.is_dir()
+            if rests is None:
+                self._entry(path, is_folder, scope)
+            elif () in (after := _step(rests, name)) and (is_folder or not str(self.selection.pattern).endswith("/")):
+                self._add(path, scope, is_match=True)
+            elif after and is_folder:
+                self._folder(path, scope, after)
+
+    def _entry(self, path: Path, is_folder: bool, scope: _Scope) -> None:
+        is_included = scope.own.includes(path, is_folder) if self.inherited else None
+        is_excluded = False
+        if is_included is None and path.name == ".git":
+            return
+        if is_included is None and self.inherited:
+            verdict = scope.git.includes(path, is_folder)
+            is_excluded = scope.is_excluded or verdict is False
+            is_environment = not verdict and is_folder and os.path.isfile(path / "pyvenv.cfg")
+            is_included = not is_environment and (not is_excluded or path in scope.git.tracked)
+        if is_included is False:
+            self.listing.ignored.append(path)
+        else:
+            self._add(path, _Scope(scope.own, scope.git, is_excluded))
+
+    def _add(self, path: Path, scope: _Scope, is_match: bool = False) -> None:
+        if len(self.listing.entries) == ENTRIES_MAX:
+            raise CausewayError(
+                f"{self.selection.root} has more than {ENTRIES_MAX} entries: list some in {IGNORE_FILE}"
+            )
+        link = self._link(path) if path.is_symlink() else None
+        # The pattern may not match the link's target, so send the file itself.
+        link = None if is_match and path.is_file() else link
+        status = path.lstat() if link else path.stat()
+        if stat.S_IFMT(status.st_mode) not in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
+            self.listing.special.append(path)
+            return
+        self.listing.entries.append(Entry(path, status, link))
+        if stat.S_ISDIR(status.st_mode):
+            self._folder(path, scope)
+        # A tracked README does not make a named folder's data unwanted.
+        elif path.name not in PLACEHOLDERS and not (self.selection.is_named and scope.is_excluded):
+            self.listing.has_content = True
+
+    def _link(self, link: Path) -> str | None:
+        """The target of a link that stays in the folder, or None if its contents are sent."""
+        root, target, real = self.selection.root, os.readlink(link), Path(os.path.realpath(link))
+        depth, is_inside = len(link.relative_to(root).parts) - 1, real.is_relative_to(root)
+        if is_safe_link(target, depth) and (is_inside or not link.exists()):
+            return target
+        if is_inside:
+            return Path("../" * depth, real.relative_to(root)).as_posix()
+        is_cached = self.selection.is_named and link.is_file() and any(cache in real.as_posix() for cache in CACHES)
+        if not (is_cached or (self.follows_links and link.exists())):
+            advice = f"list it in {IGNORE_FILE}, name it as an input, or pass follow_links=True"
+            raise CausewayError(f"{link} points outside {root}: {advice}")
+        if link.is_dir() and any(above.resolve().is_relative_to(real) for above in link.parents):
+            raise CausewayError(f"{link} is a link to a folder that contains it")
+        self.listing.followed.append(link)
+        return None

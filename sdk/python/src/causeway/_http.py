@@ -1,6 +1,7 @@
 """Finds the node and the credential, and makes requests with retries."""
 
 import json
+import logging
 import os
 import ssl
 import time
@@ -43,6 +44,25 @@ def _saved_login(address: str | None) -> Json:
     return next((one for one in [selected, *contexts.values()] if one and _url(one["address"]) == _url(address)), {})
 
 
+class Outage:
+    """Paces the attempts to reach a node that is down."""
+
+    def __init__(self) -> None:
+        self._began: float | None = None
+
+    def pause(self, error: CausewayError) -> float:
+        """The seconds until the next attempt. Raises `error` if waiting cannot help."""
+        # 502 and 504 come from a proxy in front of the node.
+        if not (
+            isinstance(error, Unreachable) or (isinstance(error, ApiError) and error.status in (429, 502, 503, 504))
+        ):
+            raise error
+        if self._began is None:
+            self._began = time.monotonic()
+            logging.getLogger("causeway").warning("%s; the task continues, and this call waits for the node", error)
+        return min(0.3 + (time.monotonic() - self._began) / 10, 5.0)
+
+
 class Connection:
     """An authenticated connection to one node."""
 
@@ -58,6 +78,7 @@ class Connection:
             headers["X-Project"] = project
         ca_file = ca_file or os.environ.get("CAUSEWAY_CA_FILE") or login.get("ca_file")
         url = _url(address)
+        self.has_responded = False
         self.http = httpx.Client(
             base_url=url,
             headers=headers,
@@ -80,6 +101,7 @@ class Connection:
                 if response.status_code not in (429, 503) or delay is None or time.monotonic() + delay > deadline:
                     raise ApiError(response.status_code, problem)
                 time.sleep(delay)
+            self.has_responded = True
             try:
                 yield response
             finally:
@@ -100,10 +122,34 @@ class Connection:
                     raise
                 time.sleep(delays.pop())
 
-    def events(self, path: str, params: Mapping[str, Any]) -> Iterator[tuple[str, Json]]:
-        """Yields the kind and data of server-sent events, and resumes after a broken connection."""
-        headers = {"Accept": "text/event-stream"}
-        deadline = time.monotonic() + RETRY_SECONDS
+    def call_when_ready(self, method: str, path: str, **options: Any) -> Json:
+        """Like `call`, and waits while the node fetches files from another region."""
+        while True:
+            try:
+                return self.call(method, path, **options)
+            except ApiError as error:
+                if error.reason != "busy":
+                    raise
+                time.sleep(1)
+
+    def download(self, digest: str) -> Iterator[bytes]:
+        """Yields an artifact, and resumes after a broken connection."""
+        offset, outage = 0, Outage()
+        while True:
+            try:
+                headers = {"Range": f"bytes={offset}-"} if offset else {}
+                with self.open("GET", f"/v1/artifacts/{digest}", headers=headers) as response:
+                    for chunk in response.iter_bytes():
+                        offset += len(chunk)
+                        yield chunk
+                    return
+            except Unreachable as error:
+                time.sleep(outage.pause(error))
+
+    def events(self, path: str, params: Mapping[str, Any], after: str | None) -> Iterator[tuple[str, Json]]:
+        """Yields the kind and data of server-sent events, and resumes however long the node is down."""
+        headers = {"Accept": "text/event-stream", **({"Last-Event-ID": after} if after else {})}
+        outage = Outage()
         while True:
             try:
                 with self.open("GET", path, params=params, headers=headers) as response:
@@ -117,8 +163,7 @@ class Connection:
                             yield fields.get("event", "message"), json.loads(fields["data"])
                         if "id" in fields:
                             headers["Last-Event-ID"] = fields["id"]
-                        fields, deadline = {}, time.monotonic() + RETRY_SECONDS
-            except Unreachable:
-                if time.monotonic() > deadline:
-                    raise
-            time.sleep(0.5)
+                        fields, outage = {}, Outage()
+                time.sleep(0.5)
+            except CausewayError as error:
+                time.sleep(outage.pause(error))

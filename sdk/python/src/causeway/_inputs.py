@@ -3,20 +3,30 @@
 import glob
 import hashlib
 import json
+import logging
+import os
 import stat
 import tarfile
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
+from typing import IO
 
-from ._folders import folder_entries, link_target, pattern_entries
+from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
+from ._index import FileIndex, folder_digest, link_digest
+from ._variables import INPUTS_MAX, REMOTE, expand_sources
 from .errors import CausewayError
 from .models import Json
 
 PARTS_TARGET = 500
 ENTRY_BYTES = 4096
+PATH_BYTES_MAX = 700
+NAMES_SHOWN = 5
+# Left out of the note about ignored files.
+USUALLY_IGNORED = ("__pycache__", "node_modules", "target", "venv", ".venv", ".git", ".DS_Store", ".idea")
+USUALLY_IGNORED_ENDS = (".pyc", ".ipynb_checkpoints", ".mypy_cache", ".pytest_cache", ".ruff_cache")
 
 
 @dataclass(frozen=True)
@@ -30,23 +40,46 @@ class _Content:
             yield from iter(lambda: file.read(1 << 20), b"")
 
 
+class _Hashing:
+    """Hashes what is read, so that a file's digest is that of the bytes in the archive."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file, self.hash = file, hashlib.sha256()
+
+    def read(self, size: int = -1) -> bytes:
+        chunk = self._file.read(size)
+        self.hash.update(chunk)
+        return chunk
+
+
 class Inputs:
     """The local inputs of one document. Archives and manifests are written to `scratch`."""
 
-    def __init__(self, base: Path, scratch: Path) -> None:
+    def __init__(self, base: Path, scratch: Path, follows_links: bool) -> None:
         self._base = base.resolve()
         self._scratch = scratch
         self._parts: dict[str, Path] = {}
+        self._follows_links = follows_links
+        self._index = FileIndex()
+        self.index_bytes = b""
 
-    def resolve(self, document: Json) -> Json:
-        """Returns a document in its long form with digests in place of local paths."""
-        resolved = dict(document)
-        inputs: list[Json] = []
+    def resolve(self, document: Json, planned_index: bytes = b"") -> Json:
+        """Returns a document in its long form with digests in place of local paths.
+
+        A plan fits only the exact document that was planned, so its submission sends the file index of that time.
+        """
+        resolved = expand_sources(document)
+        workdir = resolved.pop("workdir", None)
         try:
-            if workdir := resolved.pop("workdir", None):
-                root = (self._base / Path(workdir).expanduser()).resolve()
-                inputs.append({"path": ".", **self._folder(root, folder_entries(root, self._base, False))})
-            inputs += map(self._input, document.get("inputs", []))
+            root = self._locate(workdir or ".").resolve()
+            self._index.source = folder_digest(root)
+            found: list[Json | Selection] = [Selection(".", root, is_named=False)] if workdir else []
+            found += map(self._input, resolved["inputs"])
+            inputs = [self._folder(one, _replaced(one, found)) if isinstance(one, Selection) else one for one in found]
+            # A task without folders must still run in regions that support none.
+            if any(isinstance(one, Selection) for one in found) and len(inputs) < INPUTS_MAX:
+                self.index_bytes = planned_index or self._index.to_bytes()
+                inputs.append({"path": ".", "folder": True, **self._written(self.index_bytes)})
         except OSError as error:
             raise CausewayError(f"cannot read an input: {error}") from error
         return {**resolved, "inputs": inputs}
@@ -60,24 +93,33 @@ class Inputs:
                 headers = {"Content-Length": str(path.stat().st_size), "Content-Type": "application/octet-stream"}
                 connection.call("PUT", f"/v1/artifacts/{digest}", content=_Content(path), headers=headers)
 
-    def _input(self, entry: Json) -> Json:
+    def _locate(self, source: str) -> Path:
+        return self._base / (source if (self._base / source).exists() else os.path.expanduser(source))
+
+    def _input(self, entry: Json) -> Json | Selection:
         source: str = entry.get("from", "")
-        if not source or source.startswith(("s3://", "https://", "http://", "task:")):
+        if not source or source.startswith(REMOTE):
             return entry
-        path = self._base / Path(source).expanduser()
+        path, place = self._locate(source), entry["path"].rstrip("/")
         if path.is_dir():
-            root = path.resolve()
-            return {"path": entry["path"], **self._folder(root, folder_entries(root, self._base, True))}
+            return Selection(place, path.resolve())
         if glob.has_magic(source) and not path.exists():
-            pattern = str(Path(source).expanduser()) + "/" * source.endswith("/")
-            return {"path": entry["path"], **self._folder(*pattern_entries(pattern, self._base))}
-        mode = path.stat().st_mode
-        if not stat.S_ISREG(mode):
+            folder, pattern = _split_pattern(source)
+            return Selection(_split_pattern(place)[0], self._locate(folder).resolve(), pattern)
+        status = path.stat()
+        if not stat.S_ISREG(status.st_mode):
             raise CausewayError(f"the input {path} is neither a file nor a folder")
         part = self._part(path)
         if entry.get("digest", part["digest"]) != part["digest"]:
             raise CausewayError(f"the input {path} has {part['digest']}, not {entry['digest']}")
-        return {"path": entry["path"], **part, "executable": entry.get("executable") or bool(mode & stat.S_IXUSR)}
+        place = path.name if place == "." else place
+        self._index.items[place] = (status.st_mtime_ns, part["digest"])
+        return {"path": place, **part, "executable": entry.get("executable") or bool(status.st_mode & stat.S_IXUSR)}
+
+    def _written(self, content: bytes) -> Json:
+        with tempfile.NamedTemporaryFile(dir=self._scratch, delete=False) as file:
+            file.write(content)
+        return self._part(Path(file.name))
 
     def _part(self, path: Path) -> Json:
         with path.open("rb") as file:
@@ -85,23 +127,37 @@ class Inputs:
             self._parts[digest] = path
             return {"digest": digest, "size_bytes": file.tell()}
 
-    def _folder(self, root: Path, entries: list[Path]) -> Json:
+    def _folder(self, selection: Selection, replaced: set[Path]) -> Json:
+        listing = select(selection, self._base, replaced, self._follows_links)
+        if selection.pattern and not listing.entries and not any(path.is_file() for path in replaced):
+            raise CausewayError(f"no file matches the input {selection.pattern!r} in {selection.root}")
+        _report(selection, listing)
+        digests: dict[str, str] = {}
+        folder = self._split(selection.root, listing.entries, digests)
+        for entry in listing.entries:
+            name = entry.path.relative_to(selection.root).as_posix()
+            digest = link_digest(entry.link) if entry.link else digests.get(name, "-")
+            self._index.items[str(PurePosixPath(selection.place, name))] = (entry.status.st_mtime_ns, digest)
+        return {"path": selection.place, **folder}
+
+    def _split(self, root: Path, entries: list[Entry], digests: dict[str, str]) -> Json:
         """Large files become parts of their own. The archives end at entries chosen by name, so edits stay local."""
-        sizes = [path.lstat().st_size if path.is_file() else 0 for path in entries]
+        sizes = [entry.status.st_size if stat.S_ISREG(entry.status.st_mode) else 0 for entry in entries]
         target = 1 << 20
         while sum(min(4 * size + ENTRY_BYTES, target) for size in sizes) > PARTS_TARGET * target:
             target *= 4
         files: list[Json] = []
         groups: list[list[tarfile.TarInfo]] = [[]]
-        for path, size in zip(entries, sizes, strict=True):
-            info = tarfile.TarInfo(path.relative_to(root).as_posix())
-            info.mode = path.lstat().st_mode & 0o777
-            if path.is_symlink():
-                info.type, info.linkname = tarfile.SYMTYPE, link_target(path, root)
-            elif path.is_dir():
+        for entry, size in zip(entries, sizes, strict=True):
+            info = tarfile.TarInfo(entry.path.relative_to(root).as_posix())
+            info.mode = entry.status.st_mode & 0o777
+            if entry.link:
+                info.type, info.linkname = tarfile.SYMTYPE, entry.link
+            elif stat.S_ISDIR(entry.status.st_mode):
                 info.type = tarfile.DIRTYPE
-            elif size >= target // 4:
-                files.append({"path": info.name, **self._part(path)})
+            elif size >= target // 4 and info.name.isprintable() and len(info.name.encode()) <= PATH_BYTES_MAX:
+                files.append({"path": info.name, **self._part(entry.path)})
+                digests[info.name] = files[-1]["digest"]
                 # A hard link to itself carries the file's mode.
                 info.type, info.linkname = tarfile.LNKTYPE, info.name
             else:
@@ -110,14 +166,12 @@ class Inputs:
             name_hash = hashlib.sha256(info.name.encode(errors="surrogateescape")).digest()
             if int.from_bytes(name_hash[:8]) % target < info.size + ENTRY_BYTES:
                 groups.append([])
-        archives = [self._archive(root, group) for group in groups]
-        with tempfile.NamedTemporaryFile("w", dir=self._scratch, delete=False) as file:
-            json.dump({"causeway_folder": 1, "archives": archives, "files": files}, file)
-        manifest = self._part(Path(file.name))
+        archives = [self._archive(root, group, digests) for group in groups]
+        manifest = self._written(json.dumps({"causeway_folder": 1, "archives": archives, "files": files}).encode())
         total = sum(part["size_bytes"] for part in [manifest, *archives, *files])
         return {"folder": True, "digest": manifest["digest"], "size_bytes": total}
 
-    def _archive(self, root: Path, entries: list[tarfile.TarInfo]) -> Json:
+    def _archive(self, root: Path, entries: list[tarfile.TarInfo], digests: dict[str, str]) -> Json:
         with (
             tempfile.NamedTemporaryFile(dir=self._scratch, delete=False) as file,
             tarfile.open(fileobj=file, mode="w", format=tarfile.GNU_FORMAT) as archive,
@@ -125,7 +179,51 @@ class Inputs:
             for info in entries:
                 if info.isfile():
                     with (root / info.name).open("rb") as content:
-                        archive.addfile(info, content)
+                        hashing = _Hashing(content)
+                        archive.addfile(info, hashing)
+                        digests[info.name] = "sha256:" + hashing.hash.hexdigest()
                 else:
                     archive.addfile(info)
         return self._part(Path(file.name))
+
+
+def _split_pattern(pattern: str) -> tuple[str, str]:
+    """The last folder without a wildcard, and the rest."""
+    parts = Path(pattern).parts
+    fixed = next((index for index, part in enumerate(parts) if glob.has_magic(part)), len(parts))
+    return Path(*parts[:fixed]).as_posix(), "/".join(parts[fixed:]) + "/" * pattern.endswith("/")
+
+
+def _replaced(folder: Selection, inputs: list[Json | Selection]) -> set[Path]:
+    """The entries of `folder` that other inputs provide instead. Two different folders at one place are merged."""
+    # The run's own files go there.
+    replaced = {folder.root / ".causeway"} if folder.place == "." else set()
+    for other in inputs:
+        place = PurePosixPath(other.place if isinstance(other, Selection) else other["path"])
+        if not place.is_relative_to(folder.place):
+            continue
+        path = folder.root / place.relative_to(folder.place)
+        if isinstance(other, Selection):
+            wins = not other.pattern and other.root == path.resolve()
+        else:
+            wins = "from" not in other and not other.get("folder")
+        if wins or path.is_symlink() or not path.is_dir():
+            replaced.add(path)
+    return replaced
+
+
+def _report(selection: Selection, listing: Listing) -> None:
+    def is_notable(path: Path) -> bool:
+        return path.name not in USUALLY_IGNORED and not path.name.endswith(USUALLY_IGNORED_ENDS)
+
+    label = f"input {selection.place!r}" if selection.is_named else "workdir"
+    for note, paths in [
+        ("ignored by Git or .causewayignore, and not sent", list(filter(is_notable, listing.ignored))),
+        ("sent, although Git ignores them", list(filter(is_notable, listing.ignored_by_git))),
+        ("links are sent with their targets' contents", listing.followed),
+        ("sockets, pipes and devices are not sent", listing.special),
+    ]:
+        if paths:
+            names = ", ".join(repr(str(path.relative_to(selection.root))) for path in paths[:NAMES_SHOWN])
+            more = f" and {len(paths) - NAMES_SHOWN} more" if len(paths) > NAMES_SHOWN else ""
+            logging.getLogger("causeway").warning("%s: %s: %s%s", label, note, names, more)

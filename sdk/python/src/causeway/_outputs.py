@@ -11,22 +11,25 @@ from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from ._folders import is_safe_link
+from ._merge import Merge
 from .errors import CausewayError
 from .models import Artifact
 
 
-def save(artifact: Artifact, chunks: Iterable[bytes], root: Path) -> list[Path]:
-    """Verifies an output and writes it below `root`. Returns the files and links that it wrote."""
+def save(artifact: Artifact, chunks: Iterable[bytes], root: Path, merge: Merge | None = None) -> list[Path]:
+    """Verifies an output and writes it below `root`. Returns the places of its files and links."""
     if artifact.unpack_into is None:
         path = _place(root, artifact.path)
-        with _replacing(path, 0o777 if artifact.executable else 0o666) as file:
-            _receive(artifact, chunks, file)
-        return [path]
+        with _draft(path) as draft:
+            with _create(draft, 0o777 if artifact.executable else 0o666) as file:
+                _receive(artifact, chunks, file)
+            return _commit(draft, path, merge)
     with tempfile.TemporaryFile(dir=root) as file:
         _receive(artifact, chunks, file)
         file.seek(0)
         with tarfile.open(fileobj=file, mode="r:") as archive:
-            return list(_unpack(archive, root, artifact.unpack_into))
+            return list(_unpack(archive, root, artifact.unpack_into, merge))
 
 
 def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> None:
@@ -38,7 +41,7 @@ def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> No
         raise CausewayError(f"the output {artifact.path!r} does not match its digest")
 
 
-def _unpack(archive: tarfile.TarFile, root: Path, into: str) -> Iterator[Path]:
+def _unpack(archive: tarfile.TarFile, root: Path, into: str, merge: Merge | None) -> Iterator[Path]:
     _place(root, into).mkdir(exist_ok=True)
     for entry in archive:
         name = str(PurePosixPath(into, entry.name))
@@ -46,26 +49,19 @@ def _unpack(archive: tarfile.TarFile, root: Path, into: str) -> Iterator[Path]:
         if entry.isdir():
             path.mkdir(entry.mode & 0o777 | 0o700, exist_ok=True)
             continue
-        if entry.issym():
-            _check_link(name, entry.linkname)
-            path.unlink(missing_ok=True)
-            path.symlink_to(entry.linkname)
-        elif (entry.isfile() or entry.islnk()) and (content := archive.extractfile(entry)):
-            with _replacing(path, entry.mode & 0o777) as file:
-                shutil.copyfileobj(content, file)
-            if entry.mtime:
-                os.utime(path, (entry.mtime, entry.mtime))
-        else:
-            raise CausewayError(f"the output {name!r} is not a file, a folder or a link")
-        yield path
-
-
-def _check_link(name: str, target: str) -> None:
-    """Allows `..` only at the start, where it climbs real folders, so that no chain of links can leave."""
-    parts = PurePosixPath(target).parts
-    climbs = parts.count("..")
-    if target.startswith("/") or ".." in parts[climbs:] or climbs >= len(PurePosixPath(name).parts):
-        raise CausewayError(f"the output {name!r} is a link that leaves the folder")
+        with _draft(path) as draft:
+            if entry.issym():
+                if not is_safe_link(entry.linkname, len(PurePosixPath(name).parts) - 1):
+                    raise CausewayError(f"the output {name!r} is a link that leaves the folder")
+                draft.symlink_to(entry.linkname)
+            elif (entry.isfile() or entry.islnk()) and (content := archive.extractfile(entry)):
+                with _create(draft, entry.mode & 0o777 | 0o400) as file:
+                    shutil.copyfileobj(content, file)
+                if entry.mtime:
+                    os.utime(draft, (entry.mtime, entry.mtime))
+            else:
+                raise CausewayError(f"the output {name!r} is not a file, a folder or a link")
+            yield from _commit(draft, path, merge)
 
 
 def _place(root: Path, name: str) -> Path:
@@ -83,12 +79,22 @@ def _place(root: Path, name: str) -> Path:
 
 
 @contextmanager
-def _replacing(path: Path, mode: int) -> Iterator[IO[bytes]]:
-    """Yields a new file that replaces `path` once it is complete. The umask applies to `mode`."""
+def _draft(path: Path) -> Iterator[Path]:
+    """Yields a temporary name next to `path`."""
     draft = path.with_name(f".causeway-{secrets.token_hex(8)}")
     try:
-        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-            yield file
-        draft.replace(path)
+        yield draft
     finally:
         draft.unlink(missing_ok=True)
+
+
+def _create(path: Path, mode: int) -> IO[bytes]:
+    """The umask applies to `mode`."""
+    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb")
+
+
+def _commit(draft: Path, path: Path, merge: Merge | None) -> list[Path]:
+    """Returns where the result is. A file that the run did not change stays as it is here."""
+    if destination := merge.destination(draft, path) if merge else path:
+        return [draft.replace(destination)]
+    return [path] if os.path.lexists(path) else []

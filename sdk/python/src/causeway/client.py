@@ -2,26 +2,33 @@
 
 import codecs
 import json
+import logging
+import math
 import os
 import tempfile
 import time
 import uuid
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
-from ._http import Connection
+from ._http import Connection, Outage
 from ._inputs import Inputs
+from ._merge import Merge
 from ._outputs import save
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
-from .models import Artifact, Json, LogEntry, Plan, Stream, Task
+from .models import Artifact, Checkpoint, Json, LogEntry, Plan, Purchase, RunReport, Stream, Task
 
 Document = Mapping[str, Any] | str | os.PathLike[str]
 """A task document, or the path of a YAML or JSON file that has one."""
 
 DOCUMENT_BYTES_MAX = 128 << 10
+# The event id that precedes the log of a task's first run.
+LOG_START = "start:0:0"
+CHECKPOINT_POLL_SECONDS = 60
 
 
 class Client:
@@ -40,6 +47,7 @@ class Client:
         ca_file: str | None = None,
     ) -> None:
         self._connection = Connection(address, token, project, ca_file)
+        self._submitted: dict[str, float] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -50,22 +58,62 @@ class Client:
     def close(self) -> None:
         self._connection.http.close()
 
-    def plan(self, document: Document) -> Plan:
+    def plan(self, document: Document, *, follow_links: bool = False) -> Plan:
         """Asks the regions for offers. Nothing is uploaded or submitted."""
-        with self._prepared(document) as (resolved, _):
-            return Plan.parse(self._connection.call("POST", "/v1/plans", json=resolved))
+        with self._prepared(document, follow_links, None) as (resolved, inputs):
+            plan = Plan.parse(self._connection.call("POST", "/v1/plans", json=resolved))
+            return replace(plan, _file_index=inputs.index_bytes)
 
-    def submit(self, document: Document, *, plan: Plan | None = None, idempotency_key: str | None = None) -> Task:
+    def submit(
+        self,
+        document: Document,
+        *,
+        plan: Plan | None = None,
+        idempotency_key: str | None = None,
+        resume: Task | str | None = None,
+        checkpoint: Checkpoint | int | str | None = None,
+        follow_links: bool = False,
+    ) -> Task:
         """Uploads the local inputs and submits a task, exactly as in `plan` if that is given.
 
         Paths are relative to the document's file, or to the current folder. Repeating a submission with the same
-        `idempotency_key` returns the same task.
+        `idempotency_key` returns the same task. With `resume`, the task starts from that task's latest checkpoint, or
+        from `checkpoint`. `follow_links` sends the targets of links that leave a folder.
         """
-        with self._prepared(document) as (resolved, inputs):
+        began = time.time()
+        with self._prepared(document, follow_links, plan) as (resolved, inputs):
             inputs.upload(self._connection)
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
-        params = {"plan": plan.id} if plan else {}
-        return Task.parse(self._connection.call("POST", "/v1/tasks", json=resolved, headers=headers, params=params))
+        params = _given(plan=plan and plan.id, resume=resume and self.get(resume).id, checkpoint=_selector(checkpoint))
+        call = self._connection.call_when_ready if resume else self._connection.call
+        task = Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params))
+        if idempotency_key is None:
+            self._submitted[task.id] = began
+        _warn(task, task.warnings)
+        return task
+
+    def retry(
+        self,
+        task: Task | str,
+        *,
+        max_runtime: str | None = None,
+        memory: str | None = None,
+        storage: str | None = None,
+        checkpoint: Checkpoint | int | str | None = None,
+        fresh: bool = False,
+    ) -> Task:
+        """Runs a failed or cancelled task again, from its checkpoint unless `fresh`, and returns the new task.
+
+        An array keeps its id, repeats its failed elements, and takes no options.
+        """
+        body = _given(max_runtime=max_runtime, memory=memory, storage=storage)
+        body |= _given(checkpoint=_selector(checkpoint), fresh=fresh or None)
+        # A name moves on to the new task, and the request may be repeated.
+        return Task.parse(self._connection.call_when_ready("POST", _path(self.get(task)) + "/retry", json=body))
+
+    def purchase(self, task: Task | str) -> Purchase:
+        """Returns a task's amounts, time limit and price. They are estimates until it is placed."""
+        return Purchase.parse(self._connection.call("GET", _path(task) + "/purchase"))
 
     def get(self, task: Task | str) -> Task:
         """Returns a task's current status."""
@@ -78,11 +126,17 @@ class Client:
     def wait(self, task: Task | str, *, timeout: float | None = None, check: bool = True) -> Task:
         """Waits for a task's end, for at most `timeout` seconds. With `check`, raises `TaskFailed` unless it succeeds."""
         began = time.monotonic()
-        while not (task := self.get(task)).ended:
+        deadline, next_poll = math.inf if timeout is None else began + timeout, CHECKPOINT_POLL_SECONDS
+        reported: set[str] = set()
+        while not (task := self._get_by(task, deadline)).ended:
             waited = time.monotonic() - began
+            if waited >= next_poll:
+                next_poll = int(waited) + CHECKPOINT_POLL_SECONDS
+                reported = self._report(task, reported)
             if timeout is not None and waited >= timeout:
                 raise WaitTimeout(f"task {task.id} is still {task.state} after {timeout} s")
             time.sleep(min(0.05 + waited / 10, 2.0))
+        self._report(task, reported)
         if check and task.state != "succeeded":
             raise TaskFailed(task)
         return task
@@ -91,13 +145,15 @@ class Client:
         self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None, follow: bool = False
     ) -> Iterator[LogEntry]:
         """Yields what a task wrote, by default to both streams. With `follow`, continues until the task ends."""
-        path = _path(self.get(task)) + "/logs:merged"
-        params: Json = {name: value for name, value in [("stream", stream), ("tail", tail)] if value is not None}
+        is_new = isinstance(task, Task) and not task.ended and task.raw.get("runs", 0) <= 1
+        path = _path(self._get_by(task, math.inf) if follow else self.get(task)) + "/logs:merged"
+        params = _given(stream=stream, tail=tail)
         if not follow:
             with self._connection.open("GET", path, params=params) as response:
                 yield from (LogEntry.parse(json.loads(line)) for line in response.iter_lines() if line)
             return
-        for kind, data in self._connection.events(path, {**params, "follow": True}):
+        after = LOG_START if is_new and tail is None else None
+        for kind, data in self._connection.events(path, {**params, "follow": True}, after):
             if kind == "end":
                 return
             if kind == "log":
@@ -113,31 +169,97 @@ class Client:
 
     def artifacts(self, task: Task | str) -> list[Artifact]:
         """Lists an ended task's outputs, once the node has them."""
-        while True:
-            try:
-                page = self._connection.call("GET", _path(task) + "/artifacts", params={"wait": True})
-                return [Artifact.parse(item) for item in page["items"]]
-            except ApiError as error:
-                if error.reason != "busy":
-                    raise
+        page = self._connection.call_when_ready("GET", _path(task) + "/artifacts", params={"wait": True})
+        return [Artifact.parse(item) for item in page["items"]]
 
     def outputs(self, task: Task | str, folder: str | os.PathLike[str]) -> list[Path]:
-        """Downloads an ended task's outputs into `folder`, also if it failed. Returns the files that it wrote."""
-        task, root = self.get(task), Path(folder)
+        """Downloads an ended task's outputs into `folder`, also if it failed. Returns the places of the files.
+
+        A local change is never undone. If the run changed the same file, its version is saved as NAME.from-SHORTID.
+        """
+        task = self.get(task)
         if not task.ended:
             raise CausewayError(f"task {task.id} is still {task.state}: wait for it first")
+        return self._save(self.artifacts(task), Path(folder), task)
+
+    def reports(self, task: Task | str) -> list[RunReport]:
+        """Returns the reports of the ended runs that have one, oldest first."""
+        return [RunReport.parse(item) for item in self._connection.call("GET", _path(task) + "/reports")["items"]]
+
+    def left_behind(self, task: Task | str, folder: str | os.PathLike[str], *, run: int | None = None) -> list[Path]:
+        """Like `outputs`, for the files that the provider keeps: those of `run`, or of the last run that left any."""
+        task = self.get(task)
+        kept = [report.kept for report in self.reports(task) if report.kept and run in (None, report.run)]
+        if not kept:
+            return []
+        for artifact in kept[-1]:
+            self._connection.call_when_ready("GET", _path(task) + "/reports", params={"fetch": artifact.digest})
+        return self._save(kept[-1], Path(folder), task)
+
+    def checkpoints(self, task: Task | str) -> list[Checkpoint]:
+        """Lists the checkpoints that are kept, newest first."""
+        return [Checkpoint.parse(item) for item in self._connection.call("GET", _path(task) + "/checkpoints")["items"]]
+
+    def download_checkpoint(
+        self, task: Task | str, folder: str | os.PathLike[str], *, checkpoint: Checkpoint | int | str | None = None
+    ) -> list[Path]:
+        """Unpacks the latest checkpoint, or the one with this number or digest, over the files in `folder`."""
+        params = _given(checkpoint=_selector(checkpoint))
+        found = Checkpoint.parse(self._connection.call_when_ready("GET", _path(task) + "/checkpoint", params=params))
+        return self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
+
+    def delete_results(self, task: Task | str, *, inputs: bool = False, dry_run: bool = False) -> int:
+        """Deletes an ended task's outputs, logs and checkpoints, and optionally its inputs. Returns the bytes freed."""
+        params = {"inputs": inputs, "dry_run": dry_run}
+        return int(self._connection.call("DELETE", _path(task) + "/results", params=params)["freed_bytes"])
+
+    def warnings(self, task: Task | str) -> list[str]:
+        """Returns what needs attention: a full store, a checkpoint that is not saved, and what ended runs reported."""
+        task = self.get(task)
+        found = [f"{task.reason} {task.reason.next_step}"] if task.reason and task.reason.code == "disk_full" else []
+        # An older node has neither route, and the caller may lack the permission.
+        with suppress(ApiError):
+            found += [f"run {report.run}: {text}" for report in self.reports(task) for text in report.warnings]
+        with suppress(ApiError):
+            found += filter(None, [self._connection.call("GET", _path(task) + "/checkpoints").get("warning")])
+        return found
+
+    def _report(self, task: Task, reported: set[str]) -> set[str]:
+        """Logs the warnings that are new. Returns all that have been logged."""
+        try:
+            new = [text for text in self.warnings(task) if text not in reported]
+        except CausewayError:
+            return reported
+        _warn(task, new)
+        return reported.union(new)
+
+    def _get_by(self, task: Task | str, deadline: float) -> Task:
+        """Like `get`, and waits for a node that has responded before."""
+        outage = Outage()
+        while True:
+            try:
+                return self.get(task)
+            except CausewayError as error:
+                if not self._connection.has_responded:
+                    raise
+                time.sleep(max(0, min(outage.pause(error), deadline - time.monotonic())))
+                if time.monotonic() >= deadline:
+                    raise WaitTimeout(f"the task's state is unknown: {error}") from error
+
+    def _save(self, artifacts: list[Artifact], root: Path, task: Task | None) -> list[Path]:
+        """With `task`, keeps what changed in `root` after its submission."""
         written: list[Path] = []
         try:
             root.mkdir(parents=True, exist_ok=True)
-            for artifact in self.artifacts(task):
-                with self._connection.open("GET", f"/v1/artifacts/{artifact.digest}") as response:
-                    written += save(artifact, response.iter_bytes(), root)
+            merge = Merge.prepare(self._connection, task, root, self._submitted.get(task.id)) if task else None
+            for artifact in artifacts:
+                written += save(artifact, self._connection.download(artifact.digest), root, merge)
         except OSError as error:
             raise CausewayError(f"cannot save an output: {error}") from error
         return written
 
     @contextmanager
-    def _prepared(self, document: Document) -> Iterator[tuple[Json, Inputs]]:
+    def _prepared(self, document: Document, follow_links: bool, plan: Plan | None) -> Iterator[tuple[Json, Inputs]]:
         """The node parses the document, so that the SDK accepts exactly the forms that the CLI does."""
         if isinstance(document, Mapping):
             text, base = json.dumps(dict(document), default=os.fspath, ensure_ascii=False), Path()
@@ -150,12 +272,28 @@ class Client:
             message = error["message"].removeprefix(f"line {error.get('line')}: ")
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + message})
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch))
-            yield inputs.resolve(parsed["document"]), inputs
+            inputs = Inputs(base, Path(scratch), follow_links)
+            yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
 
 
 def _path(task: Task | str) -> str:
     return "/v1/tasks/" + quote(task.id if isinstance(task, Task) else task, safe="")
+
+
+def _given(**fields: object) -> Json:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def _selector(checkpoint: Checkpoint | int | str | None) -> str | None:
+    if isinstance(checkpoint, Checkpoint):
+        return checkpoint.digest
+    return None if checkpoint is None else str(checkpoint)
+
+
+def _warn(task: Task, warnings: list[str]) -> None:
+    for text in warnings:
+        # Quoted, because it may hold file names and text from another region.
+        logging.getLogger("causeway").warning("task %s: %r", task.id, text)
 
 
 def _read(path: Path) -> str:

@@ -24,6 +24,9 @@ class ApiError(CausewayError):
         lines += [line for line in [*fields, problem.get("hint", "")] if line not in lines[0]]
         super().__init__("\n".join(lines))
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.status, self.problem), self.__dict__
+
 
 class TaskFailed(CausewayError):
     """A task failed or was cancelled."""
@@ -31,6 +34,9 @@ class TaskFailed(CausewayError):
     def __init__(self, task: Task) -> None:
         self.task = task
         super().__init__(f"task {task.id} ended as {task.state}: {task.reason}")
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.task,), self.__dict__
 
 
 class WaitTimeout(CausewayError, TimeoutError):

@@ -51,6 +51,11 @@ class Task:
     def ended(self) -> bool:
         return self.state in ("succeeded", "failed", "cancelled")
 
+    @property
+    def warnings(self) -> list[str]:
+        """What the node noticed about the document. Only in the response to a submission."""
+        return list(self.raw.get("warnings", []))
+
 
 @dataclass(frozen=True)
 class Offer:
@@ -79,6 +84,27 @@ class Refusal:
 
 
 @dataclass(frozen=True)
+class Purchase:
+    """What each rank of a task gets, for how long, and the task's price in millionths of the currency."""
+
+    cpu_milli: int
+    memory_bytes: int
+    storage_bytes: int
+    chip_milli: int
+    max_runtime_s: int
+    price_hour_micro: int | None
+    cost_max_micro: int | None
+    currency: str | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        price = raw.get("price") or {}
+        amounts = raw["cpu_milli"], raw["memory_bytes"], raw["storage_bytes"], raw["chip_milli"], raw["max_runtime_s"]
+        return cls(*amounts, price.get("hour_micro"), price.get("max_micro"), price.get("currency"), raw)
+
+
+@dataclass(frozen=True)
 class Plan:
     """Where a task would run. The chosen offer is held for a minute."""
 
@@ -88,6 +114,12 @@ class Plan:
     offers: list[Offer]
     refusals: list[Refusal]
     raw: Json = field(repr=False)
+    _file_index: bytes = field(default=b"", repr=False, compare=False, kw_only=True)
+
+    @property
+    def purchase(self) -> Purchase | None:
+        """None at a node of an older release."""
+        return Purchase.parse(self.raw["purchase"]) if self.raw.get("purchase") else None
 
     @classmethod
     def parse(cls, raw: Json) -> Self:
@@ -109,6 +141,47 @@ class Artifact:
     @classmethod
     def parse(cls, raw: Json) -> Self:
         return cls(raw["path"], raw["digest"], raw["size_bytes"], raw.get("executable", False), raw.get("unpack_into"))
+
+
+@dataclass(frozen=True)
+class Checkpoint:
+    """A saved copy of a task's checkpoint folder."""
+
+    sequence: int
+    digest: str
+    size_bytes: int
+    region: str
+    saved_at: datetime
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        saved_at = datetime.fromisoformat(raw["saved_at"])
+        return cls(raw["sequence"], raw["digest"], raw["size_bytes"], raw["region"], saved_at)
+
+
+@dataclass(frozen=True)
+class RunReport:
+    """The limits that an ended run hit, its outputs' problems, and the files that its provider keeps."""
+
+    run: int
+    region: str
+    warnings: list[str]
+    kept: list[Artifact]
+    kept_until: datetime | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        warnings = [limit["message"] for limit in raw.get("limits", [])]
+        warnings += [f"output {output['path']}: {output['detail']}" for output in raw.get("outputs", [])]
+        if left := raw.get("left_behind"):
+            problem = f": {left['problem']}" if left.get("problem") else ""
+            warnings.append(
+                f"{left['files']} new files are not outputs; {left['kept_files']} of them are kept{problem}"
+            )
+        kept = [Artifact.parse(item) for item in raw.get("kept", [])]
+        until = datetime.fromisoformat(raw["kept_until"]) if raw.get("kept_until") else None
+        return cls(raw["run"], raw["region"], warnings, kept, until, raw)
 
 
 @dataclass(frozen=True)
