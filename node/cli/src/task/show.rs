@@ -157,7 +157,7 @@ fn run_line(run: &RunView) -> String {
             true => reason.code.clone(),
             false => format!("{} ({})", reason.code, reason.detail),
         }),
-        run.logs.is_none().then(|| "its log may be incomplete".to_owned()),
+        run.logs.is_none().then(|| "its log is lost except for what was copied during the run".to_owned()),
     ];
     let ends: Vec<String> = ends.into_iter().flatten().collect();
     format!("Run {} in {}: {}\n", run.run, run.region, ends.join(", "))

@@ -125,7 +125,7 @@ fn a_status_shows_each_run_and_whether_its_log_is_lost() {
     let task = json!({ "runs": 2, "ended_runs": [lost, done] });
     assert_eq!(
         task::show::runs_text(&complete(task)),
-        "Run 1 in dalian: run_lost, its log is lost\nRun 2 in jinhua: exit code 0\n"
+        "Run 1 in dalian: run_lost, its log is lost except for what was copied during the run\nRun 2 in jinhua: exit code 0\n"
     );
     assert_eq!(
         task::show::runs_text(&complete(json!({ "runs": 1, "ended_runs": [done] }))),
