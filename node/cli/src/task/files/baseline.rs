@@ -38,7 +38,8 @@ pub(super) async fn merge_into(
         sent => sent.unwrap_or_default(),
     };
     let label = task.id.get(task.id.len().saturating_sub(8)..).unwrap_or_default();
-    Ok(Merge::new(folder, sent, submitted.unwrap_or(at_node.into()), label))
+    let at_node = SystemTime::UNIX_EPOCH + at_node.as_duration().unsigned_abs();
+    Ok(Merge::new(folder, sent, submitted.unwrap_or(at_node), label))
 }
 
 async fn sent_files(client: &Client, task_path: &str) -> Result<FileIndex, CliError> {
