@@ -122,13 +122,13 @@ fn default_max_runtime() -> DurationText {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
-    /// Cores, for example `4` or `500m`. Default one core.
+    /// Cores, for example `4` or `500m`. Default one core, or the chips' share of the server.
     #[serde(default)]
     pub cpu: CpuAmount,
-    /// Memory, for example `8 GiB`. Default 256 MiB.
+    /// Memory, for example `8 GiB`. Default 256 MiB, or the chips' share of the server.
     #[serde(default = "default_memory")]
     pub memory: ByteSize,
-    /// Scratch storage. Default 1 GiB.
+    /// Scratch storage. Default 1 GiB, or the chips' share of the server.
     #[serde(default = "default_storage")]
     pub storage: ByteSize,
     /// Accelerators by model or kind.

@@ -229,6 +229,7 @@ impl Node {
         tasks.spawn(parts::follow_dictionary(dictionary.clone(), registry.clone(), stop.clone()));
         parts::watch_registry(&metrics, registry_client.clone(), pending.clone());
         let registry_client: Arc<dyn Registry> = Arc::new(registry_client);
+        dictionary::publish_requested(folder.path(), &registry_client, &dictionary).await;
         let again =
             epochs::follow(&config, &membership, &late.registry, &registry, &registry_client, &mesh, (&stop, &tasks));
         let rotation = Arc::new(KeyRotation::new(RotationParts {

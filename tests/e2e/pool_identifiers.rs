@@ -36,7 +36,8 @@ async fn registered(ring: &Ring, part: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
-    let mut ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.unwrap();
+    let mut ring =
+        Ring::start_on_first_dictionary(RingOptions { backend: "fake", ..RingOptions::default() }).await.unwrap();
     let original = std::fs::read_to_string(&ring.nodes[0].config).unwrap();
     let get = async |ring: &Ring, path: &str| ring.client(0).unwrap().get(path, vec![]).await.unwrap();
     assert_eq!(get(&ring, "/v1/registry").await["identifiers"], 0, "nothing is automatic by default");

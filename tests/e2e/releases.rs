@@ -83,7 +83,7 @@ async fn reload(client: &Client) -> Duration {
 async fn a_dictionary_release_takes_effect_without_failing_requests() {
     let pools = vec![None, None, Some(pool_of_tomorrow())];
     let options = RingOptions { backend: "fake", pools, ..RingOptions::default() };
-    let ring = Ring::start(options).await.expect("starts");
+    let ring = Ring::start_on_first_dictionary(options).await.expect("starts");
     let (old, ended) = (identifier(0, 100), identifier(1, 101));
     commit(&ring, 0, &old).await.expect("committed");
     commit(&ring, 1, &ended).await.expect("committed");

@@ -300,7 +300,7 @@ async fn unauthorised_and_invalid_writes_are_rejected() {
     let refused = client.post("/v1/identifiers", json!({ "cpi": text })).await.expect_err("is refused");
     assert_eq!(refused.exit() as u8, 1, "{refused}");
     let message = refused.to_string();
-    assert!(message.contains("offset 6") && message.contains("release 1"), "{message}");
+    assert!(message.contains("offset 6") && message.contains("release 2"), "{message}");
     // No API key.
     let open = reqwest::Client::new();
     let answer = open.get(format!("{}/v1/members", client.base())).send().await.expect("answers");

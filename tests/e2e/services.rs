@@ -375,13 +375,6 @@ fn alone(arguments: &[&str]) -> std::process::Output {
 async fn the_test_vectors_decode_with_and_without_a_node() {
     let ring = one_node().await;
     let files = tempfile::tempdir().expect("a folder");
-    // Without a node, the CLI uses the newest dictionary release.
-    let upgraded = causeway(&ring.nodes[0].data_dir, &["dict", "upgrade"]).expect("the program runs");
-    assert!(upgraded.status.success(), "{upgraded:?}");
-    let (client, latest) = (ring.client(0).expect("runs"), cpi::dictionary::Dictionary::latest().release());
-    let is_active =
-        || async { client.get("/v1/dictionary", vec![]).await.is_ok_and(|active| active["release"] == latest) };
-    e2e::ring::until(WAIT_TIMEOUT, is_active).await.expect("the node loads the release");
     for (at, vector) in fuzz::VECTORS.iter().enumerate() {
         let asked =
             causeway(&ring.nodes[0].data_dir, &["id", "decode", vector, "-o", "json"]).expect("the program runs");
@@ -409,7 +402,8 @@ fn the_schema_of_task_documents_is_printed_without_a_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cli_accepts_chips_of_a_later_dictionary_release() {
-    let ring = one_node().await;
+    let options = RingOptions { nodes: 1, backend: "fake", ..RingOptions::default() };
+    let ring = Ring::start_on_first_dictionary(options).await.expect("starts");
     let folder = ring.nodes[0].data_dir.clone();
     let files = tempfile::tempdir().expect("a folder");
     let write = |name: &str, value: &Value| {

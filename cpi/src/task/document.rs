@@ -164,8 +164,9 @@ impl ParsedTask {
         };
         let mut reader = reader::Reader { places: Places::default(), warnings: documents.warnings };
         let canonical = reader.task(root).map_err(|error| error.with_hint(&text))?;
-        let document =
+        let mut document: TaskDocument =
             serde_json::from_value(canonical).map_err(|error| TaskDocumentError::at(root.at, &error.to_string()))?;
+        document.fill_defaults();
         Ok(Self { document, places: reader.places, warnings: reader.warnings })
     }
 }

@@ -1,12 +1,14 @@
 //! The whole task document: a [`TaskSpec`] and the job options, which regions of release 0.1.0 do not support.
 //!
-//! In JSON both are one flat object. A document without options serialises exactly as its `TaskSpec` does.
+//! In JSON both are one flat object. A document without options or omitted amounts serialises exactly as its `TaskSpec` does.
 
 mod features;
 mod json;
+mod omitted;
 
 pub use features::JobFeatures;
 pub(super) use json::InputKind;
+pub use omitted::Amount;
 
 use super::TaskSpec;
 use crate::ids::ContentDigest;
@@ -82,6 +84,8 @@ pub struct JobOptions {
     /// The `outputs` that have a `to`.
     #[serde(skip)]
     pub uploads: Vec<Upload>,
+    #[serde(skip)]
+    omitted: omitted::Omitted,
 }
 
 /// A folder that is saved while the task runs and restored when it runs again.

@@ -84,7 +84,7 @@ section! {
         pub roster_age_ms_max: u64 = 24 * 3_600_000,
         /// Longest `max_runtime` of a task that runs here, in milliseconds, 1000 to 31536000000. Also applies to this
         /// region's own tasks.
-        pub runtime_ms_max: u64 = 7 * 24 * 3_600_000,
+        pub runtime_ms_max: u64 = 90 * 24 * 3_600_000,
         /// Maximum input bytes of a task that runs here, 0 to 1099511627776. Also applies to this region's own tasks.
         pub input_bytes_max: u64 = 64 << 30,
         /// Maximum tasks from all origins that run here at once, 1 to 10000000. Further requests are declined as busy.

@@ -11,7 +11,7 @@ section! {
     pub struct TicketsSection {
         /// Seconds for which this region's tickets are valid, 1 to 7776000. While this node is down, a revoked user's
         /// tickets can work for that long.
-        pub ttl_s: u64 = 604_800,
+        pub ttl_s: u64 = 7_776_000,
         /// Address and port of a second HTTPS listener that accepts only tickets, with a self-signed certificate. Set it
         /// if other regions' users cannot reach `http.listen`. Empty: no such listener.
         pub listen: String = String::new(),

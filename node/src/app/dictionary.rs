@@ -13,7 +13,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const REQUEST_FILE: &str = "upgrade-dictionary";
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+/// The founder is normally the only voter, and needs a fraction of a second.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the founder in `data_dir` publish the newest built-in release when it first starts.
 pub(crate) fn request_latest(data_dir: &Path) -> std::io::Result<()> {
@@ -29,18 +31,21 @@ pub(super) fn task(
     dictionary: &DictionaryService,
     stop: &CancellationToken,
 ) -> impl Future<Output = Option<()>> + use<> {
-    let request = config.data.dir.join(REQUEST_FILE);
-    let (registry, dictionary) = (Arc::clone(registry), dictionary.clone());
     let identifiers =
         IdentifierDriver::new(config.identifiers.clone(), Arc::clone(plugins), registry.clone(), dictionary.clone());
-    stop.clone().run_until_cancelled_owned(async move {
-        if request.exists()
-            && let Err(error) = publish_latest(&registry, &dictionary, &request).await
-        {
-            tracing::warn!(%error, "failed to publish the newest dictionary release; run `causeway dict upgrade`");
-        }
-        identifiers.run().await;
-    })
+    stop.clone().run_until_cancelled_owned(identifiers.run())
+}
+
+/// Publishes the release if `init` requested it. This precedes the API, so that the first request already sees it.
+pub(super) async fn publish_requested(data_dir: &Path, registry: &Arc<dyn Registry>, dictionary: &DictionaryService) {
+    let request = data_dir.join(REQUEST_FILE);
+    if !request.exists() {
+        return;
+    }
+    let published = tokio::time::timeout(PUBLISH_TIMEOUT, publish_latest(registry, dictionary, &request)).await;
+    if let Err(error) = published.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        tracing::warn!(%error, "failed to publish the newest dictionary release; run `causeway dict upgrade`");
+    }
 }
 
 async fn publish_latest(

@@ -213,9 +213,7 @@ pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
         let exit = if matches!(error, InitError::Exists { .. }) { Exit::Conflict } else { Exit::Failed };
         CliError::failed(exit, &error)
     })?;
-    if config.needs_latest_dictionary() {
-        app::dictionary::request_latest(folder.path()).context("requesting the newest dictionary release")?;
-    }
+    app::dictionary::request_latest(folder.path()).context("requesting the newest dictionary release")?;
     let federation = data_encoding::HEXLOWER.encode(&membership.federation.id);
     let answer = json!({
         "federation": membership.genesis.name, "federation_id": federation, "member": membership.member.to_string(),

@@ -12,3 +12,4 @@ mod machines;
 mod object_storage;
 mod python;
 mod secrets;
+mod sizing;

@@ -54,6 +54,15 @@ impl Ring {
     /// # Errors
     /// Fails if a node does not start or join. The error includes the tail of its log.
     pub fn start(options: RingOptions) -> BoxFuture<'static, anyhow::Result<Self>> {
+        Self::launch(options, false)
+    }
+
+    /// Like [`Self::start`], with dictionary release 1, on which earlier versions founded a federation.
+    pub fn start_on_first_dictionary(options: RingOptions) -> BoxFuture<'static, anyhow::Result<Self>> {
+        Self::launch(options, true)
+    }
+
+    fn launch(options: RingOptions, keeps_first_dictionary: bool) -> BoxFuture<'static, anyhow::Result<Self>> {
         Box::pin(async move {
             // Two rustls crypto providers are linked. Another test may have installed one already.
             let _ = rustls::crypto::ring::default_provider().install_default();
@@ -86,6 +95,9 @@ impl Ring {
             ring.folder = Some(folder);
             ring._ports = ports;
             node::lab::found(&ring.nodes[0], &enterprise(0))?;
+            if keeps_first_dictionary {
+                std::fs::remove_file(ring.nodes[0].data_dir.join("upgrade-dictionary"))?;
+            }
             ring.nodes[0].start()?;
             ring.ready(0).await?;
             for at in 1..ring.nodes.len() {

@@ -101,7 +101,7 @@ pub struct ProviderPolicy {
     pub accept_countries: Vec<String>,
     /// Pools that run only the region's own tasks, by name, each with the reason. Default none.
     pub own_only_pools: BTreeMap<String, String>,
-    /// Maximum run time, in ms. Default 7 days.
+    /// Maximum run time, in ms. Default 90 days.
     pub runtime_ms_max: u64,
     /// Maximum total input size of one task, in bytes. Default 64 GiB.
     pub input_bytes_max: u64,
@@ -149,7 +149,7 @@ impl Default for ProviderPolicy {
             serve_regions: Vec::new(),
             accept_countries: Vec::new(),
             own_only_pools: BTreeMap::new(),
-            runtime_ms_max: 7 * 24 * 3_600_000,
+            runtime_ms_max: 90 * 24 * 3_600_000,
             input_bytes_max: 64 << 30,
             holds_per_origin_max: 1_024,
             leases_per_origin_max: 10_000,

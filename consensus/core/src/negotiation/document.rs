@@ -1,7 +1,7 @@
 //! Reads the task document that records and messages carry as JSON text.
 
-use cpi::task::TaskSpec;
-use cpi::task::job::TaskDocument;
+use cpi::task::job::{Amount, TaskDocument};
+use cpi::task::{Resources, TaskSpec};
 
 /// Parses a stored or received task document.
 ///
@@ -12,9 +12,18 @@ pub fn read_document(json: &[u8]) -> serde_json::Result<TaskDocument> {
     let text = str::from_utf8(json).map_err(serde::de::Error::custom)?;
     // Most documents have no job options, and a `TaskSpec` parses without an intermediate tree.
     match serde_json::from_str::<TaskSpec>(text) {
-        Ok(spec) if spec.inputs.iter().all(|input| input.from.is_none()) => Ok(spec.into()),
+        Ok(spec) if spec.inputs.iter().all(|input| input.from.is_none()) && !may_omit_amounts(&spec) => Ok(spec.into()),
         _ => serde_json::from_str(text),
     }
+}
+
+/// Whether a variant with chips has a default amount. Only a [`TaskDocument`] records whether it was written.
+fn may_omit_amounts(spec: &TaskSpec) -> bool {
+    let may_omit = |resources: &Resources| {
+        (resources.chips.is_some() || resources.compute.is_some())
+            && Amount::ALL.iter().any(|amount| amount.is_default(resources))
+    };
+    may_omit(&spec.resources) || spec.variants.iter().any(|variant| may_omit(&variant.resources))
 }
 
 /// Total size of the uploaded files and folders that declare one.

@@ -1,11 +1,14 @@
 //! The result of a plan: all offers and refusals for a task that was not submitted, and the first choice.
 
-use super::decision::{Refused, Terms};
+use super::decision::{Clause, Refused, Terms};
+use super::directory::Directory;
 use super::message::Offer;
+use super::ranking::verdict::permanent_reason;
 use super::target::Target;
 use crate::time::Timestamp;
 use bytes::Bytes;
 use cpi::ids::{Fence, MemberId, PlanId};
+use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
 
 /// A region's offer in a plan, with its score.
@@ -48,6 +51,22 @@ pub struct PlanResult {
     pub choice: Option<Choice>,
     /// From the request to the result.
     pub took_ms: u64,
+}
+
+impl PlanResult {
+    /// Why no region can accept the task, however long it waits. `None` if a region was not asked, or was judged by a
+    /// digest that may lack some of its pools.
+    pub fn lasting_refusal(&self, directory: &Directory) -> Option<Reason> {
+        let is_certain = |refused: &Refused| {
+            let digest = directory.get(refused.member).and_then(|region| region.digest.as_ref());
+            // A digest loses all its shapes before its first pool.
+            let is_whole = digest.is_some_and(|digest| !digest.truncated || !digest.shapes.is_empty());
+            let is_excluded = matches!(refused.clause, Clause::Residency | Clause::Regions | Clause::Cities);
+            !refused.reason.code.is_retryable() && (is_whole || is_excluded)
+        };
+        let is_refused = self.offers.is_empty() && self.unasked == 0 && !self.refusals.is_empty();
+        (is_refused && self.refusals.iter().all(is_certain)).then(|| permanent_reason(&self.refusals))
+    }
 }
 
 /// The placement that a task made from the plan gets.

@@ -122,6 +122,11 @@ impl Quota {
     }
 }
 
+/// Whether a provider declined for its quota on cores. A decline names the limit only in the text of `Quota::describe`.
+pub(super) fn is_core_refusal(reason: &cpi::reason::Reason) -> bool {
+    reason.detail.contains(&format!(" on {} is ", Limit::Cores.name()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,9 +3,11 @@
 //! Each is a released reason code with a fixed prefix in its detail, so that older peers can read it.
 
 use cpi::reason::{Reason, ReasonCode};
+use cpi::units::DurationText;
 
 const FAILURE_PREFIX: &str = "not started in pool ";
 const LIMIT_PREFIX: &str = "limit of pool ";
+const RUNTIME_PREFIX: &str = "the region limits runs to ";
 
 /// Marks the reason of a run whose command never started in `pool`. The origin then places the task again without
 /// using an attempt. A reason that is not the platform's is returned unchanged.
@@ -46,4 +48,15 @@ pub fn is_over_limit(reason: &Reason) -> bool {
 /// Whether a pool's platform refuses the task for a reason that waiting does not change.
 pub(super) fn is_lasting_refusal(reason: &Reason) -> bool {
     !reason.code.is_retryable() && (is_over_limit(reason) || is_start_failure(reason))
+}
+
+/// The refusal of a task whose `max_runtime` exceeds the region's limit of `ms`.
+pub(super) fn over_runtime(ms: u64) -> Reason {
+    let advice = format!("lower `max_runtime` to {}, or have `negotiation.runtime_ms_max` raised", DurationText { ms });
+    Reason::new(ReasonCode::PolicyRefused, format!("{RUNTIME_PREFIX}{} s: {advice}", ms / 1000))
+}
+
+/// Whether `reason` is such a refusal, by a region of any release.
+pub(super) fn is_over_runtime(reason: &Reason) -> bool {
+    reason.code == ReasonCode::PolicyRefused && reason.detail.starts_with(RUNTIME_PREFIX)
 }

@@ -34,7 +34,7 @@ impl InputKind {
 
 impl Serialize for TaskDocument {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.job == JobOptions::default() {
+        if self.job == JobOptions::default() && self.omitted_amounts().next().is_none() {
             return self.spec.serialize(serializer);
         }
         merge(self).map_err(ser::Error::custom)?.serialize(serializer)
@@ -51,6 +51,7 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     let job = &document.job;
     let mut fields: Map<String, Value> = from_value(to_value(&document.spec)?)?;
     fields.extend(from_value::<Map<String, Value>>(to_value(job)?)?);
+    document.remove_omitted(&mut fields);
     let mut append = |list: &str, entry: Value| {
         if let Value::Array(entries) = fields.entry(list).or_insert_with(|| json!([])) {
             entries.push(entry);
@@ -96,5 +97,6 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
             job.uploads.push(from_value(entry)?);
         }
     }
+    job.omitted = super::omitted::Omitted::of(&fields);
     Ok(TaskDocument { spec: from_value(Value::Object(fields))?, job })
 }

@@ -6,6 +6,7 @@ mod document;
 mod explain;
 pub mod places;
 mod plan;
+pub mod purchase;
 pub mod regions;
 pub mod ticket;
 

@@ -47,6 +47,17 @@ fn currency_alert(project: &str, currency: &str) -> NewAlert {
     }
 }
 
+/// What is left of the hard budgets, in millionths by project and currency.
+fn funds(budgets: &[&Budget], spending: &Spending) -> BTreeMap<String, BTreeMap<String, u64>> {
+    let mut funds: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+    for budget in budgets.iter().filter(|budget| budget.is_hard) {
+        let project = funds.entry(budget.project.clone()).or_default();
+        let left = project.entry(budget.limit.currency().to_string()).or_insert(u64::MAX);
+        *left = budget.limit.micro().saturating_sub(budget.spent(spending)).min(*left);
+    }
+    funds
+}
+
 impl Accounts {
     /// The title of a task's own budget, if its runs have used it up. Placement only ensures that each run alone fits.
     fn used_up_task_budget(&self, id: TaskId) -> Option<String> {
@@ -112,6 +123,7 @@ impl Budgets {
             return self.allow(stored, allowances).await;
         };
         let all: Vec<&Budget> = stored.budgets.values().collect();
+        self.negotiation.set_funds(funds(&all, spending));
         let projects: BTreeMap<&str, Enforcement<'_>> = all
             .chunk_by(|a, b| a.project == b.project)
             .filter_map(|budgets| Some((budgets[0].project.as_str(), Enforcement::of(budgets, spending)?)))

@@ -110,6 +110,7 @@ async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) 
     let release = dictionary.release();
     // A name that means one model in the first release may mean several in the node's.
     let names = if release == Dictionary::first().release() { Dictionary::latest() } else { dictionary };
+    parsed.document.omit_defaults();
     resolve_chips(&mut parsed.document, &names);
     (checked.err().unwrap_or_default(), release)
 }

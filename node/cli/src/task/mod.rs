@@ -14,6 +14,7 @@ pub mod import;
 pub(crate) mod logs;
 mod overview;
 pub(crate) mod places;
+mod purchase;
 pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;
@@ -440,7 +441,9 @@ fn show_plan(output: &Output, plan: &Reply<PlanView>, file: &str) -> Result<(), 
         Format::Name => return print(&format!("{}\n", plan.id)),
         Format::Table | Format::Wide => {}
     }
-    print(&plan_text(output, plan, file)?)
+    print(&plan_text(output, plan, file)?)?;
+    purchase::show_planned(output, &plan.json);
+    Ok(())
 }
 
 /// Prints a task's status and, if it had several runs, their outcomes.

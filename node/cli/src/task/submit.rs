@@ -101,6 +101,7 @@ pub(super) async fn submit(
         }
     })?;
     let id = task.id.clone();
+    super::purchase::announce(&client, output, &id).await;
     let client = TaskClient::new(client, output, &id);
     // The ticket is a secret, so it must not be printed with the task.
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());

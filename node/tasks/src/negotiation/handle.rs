@@ -15,6 +15,7 @@ use cpi::ids::{MemberId, TaskId};
 use node_api::access::DEFAULT_PROJECT;
 use node_artifacts::Transfer;
 use node_telemetry::trace::TraceId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -31,6 +32,7 @@ pub struct NegotiationHandle {
     pub(super) read_model: Arc<TaskReadModel>,
     pub(super) admission: Admission,
     pub(super) scorer: Option<Arc<Scorer>>,
+    pub(super) funds: Arc<ArcSwap<BTreeMap<String, BTreeMap<String, u64>>>>,
 }
 
 impl NegotiationHandle {
@@ -43,6 +45,15 @@ impl NegotiationHandle {
     /// The external scorer, if one is configured.
     pub fn scorer(&self) -> Option<&Scorer> {
         self.scorer.as_deref()
+    }
+
+    /// Replaces what is left of the hard budgets, in millionths by project and currency. It limits default amounts.
+    pub fn set_funds(&self, funds: BTreeMap<String, BTreeMap<String, u64>>) {
+        self.funds.store(Arc::new(funds));
+    }
+
+    pub(crate) fn funds_of(&self, project: &str) -> BTreeMap<String, u64> {
+        self.funds.load().get(project).cloned().unwrap_or_default()
     }
 
     pub(crate) fn admission(&self) -> &Admission {

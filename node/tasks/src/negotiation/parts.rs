@@ -120,6 +120,7 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
         read_model: Arc::clone(&read_model),
         admission: Admission::default(),
         scorer: None,
+        funds: Arc::default(),
     };
     let digest_ttl_ms = parts.digest_ttl_ms;
     let machine = Negotiator::new(parts.me, incarnation, parts.config, parts.dictionary, parts.seed);

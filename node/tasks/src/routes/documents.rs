@@ -59,6 +59,7 @@ impl DocumentBody {
             ApiError::from(error)
         })?;
         let (mut spec, dictionary) = (parsed.document, state.services().current_dictionary());
+        spec.omit_defaults();
         resolve_chips(&mut spec, &dictionary);
         let as_written = |error: FieldError| FieldError { field: parsed.places.locate(&error.field).0, ..error };
         validate_task(&spec, &dictionary).map_err(|errors| errors.into_iter().map(as_written).collect::<Vec<_>>())?;
@@ -135,6 +136,7 @@ pub async fn validate(
         .read_blocking(move |service| {
             let (errors, document): (Vec<DocumentError>, _) = match ParsedTask::parse(text.as_bytes(), Format::Yaml) {
                 Ok(ParsedTask { document: mut spec, places, .. }) => {
+                    spec.omit_defaults();
                     resolve_chips(&mut spec, &state.services().current_dictionary());
                     let errors = field_errors(&state, service, &spec).into_iter();
                     (errors.map(|error| DocumentError::located(error, &places)).collect(), Some(spec))

@@ -7,6 +7,7 @@ mod events;
 mod list;
 mod logs;
 mod merged_logs;
+mod purchase;
 mod quotas;
 mod tasks;
 
@@ -24,6 +25,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(documents::document))
         .routes(routes!(tasks::plan))
         .routes(routes!(tasks::get))
+        .routes(routes!(purchase::purchase))
         .routes(routes!(tasks::explain))
         .routes(routes!(tasks::places))
         .routes(routes!(tasks::datum_places))

@@ -13,8 +13,9 @@ use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
+use node_api::tasks::purchase::PricedPlanView;
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
-use node_api::tasks::{ArtifactView, ExplainView, PlanView, Submitted, TaskView};
+use node_api::tasks::{ArtifactView, ExplainView, Submitted, TaskView};
 use node_artifacts::projects::may_read;
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
@@ -143,13 +144,13 @@ async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArti
 /// Collects offers and refusals for a task without submitting it. Capacity for the best offer is held for a limited
 /// time.
 #[utoipa::path(post, path = "/v1/plans", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
-    responses((status = 200, description = "Every offer and every refusal", body = PlanView)))]
+    responses((status = 200, description = "Every offer and every refusal", body = PricedPlanView)))]
 pub async fn plan(
     State(state): State<AppState>,
     service: Result<Service<Arc<TaskService>>, ApiError>,
     creator: Creator,
     body: DocumentBody,
-) -> Result<Json<PlanView>, ApiError> {
+) -> Result<Json<PricedPlanView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit);
     let _slot = admit(&service, &owner).await?;
     let (spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
@@ -158,8 +159,9 @@ pub async fn plan(
             hidden.push(digest);
         }
     }
-    if hidden.is_empty() {
-        return Ok(Json(state.services().tasks()?.plan_document(&owner.to_string(), spec).await?));
+    if service.is_err() && hidden.is_empty() {
+        let plan = state.services().tasks()?.plan_document(&owner.to_string(), spec).await?;
+        return Ok(Json(PricedPlanView::new(plan, None)));
     }
     Ok(Json(service?.0.plan_in(owner.project, spec, &hidden).await?))
 }

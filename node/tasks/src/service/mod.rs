@@ -19,7 +19,9 @@ pub(crate) mod names;
 pub(crate) mod outputs;
 pub mod places;
 mod plan_owners;
+mod planning;
 pub mod plans;
+mod purchase;
 pub(crate) mod render;
 mod repeats;
 mod results;
@@ -33,7 +35,7 @@ use bytes::Bytes;
 use classification::residency_of;
 use consensus_core::envelope::Federation;
 use consensus_core::negotiation::{
-    DOCUMENT_BYTES_MAX, Need, Pin, PlanRequest, Preferences, Scores, Submission, long_contents, read_document,
+    DOCUMENT_BYTES_MAX, Need, Pin, Preferences, Scores, Submission, long_contents, read_document,
 };
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
@@ -45,15 +47,15 @@ use ed25519_dalek::SigningKey;
 use error::KEY_BYTES_MAX;
 pub use error::TaskError;
 use explain::explain_view;
-use node_api::access::{DEFAULT_PROJECT, Owner, Permission, Rights};
-use node_api::tasks::{EventView, ExplainView, PlanView, Submitted, TaskView};
+use node_api::access::{Owner, Permission, Rights};
+use node_api::tasks::{EventView, ExplainView, Submitted, TaskView};
 use node_artifacts::ArtifactStore;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::logs::LogService;
 use node_telemetry::trace::TraceId;
 use plan_owners::PlanOwners;
-use plans::{plan_view, weights_view};
+use plans::weights_view;
 use render::{event_view, history, task_view};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -260,7 +262,7 @@ impl TaskService {
             if let Some(before) = self.read_model().records().repeated(&row)?
                 && now_ms().saturating_sub(before.at.0) < self.parts.idempotency_ttl_ms
             {
-                if ContentDigest::of(&document_of(&spec)?) != before.document && !self.repeats(before.task, &spec) {
+                if !is_same_document(&spec, before.document)? && !self.repeats(before.task, &spec) {
                     return Err(TaskError::KeyReused { task: before.task });
                 }
                 if !self.deferred().contains(before.task) && self.read_model().task(before.task)?.is_none() {
@@ -295,6 +297,7 @@ impl TaskService {
                 return Err(TaskError::Refused(reason));
             }
         }
+        let need = self.with_shares(project, &spec, need, &wishes).await?;
         let inputs = self.keep_inputs(task, &spec).await?;
         // Check again: an unpinned input may have been garbage-collected since the first check.
         if let Err(error) = self.find_inputs(&spec) {
@@ -391,45 +394,6 @@ impl TaskService {
     pub(crate) fn check(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
         self.read(spec, false, &inputs).map(drop)
-    }
-
-    /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.
-    pub async fn plan(&self, spec: TaskSpec) -> Result<PlanView, TaskError> {
-        self.plan_in(DEFAULT_PROJECT, spec.into(), &[]).await
-    }
-
-    /// Like [`Self::plan`], for a plan that only `project` can submit. `hidden` are the inputs that the caller may not
-    /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
-    /// the task, the plan is not feasible and holds nothing.
-    pub(crate) async fn plan_in(
-        &self,
-        project: &str,
-        spec: TaskDocument,
-        hidden: &[ContentDigest],
-    ) -> Result<PlanView, TaskError> {
-        let (document, need, wishes) = self.read(&spec, false, hidden)?;
-        let (name, needed) = (project.to_owned(), need.clone());
-        let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &needed)).await?;
-        let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
-        let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
-        let (max_runtime_ms, filter) = (need.max_runtime_ms, wishes.filter.clone());
-        let request = PlanRequest {
-            plan: PlanId(new_id(self.parts.mesh.me())),
-            document,
-            need,
-            wishes,
-            deadline_ms: spec.deadline.map(|d| d.ms),
-            hold: quota.is_none(),
-            scores: Scores::NotAsked,
-        };
-        let result = self.parts.negotiation.plan_in(project, request).await?;
-        self.plan_owners.insert(result.plan, project);
-        let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), max_runtime_ms);
-        plan.weights = Some(self.weights(spec.objective).await?);
-        if let Some(quota) = quota {
-            (plan.feasible, plan.reason) = (false, Some((&quota).into()));
-        }
-        Ok(plan)
     }
 
     async fn weights(&self, objective: Objective) -> Result<BTreeMap<String, u32>, TaskError> {
@@ -606,6 +570,13 @@ impl TaskService {
             }
         }
     }
+}
+
+/// Whether `spec` is the document with this digest. Earlier releases stored it with its default amounts filled in.
+fn is_same_document(spec: &TaskDocument, digest: ContentDigest) -> Result<bool, TaskError> {
+    let mut filled = spec.clone();
+    filled.fill_defaults();
+    Ok(ContentDigest::of(&document_of(spec)?) == digest || ContentDigest::of(&document_of(&filled)?) == digest)
 }
 
 /// Serializes a document canonically. These bytes are sent to peers and compared for idempotency keys and plans.

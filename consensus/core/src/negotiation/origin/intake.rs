@@ -1,5 +1,6 @@
 //! Accepting new submissions, and resuming tasks after a restart or an adoption.
 
+use super::sizing::Sizing;
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::custody::CustodyRecord;
@@ -25,12 +26,18 @@ impl Origin {
     pub fn submit(
         &mut self,
         now: Now,
-        submission: Submission,
+        mut submission: Submission,
         features: JobFeatures,
         custodians: Vec<MemberId>,
         out: &mut Outbox,
     ) {
         let id = submission.task;
+        if let Some(plan) = submission.plan.and_then(|plan| self.plans.get(&plan)) {
+            // The plan has chosen the default amounts.
+            let planned = plan.request.need.variants.iter();
+            submission.need.variants.iter_mut().zip(planned).for_each(|(way, planned)| way.base = planned.base);
+        }
+        let sizing = Sizing::of(&submission.need, &submission.document);
         let refusal = if self.tasks.len() >= self.config.tasks_max {
             Some(Reason::new(
                 ReasonCode::Busy,
@@ -57,6 +64,7 @@ impl Origin {
         let need_digest = submission.need.digest();
         let mut task = Box::new(Task {
             need_digest,
+            sizing,
             deadline_at: submission.deadline_ms.map(|ms| now.mono.plus_ms(ms)),
             custody: CustodyRecord::submitted(id, custodians, self.me),
             events: 0,
@@ -116,6 +124,9 @@ impl Origin {
         if let Some(at) = task.deadline_at {
             self.timers.arm(Due::Task(id), at);
         }
+        if plan.is_none() {
+            task.reset_size();
+        }
         self.tasks.insert(id, task);
         match plan {
             Some(plan) => self.begin_planned(now, id, plan, out),
@@ -151,6 +162,7 @@ impl Origin {
         let need_digest = record.need.digest();
         let charge = self.open_charge(id, &record.principal, custody.origin);
         let mut task = Box::new(Task {
+            sizing: Sizing::of(&record.need, &record.document),
             need: record.need,
             need_digest,
             wishes: preferences,
@@ -216,6 +228,10 @@ impl Origin {
             self.end_without_run(now, id, reason, out);
             return;
         } else {
+            if task.custody.runs > 0 {
+                task.keep_size();
+            }
+            task.reset_size();
             // The next fence may have been used by a round that was never persisted, so skip it.
             task.custody.fence.attempt = task.custody.fence.attempt.saturating_add(1);
             task.record_event(now, Actor::Origin(me), EventKind::Resumed, TaskState::Pending, None, None, None, detail);

@@ -4,7 +4,7 @@
 //! This file has the queues and timers. `intake` and `ending` start and finish tasks, `placing` sends asks, `offers`
 //! compares replies, `binding` binds a provider, `running` tracks bound runs and `planning` makes plans. `projects`
 //! counts each project's use, `limiting` enforces its quota, and `fair_queue` and `claims` share capacity between projects.
-//! `spending` applies their hard budgets.
+//! `spending` applies their hard budgets, and `sizing` chooses default amounts.
 
 mod binding;
 mod claims;
@@ -24,6 +24,7 @@ pub(crate) mod queueing;
 mod round;
 mod running;
 mod seeking;
+mod sizing;
 pub(crate) mod spending;
 mod spread;
 pub(crate) mod task;
@@ -317,6 +318,7 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let rank = task.rank();
         task.phase = Phase::Waiting;
+        task.reset_size();
         self.waiting.insert(rank);
         let pause = task.backoff_ms.max(again_in_ms.unwrap_or(0)).clamp(least, most);
         task.backoff_ms = (task.backoff_ms * 2).min(most);

@@ -300,7 +300,7 @@ pub(super) fn over_budget(preferences: &Preferences, need: &Need, offer: &Offer)
 
 /// The highest hourly price, in millionths, that the budget allows for a run of the maximum duration. `None` if the
 /// currencies differ.
-fn affordable(preferences: &Preferences, need: &Need, currency: &str) -> Option<u64> {
+pub(super) fn affordable(preferences: &Preferences, need: &Need, currency: &str) -> Option<u64> {
     let Some(budget) = &preferences.budget else { return Some(u64::MAX) };
     // Costs are rounded down to millionths.
     let most =

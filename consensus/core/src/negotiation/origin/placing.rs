@@ -16,7 +16,7 @@ use crate::negotiation::ranking::lead_time::keep_in_time;
 use crate::negotiation::ranking::rank::{Ranking, rank_with};
 use crate::negotiation::ranking::verdict::{counted, permanent_reason};
 use crate::negotiation::record::Record;
-use crate::negotiation::start_failure::is_lasting_refusal;
+use crate::negotiation::start_failure::{is_lasting_refusal, is_over_runtime};
 use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -38,10 +38,14 @@ impl Origin {
         if self.seek_inputs(now, id, out) {
             return;
         }
+        self.size_round(now, id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let fence = task.custody.next_fence();
         let mut ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         let unreserved = self.reserve(now.mono, id, &ranking.candidates);
+        if !unreserved.is_empty() {
+            self.size_round(now, id);
+        }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         if !unreserved.is_empty() {
             ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
@@ -114,7 +118,7 @@ impl Origin {
 
     /// Takes the next step of a round: award, ask the next wave, wait or give up.
     pub(crate) fn advance(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
-        let Some(Task { phase: Phase::Placing(round), compare, failed_at, features, .. }) =
+        let Some(Task { phase: Phase::Placing(round), compare, failed_at, features, custody, .. }) =
             self.tasks.get(&id).map(Box::as_ref)
         else {
             return;
@@ -154,12 +158,14 @@ impl Origin {
             // Digests show neither a pool's job features nor its limits, so only the declines reveal that none suits.
             let is_final = |why: &Reason| {
                 is_lasting_refusal(why)
+                    // A task that has run waits for a lowered limit to be raised again.
+                    || (custody.runs == 0 && is_over_runtime(why))
                     || (*features != JobFeatures::NONE && why.code == ReasonCode::BackendUnsupported)
             };
             let is_unsuitable = |one: &Ranked| matches!(&one.answer, Answer::Declined(why) if is_final(why));
             if round.candidates.iter().all(is_unsuitable) && !reason.code.is_retryable() {
                 self.end_without_run(now, id, reason, out);
-            } else {
+            } else if !self.ask_for_less(now, id, out) {
                 self.give_up(now, id, reason, out);
             }
             return;

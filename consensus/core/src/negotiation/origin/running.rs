@@ -377,8 +377,11 @@ impl Origin {
         // Nothing ran, so this uses up no attempt, also if a restart has lost the count of earlier ones.
         let never_started = |reason: &Reason| is_order_failure(reason) || (is_start_failure(reason) && !bound.started);
         let unfulfilled = outcome.reason.as_ref().is_some_and(never_started) && task.custody.runs <= EVICTIONS_MAX;
+        let is_shrunk = !bound.started && outcome.reason.as_ref().is_some_and(|reason| task.shrink_after(reason));
+        let unfulfilled = unfulfilled || is_shrunk;
         task.evictions += u32::from(evicted || unfulfilled);
-        if let Some(reason) = outcome.reason.clone().filter(|_| !stopping && is_retryable(task, &outcome))
+        if let Some(reason) =
+            outcome.reason.clone().filter(|_| !stopping && (is_shrunk || is_retryable(task, &outcome)))
             && (unfulfilled || task.has_attempts_left())
         {
             task.note_run(now, reason.clone(), true);
@@ -451,6 +454,10 @@ impl Origin {
         task.failed_at.extend(member.filter(|_| why.code.fault() != Fault::Submitter));
         task.last_failure = Some(why.clone());
         task.shown = None;
+        if bound.as_ref().is_some_and(|bound| bound.started) {
+            task.keep_size();
+        }
+        task.reset_size();
         task.custody.unbind();
         task.record_event(
             now,

@@ -3,6 +3,7 @@
 use super::fair_queue::Rank;
 use super::projects::Charge;
 use super::round::Round;
+use super::sizing::Sizing;
 use crate::custody::CustodyRecord;
 use crate::negotiation::directory::Directory;
 use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
@@ -86,6 +87,8 @@ pub struct Task {
     pub need: Need,
     /// Content digest of `need`.
     pub need_digest: ContentDigest,
+    /// The range of `need`, if the document omits amounts.
+    pub sizing: Option<Sizing>,
     /// Placement constraints and preferences.
     pub wishes: Preferences,
     /// The document as JSON text.

@@ -8,6 +8,7 @@ use crate::negotiation::counter::{Counter, price_in_round};
 use crate::negotiation::features::EntryPoints;
 use crate::negotiation::message::{AskMode, ClassUpdate, Limits, TARGETS_MAX};
 use crate::negotiation::need::Need;
+use crate::negotiation::start_failure::over_runtime;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::too_late;
 use crate::time::{Now, Timestamp};
@@ -81,8 +82,7 @@ impl Provider {
             ));
         }
         if need.max_runtime_ms > policy.runtime_ms_max {
-            let detail = format!("the region limits runs to {} s", policy.runtime_ms_max / 1000);
-            return Err(refuse(ReasonCode::PolicyRefused, detail));
+            return Err((over_runtime(policy.runtime_ms_max), 0));
         }
         if need.input_bytes > policy.input_bytes_max {
             let detail = format!("the region limits inputs to {} bytes", policy.input_bytes_max);
@@ -229,7 +229,7 @@ impl Provider {
             let detail = format!("{} has {servers} servers for {} ranks", target.class, way.ranks);
             return Err(refuse(ReasonCode::ShapeTooLarge, detail));
         }
-        self.check_platform(wanted, target, way.ranks, each.chip_milli)?;
+        self.check_platform(wanted, target, way.ranks, &each)?;
         let quantity = way.in_all(&each);
         let ready_in_ms = self.ready_in_ms(&spec.name);
         let start_in_ms = ready_in_ms.unwrap_or_else(|| self.starts.get(&pool).map_or(0, |starts| starts.mean_ms()));

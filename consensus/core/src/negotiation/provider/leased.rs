@@ -284,7 +284,8 @@ impl Provider {
             outcome.reason = Some(eviction.clone());
         }
         let failed_start = outcome.reason.clone().filter(is_start_failure);
-        let failed_start = failed_start.map(|reason| (lease.record.target.pool.to_string(), reason));
+        let failed_start =
+            failed_start.map(|reason| (lease.record.target.pool.to_string(), (reason, lease.record.quantity)));
         let record = lease.record_mut();
         (record.phase, record.outcome, record.document) = (LeasePhase::Ended, Some(outcome), Bytes::new());
         self.partners.charge_record(record);
@@ -292,8 +293,8 @@ impl Provider {
         lease.write(out);
         self.timers.disarm(Due::Lapse(attempt));
         self.timers.arm(Due::Resend(attempt), now.mono.plus_ms(lease.resend_ms));
-        if let Some((pool, reason)) = failed_start {
-            self.record_start_failure(now, attempt.task, pool, reason);
+        if let Some((pool, failure)) = failed_start {
+            self.record_start_failure(now, attempt.task, pool, failure);
         }
         self.say_ended(attempt, out);
     }

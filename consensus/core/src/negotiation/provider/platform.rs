@@ -2,11 +2,13 @@
 
 use super::fitting::FitRequest;
 use super::{Due, Provider, Refusal};
+use crate::negotiation::amount::total_of;
 use crate::negotiation::start_failure::{is_lasting_refusal, over_limit};
 use crate::negotiation::target::Target;
 use crate::time::Now;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Quantity;
 use cpi::units::DurationText;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +49,8 @@ impl PlatformLimits {
 /// The recent start failures of one task.
 #[derive(Debug, Default)]
 pub(super) struct FailedStarts {
-    /// The pools that decline the task, each with its failure.
-    pools: BTreeMap<String, Reason>,
+    /// The pools that decline the task, each with its failure and the size of that run.
+    pools: BTreeMap<String, (Reason, Quantity)>,
     count: u32,
     is_backing_off: bool,
 }
@@ -59,13 +61,13 @@ impl Provider {
         self.restrictions.limits.values().any(|limits| limits.needs_command)
     }
 
-    /// Checks a target against its pool's limits and the task's recent start failures. `chip_milli` is per rank.
+    /// Checks a target against its pool's limits and the task's recent start failures. `each` is per rank.
     pub(super) fn check_platform(
         &self,
         wanted: FitRequest<'_>,
         target: &Target,
         ranks: u32,
-        chip_milli: u64,
+        each: &Quantity,
     ) -> Result<(), Refusal> {
         let pool = target.pool.as_str();
         if let Some(limits) = self.restrictions.limits.get(pool) {
@@ -80,16 +82,19 @@ impl Provider {
             if limits.needs_command && wanted.entry_points.contains(target.variant) {
                 return refuse("a task needs a command, because the pool cannot start an image's entry point");
             }
-            if let Some(why) = limits.refuses_chips(&target.class, chip_milli) {
+            if let Some(why) = limits.refuses_chips(&target.class, each.chip_milli) {
                 return refuse(&why);
             }
         }
+        let size = total_of(each, ranks);
         match self.failed_starts.get(&wanted.task).and_then(|failed| failed.pools.get(pool)) {
             // With a code that means "full", free capacity would be reserved for this task during its backoff.
-            Some(reason) if reason.code.is_retryable() => {
+            Some((reason, _)) if reason.code.is_retryable() => {
                 Err((Reason::new(ReasonCode::Busy, &reason.detail), RETRY_MS))
             }
-            Some(reason) => Err((reason.clone(), 0)),
+            // The origin has reduced the task's default amounts.
+            Some((_, failed)) if size.chip_milli > 0 && size != *failed && failed.fits(&size) => Ok(()),
+            Some((reason, _)) => Err((reason.clone(), 0)),
             None => Ok(()),
         }
     }
@@ -119,10 +124,10 @@ impl Provider {
     }
 
     /// Makes `pool` decline a task that it did not start.
-    pub(super) fn record_start_failure(&mut self, now: Now, task: TaskId, pool: String, reason: Reason) {
+    pub(super) fn record_start_failure(&mut self, now: Now, task: TaskId, pool: String, failure: (Reason, Quantity)) {
         let failed = self.failed_starts.entry(task).or_default();
         let backoff_ms = (BACKOFF_MS.0 << failed.count.min(16)).min(BACKOFF_MS.1);
-        failed.pools.insert(pool, reason);
+        failed.pools.insert(pool, failure);
         (failed.count, failed.is_backing_off) = (failed.count.saturating_add(1), true);
         self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(backoff_ms));
     }
@@ -131,7 +136,7 @@ impl Provider {
     pub(super) fn expire_start_failures(&mut self, now: Now, task: TaskId) {
         let Some(failed) = self.failed_starts.get_mut(&task) else { return };
         if std::mem::take(&mut failed.is_backing_off) {
-            failed.pools.retain(|_, reason| !reason.code.is_retryable());
+            failed.pools.retain(|_, (reason, _)| !reason.code.is_retryable());
             self.timers.arm(Due::FailedStarts(task), now.mono.plus_ms(REMEMBERED_MS));
         } else {
             self.failed_starts.remove(&task);

@@ -224,7 +224,7 @@ pub(crate) fn judge(
 }
 
 /// Checks one variant against one server class. Returns the total quantity and the hourly price.
-fn fit(
+pub(crate) fn fit(
     request: &RankingRequest<'_>,
     features: JobFeatures,
     region: &Region,
@@ -291,7 +291,8 @@ fn fit(
     if !class.per_server.fits(&each) {
         return Err(refuse(request, Clause::Shape, ReasonCode::ShapeTooLarge, || {
             let has = in_words_for(&class.per_server, &each);
-            format!("one empty server of {place}/{}/{} has {has}", pool.name, class.name)
+            let field = oversized_field(&class.per_server, &each);
+            format!("one empty server of {place}/{}/{} has {has}: lower `resources.{field}`", pool.name, class.name)
         }));
     }
     if way.ranks > 1 && class.servers < way.ranks {
@@ -343,4 +344,14 @@ fn fit(
         }));
     }
     Ok((quantity, price))
+}
+
+/// The first field of `resources` in which `need` exceeds `server`.
+fn oversized_field(server: &Quantity, need: &Quantity) -> &'static str {
+    let fields = [
+        ("gpus", need.chip_milli > server.chip_milli),
+        ("cpu", need.cpu_milli > server.cpu_milli),
+        ("memory", need.memory_bytes > server.memory_bytes),
+    ];
+    fields.into_iter().find_map(|(field, is_over)| is_over.then_some(field)).unwrap_or("storage")
 }

@@ -23,9 +23,17 @@ pub(crate) fn permanent_reason(refusals: &[Refused]) -> Reason {
         }
         None => ReasonCode::NoCandidates,
     };
-    // Name what is missing, because the code alone covers many features.
-    let unsupported = closest.filter(|r| code == ReasonCode::BackendUnsupported && !r.reason.detail.is_empty());
-    let example = unsupported.map_or_else(String::new, |refused| format!("; {}", refused.reason.detail));
+    // Name the limit or the feature, because the code alone covers many.
+    let detail = closest.map_or("", |refused| &refused.reason.detail);
+    let example = match code {
+        _ if detail.is_empty() => String::new(),
+        ReasonCode::ChipUnavailable => format!("; {detail}: compare `resources.gpus` with `causeway pool list`"),
+        ReasonCode::BackendUnsupported
+        | ReasonCode::ShapeTooLarge
+        | ReasonCode::PolicyRefused
+        | ReasonCode::BudgetExceeded => format!("; {detail}"),
+        _ => String::new(),
+    };
     Reason::new(code, counted(refusals) + &example)
 }
 

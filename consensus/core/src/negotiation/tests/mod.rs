@@ -20,6 +20,7 @@ mod random;
 mod scenarios;
 mod shared;
 mod silence;
+mod sizing;
 mod volumes;
 
 use super::*;

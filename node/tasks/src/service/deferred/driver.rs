@@ -198,6 +198,7 @@ impl TaskService {
             set_index(&mut spec, array, index);
         }
         let document = document_of(&spec)?;
+        let need = self.with_shares(project, &spec, need, &wishes).await?;
         // If the submission fails, the pin stays for the next attempt, and retention removes it in the end.
         self.keep_inputs(task, &spec).await?;
         let submission = Submission {

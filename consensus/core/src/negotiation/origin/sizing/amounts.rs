@@ -1,0 +1,53 @@
+//! Arithmetic on default amounts. Results are rounded down, so that all shares of a server fit it together.
+
+use crate::negotiation::amount::{most, total_of};
+use cpi::resource::{GIB, PriceList, Quantity};
+
+/// Rounds to whole cores, 256 MiB of memory and whole GiB of storage.
+fn rounded(cpu_milli: u64, memory_bytes: u64, storage_bytes: u64) -> Quantity {
+    Quantity {
+        cpu_milli: cpu_milli - cpu_milli % 1000,
+        memory_bytes: memory_bytes - memory_bytes % (GIB / 4),
+        storage_bytes: storage_bytes - storage_bytes % GIB,
+        chip_milli: 0,
+    }
+}
+
+fn scaled(amount: u64, part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(amount) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX)
+}
+
+/// The part of `capacity` that goes with `chip_milli` of its chips.
+pub(super) fn share(capacity: &Quantity, chip_milli: u64) -> Quantity {
+    let part = |amount| scaled(amount, chip_milli, capacity.chip_milli.max(chip_milli));
+    rounded(part(capacity.cpu_milli), part(capacity.memory_bytes), part(capacity.storage_bytes))
+}
+
+/// Divides cores, memory and storage.
+pub(super) fn divided(size: &Quantity, [cpu, memory, storage]: [u64; 3]) -> Quantity {
+    rounded(size.cpu_milli / cpu, size.memory_bytes / memory, size.storage_bytes / storage)
+}
+
+/// Shrinks the priced amounts of `size` towards `floor` until `ranks` servers, each with the chips of `floor`, cost at
+/// most `hour_micro_max`.
+pub(super) fn within_price(
+    size: &Quantity,
+    floor: &Quantity,
+    ranks: u32,
+    prices: &PriceList,
+    hour_micro_max: u64,
+) -> Quantity {
+    let size = most(size, floor);
+    let [low, high] = [floor, &size].map(|each| prices.hour_micro(&total_of(each, ranks)));
+    // The prices of cores and memory are each rounded up.
+    let spare = hour_micro_max.saturating_sub(low).saturating_sub(4);
+    let shrunk = |from: u64, to: u64, price: u64| match price == 0 || high <= hour_micro_max {
+        true => to,
+        false => from + scaled(to - from, spare, high - low),
+    };
+    rounded(
+        shrunk(floor.cpu_milli, size.cpu_milli, prices.cpu_core_hour_micro),
+        shrunk(floor.memory_bytes, size.memory_bytes, prices.memory_gib_hour_micro),
+        size.storage_bytes,
+    )
+}

@@ -1,0 +1,187 @@
+//! Chooses the cores, memory and storage that a task with chips leaves out.
+//!
+//! Each such amount has a floor, the default of a task without chips, and a ceiling, which is fixed at submission and
+//! stored as the task's need. A task is admitted and waits with its floor. Each round asks for as much of the ceiling as
+//! is available then. The document never changes, because a provider takes the amounts from the need.
+
+mod amounts;
+mod shares;
+
+use super::task::Task;
+use super::{Origin, ranking_request};
+use crate::negotiation::amount::most;
+use crate::negotiation::capacity::least;
+use crate::negotiation::decision::Answer;
+use crate::negotiation::document::read_document;
+use crate::negotiation::need::{ChipNeed, Need, Preferences};
+use crate::negotiation::origin::task::Phase;
+use crate::negotiation::outbox::Outbox;
+use crate::negotiation::planned::PlanResult;
+use crate::negotiation::quota::is_core_refusal;
+use crate::negotiation::start_failure::is_lasting_refusal;
+use crate::time::Now;
+use amounts::divided;
+use cpi::ids::TaskId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Quantity;
+use cpi::task::job::Amount;
+use cpi::task::{Resources, TaskDocument};
+
+/// The amounts that one variant may get on each server.
+#[derive(Debug, Clone, Copy)]
+struct Range {
+    floor: Quantity,
+    ceiling: Quantity,
+    /// The ceiling, less what regions have declined since the task last waited.
+    limit: Quantity,
+    /// The memory and storage of an earlier run. The task waits for them, because it could fail with less.
+    kept: Quantity,
+}
+
+/// The ranges of a task's variants.
+#[derive(Debug, Clone)]
+pub struct Sizing(Vec<Range>);
+
+/// The amounts that the origin chooses. Billing derives the size of a platform's volumes from the document's `storage`,
+/// so a task with volumes keeps that.
+fn chosen_amounts(task: &TaskDocument) -> impl Iterator<Item = (usize, Amount)> {
+    task.omitted_amounts().filter(|(_, amount)| *amount != Amount::Storage || task.volumes.is_empty())
+}
+
+impl Sizing {
+    /// The ranges below `ceiling`, or `None` if the document leaves nothing to choose.
+    pub(super) fn of(ceiling: &Need, document: &[u8]) -> Option<Self> {
+        if ceiling.variants.iter().all(|way| way.chips == ChipNeed::None) {
+            return None;
+        }
+        let exactly = |base| Range { floor: base, ceiling: base, limit: base, kept: Quantity::default() };
+        let mut ranges: Vec<Range> = ceiling.variants.iter().map(|way| exactly(way.base)).collect();
+        for (variant, amount) in chosen_amounts(&read_document(document).ok()?) {
+            *amount.field(&mut ranges.get_mut(variant)?.floor) = amount.of(&Resources::default());
+        }
+        ranges.iter().any(|range| range.floor != range.ceiling).then_some(Self(ranges))
+    }
+
+    /// `need` with the smallest amounts.
+    pub(super) fn floor(&self, need: &Need) -> Need {
+        with_bases(need, self.0.iter().map(|range| range.floor))
+    }
+
+    /// Lowers the limits below `asked`, if that may overcome one of the `declines`. Digests show neither a partner's
+    /// quota, nor a tariff, nor how many servers have room for a rank.
+    fn reduce<'a>(
+        &mut self,
+        asked: &Need,
+        wishes: &Preferences,
+        declines: impl Iterator<Item = &'a Reason> + Clone,
+    ) -> bool {
+        let mut is_reduced = false;
+        for (range, way) in self.0.iter_mut().zip(&asked.variants) {
+            let smaller = |reason: &Reason| {
+                let divisors = match reason.code {
+                    ReasonCode::QuotaExceeded if is_core_refusal(reason) => [2, 1, 1],
+                    ReasonCode::BudgetExceeded if wishes.budget.is_some() => [2, 2, 1],
+                    // If the servers are not crowded, it is chips that they lack.
+                    ReasonCode::Fragmented if way.ranks > 1 && way.base != range.ceiling => [2, 2, 2],
+                    _ => return None,
+                };
+                let least_allowed = match reason.code {
+                    ReasonCode::Fragmented => most(&range.floor, &least(&range.kept, &way.base)),
+                    _ => range.floor,
+                };
+                Some(most(&divided(&way.base, divisors), &least_allowed)).filter(|size| *size != way.base)
+            };
+            if let Some(size) = declines.clone().find_map(smaller) {
+                (range.limit, is_reduced) = (size, true);
+            }
+        }
+        is_reduced
+    }
+}
+
+fn with_bases(need: &Need, bases: impl Iterator<Item = Quantity>) -> Need {
+    let mut need = need.clone();
+    need.variants.iter_mut().zip(bases).for_each(|(way, base)| way.base = base);
+    need
+}
+
+impl PlanResult {
+    /// If this plan for `asked` has no offer, and smaller default amounts may get one, the need to plan with next.
+    /// `ceiling` is the result of [`Negotiator::with_shares`](crate::negotiation::Negotiator::with_shares).
+    pub fn smaller_need(&self, ceiling: &Need, asked: &Need, wishes: &Preferences) -> Option<Need> {
+        let mut sizing = Sizing::of(ceiling, &self.document).filter(|_| self.choice.is_none())?;
+        let is_reduced = sizing.reduce(asked, wishes, self.refusals.iter().map(|refused| &refused.reason));
+        let limits = sizing.0.iter().zip(&asked.variants).map(|(range, way)| least(&range.limit, &way.base));
+        is_reduced.then(|| with_bases(asked, limits))
+    }
+}
+
+impl Task {
+    fn set_need(&mut self, need: Need) {
+        (self.need_digest, self.need) = (need.digest(), need);
+    }
+
+    /// Returns to the smallest amounts, and forgets the declines.
+    pub(super) fn reset_size(&mut self) {
+        let Some(sizing) = &mut self.sizing else { return };
+        sizing.0.iter_mut().for_each(|range| range.limit = range.ceiling);
+        let floor = sizing.floor(&self.need);
+        self.set_need(floor);
+    }
+
+    /// Makes later runs wait for the memory and storage of the current need.
+    pub(super) fn keep_size(&mut self) {
+        for (range, way) in self.sizing.iter_mut().flat_map(|sizing| &mut sizing.0).zip(&self.need.variants) {
+            range.kept = Quantity { cpu_milli: 0, ..way.base };
+        }
+    }
+
+    /// Lowers the ceiling if a platform may have refused to start the bound run for its size. Returns whether it did.
+    pub(super) fn shrink_after(&mut self, refusal: &Reason) -> bool {
+        let Some((sizing, binding)) = self.sizing.as_mut().zip(self.custody.binding.as_ref()) else { return false };
+        let variant = usize::from(binding.target.variant);
+        let Some((range, way)) = sizing.0.get_mut(variant).zip(self.need.variants.get(variant)) else { return false };
+        let may_help =
+            way.base != range.floor && (refusal.code == ReasonCode::ShapeTooLarge || is_lasting_refusal(refusal));
+        if may_help {
+            // A flavour's disk is usually much further below its host's than its memory is.
+            range.ceiling = most(&divided(&way.base, [2, 2, 8]), &range.floor);
+        }
+        may_help
+    }
+}
+
+impl Origin {
+    /// Sets the amounts that a task asks for in its next round.
+    pub(super) fn size_round(&mut self, now: Now, id: TaskId) {
+        let Some((task, Some(sizing))) = self.tasks.get(&id).map(|task| (task, &task.sizing)) else { return };
+        let request = ranking_request(&self.directory, &self.config, self.me, task, now, false);
+        let project = &self.projects.all[task.charge.project];
+        let left_ms = task.deadline_at.map(|at| at.since_ms(now.mono));
+        let need = self.available(sizing, &request, task.features, Some(project), left_ms);
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.set_need(need);
+        }
+    }
+
+    /// Replaces a round that found no provider by one with smaller amounts, if that may help. Returns whether it did.
+    pub(super) fn ask_for_less(&mut self, now: Now, id: TaskId, out: &mut Outbox) -> bool {
+        let Some(task) = self.tasks.get_mut(&id).map(Box::as_mut) else { return false };
+        let (Some(sizing), Phase::Placing(round)) = (&mut task.sizing, &task.phase) else { return false };
+        let declines = round.candidates.iter().filter_map(|candidate| match &candidate.answer {
+            Answer::Declined(reason) => Some(reason),
+            _ => None,
+        });
+        if !sizing.reduce(&task.need, &task.wishes, declines) {
+            return false;
+        }
+        task.counts_at(None, &mut self.directory);
+        if let Phase::Placing(round) = std::mem::replace(&mut task.phase, Phase::Ready) {
+            self.release_round(id, &round, None, out);
+        }
+        self.placing -= 1;
+        self.charge(id, None);
+        self.begin_round(now, id, out);
+        true
+    }
+}

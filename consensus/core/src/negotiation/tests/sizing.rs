@@ -1,0 +1,181 @@
+//! The default amounts of tasks with chips, and tasks that no region can accept.
+
+use super::net::Net;
+use super::{pool, submission, task_id};
+use crate::negotiation::{Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure};
+use cpi::ids::MemberId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::GIB;
+use cpi::task::TaskDocument;
+use serde_json::{Value, json};
+
+/// An origin without pools, and for each entry a region with two servers of 8 chips, that many cores, 512 GiB of
+/// memory and 800 GiB of storage. A core costs 0.20 CNY per hour.
+fn net(cores: &[u64]) -> Net {
+    let mut net = Net::of(&vec![(0, 0); cores.len() + 1], NegotiationConfig::default());
+    for (node, cores) in (1..).zip(cores) {
+        let mut pool = pool(2, 8);
+        let each = &mut pool.spec.classes[0].per_server;
+        (each.cpu_milli, each.memory_bytes, each.storage_bytes) = (cores * 1000, 512 * GIB, 800 * GIB);
+        pool.gangs = true;
+        net.nodes[node].pools = vec![pool.clone()];
+        net.feed(node, Input::Pools(vec![pool]));
+    }
+    net.gossip();
+    net
+}
+
+fn gpus(milli: u64) -> Value {
+    json!({ "resources": { "chips": { "kind": "GPU", "milli": milli } } })
+}
+
+fn with(mut document: Value, field: &str, value: Value) -> Value {
+    *field.split('.').fold(&mut document, |inner, name| &mut inner[name]) = value;
+    document
+}
+
+/// The cores, MiB of memory and GiB of storage of the task's bound run, over all ranks.
+fn size(net: &Net, n: u64) -> Option<[u64; 3]> {
+    net.nodes[0].disk.custody[&task_id(n)].binding.as_ref()?;
+    let size = net.nodes[0].disk.stays.iter().rfind(|stay| stay.task == task_id(n))?.run.as_ref()?.quantity;
+    Some([size.cpu_milli / 1000, size.memory_bytes >> 20, size.storage_bytes >> 30])
+}
+
+/// Submits a task. No time passes, so a task that waits has no size.
+fn submit(net: &mut Net, n: u64, fields: Value) -> Option<[u64; 3]> {
+    let fields = with(with(fields, "name", json!("sized")), "command", json!(["true"]));
+    let task: TaskDocument = serde_json::from_value(fields).unwrap();
+    let mut new = submission(n, &task);
+    new.document = serde_json::to_vec(&task).unwrap().into();
+    new.need = net.provider(0).with_shares("default", &task, (&new.need, &new.wishes), &[].into());
+    net.feed(0, Input::Submit(Box::new(new)));
+    net.settle();
+    net.gossip();
+    size(net, n)
+}
+
+fn pass(net: &mut Net, seconds: u32) {
+    for _ in 0..seconds {
+        net.wait(1_000);
+        net.gossip();
+        net.settle();
+    }
+}
+
+#[test]
+fn omitted_amounts_are_the_chips_share_of_the_smallest_suitable_server() {
+    let variant = json!([with(gpus(2000), "name", json!("two"))]);
+    for (document, expected) in [
+        (gpus(1000), [8, 65_536, 100]),
+        (gpus(500), [4, 32_768, 50]),
+        (gpus(1), [1, 256, 1]),
+        (with(gpus(8000), "ranks", json!(2)), [128, 1_048_576, 1600]),
+        (with(gpus(1000), "resources.memory", json!("256 MiB")), [8, 256, 100]),
+        (with(gpus(1000), "resources.cpu", json!(20)), [20, 65_536, 100]),
+        (with(gpus(1000), "placement.regions", json!(["region-2"])), [16, 65_536, 100]),
+        (with(gpus(9000), "variants", variant), [16, 131_072, 200]),
+        (with(gpus(1000), "budget", json!({ "amount_minor": 70, "currency": "CNY" })), [3, 65_536, 100]),
+        (json!({ "resources": { "compute": "1 TFLOPS FP16" } }), [8, 65_536, 100]),
+        (json!({}), [1, 256, 1]),
+    ] {
+        assert_eq!(submit(&mut net(&[64, 128]), 1, document.clone()), Some(expected), "{document}");
+    }
+}
+
+#[test]
+fn every_chip_of_a_partly_used_server_stays_usable() {
+    let mut net = net(&[64]);
+    submit(&mut net, 1, json!({ "ranks": 2, "resources": { "cpu": 48, "memory": "504 GiB" } })).unwrap();
+    for n in 2..18 {
+        assert_eq!(submit(&mut net, n, gpus(1000)).map(|size| [size[0], size[1]]), Some([2, 1024]), "{n}");
+    }
+}
+
+#[test]
+fn ranks_shrink_to_the_fullest_of_their_servers() {
+    let mut net = net(&[64]);
+    submit(&mut net, 1, json!({ "resources": { "cpu": 40 } })).unwrap();
+    assert_eq!(submit(&mut net, 2, with(gpus(8000), "ranks", json!(2))).unwrap()[0], 44);
+}
+
+#[test]
+fn a_task_that_waited_gets_its_whole_share_also_after_a_restart() {
+    let mut net = net(&[64]);
+    submit(&mut net, 1, with(gpus(8000), "ranks", json!(2))).unwrap();
+    assert_eq!(submit(&mut net, 2, gpus(1000)), None);
+    net.crash(0);
+    net.start(0);
+    let run = *net.nodes[1].runs.keys().next().unwrap();
+    net.end_run(1, run);
+    pass(&mut net, 20);
+    assert_eq!(size(&net, 2), Some([8, 65_536, 100]));
+}
+
+#[test]
+fn cores_shrink_to_the_quotas_of_the_project_and_of_the_partner() {
+    let (mut own, mut guest) = (net(&[64]), net(&[64]));
+    let quota = Quota { cpu_milli: Some(6000), chip_milli: Some(2000), ..Quota::default() };
+    own.feed(0, Input::ProjectQuota("default".into(), quota));
+    guest.feed(1, Input::PartnerQuota(MemberId(1), quota));
+    assert_eq!([1, 2].map(|n| submit(&mut own, n, gpus(1000))), [Some([3, 65_536, 100]); 2]);
+    assert_eq!([1, 2].map(|n| submit(&mut guest, n, gpus(1000))), [Some([4, 65_536, 100]), Some([2, 65_536, 100])]);
+}
+
+#[test]
+fn a_platforms_refusal_shrinks_the_defaults_without_using_an_attempt() {
+    for code in [ReasonCode::ShapeTooLarge, ReasonCode::BackendUnsupported] {
+        let mut net = net(&[64]);
+        // The simulated executor of a manual pool starts nothing.
+        net.make_manual(1, 0);
+        net.feed(1, Input::Restrict(Restrictions::default()));
+        net.gossip();
+        submit(&mut net, 1, with(gpus(1000), "retry.max_attempts", json!(1))).unwrap();
+        let run = *net.nodes[1].runs.keys().next().unwrap();
+        net.feed(1, Input::Run(run, RunNotice::Failed(start_failure("p", code.into()))));
+        pass(&mut net, 3);
+        assert_eq!(size(&net, 1), Some([4, 32_768, 12]), "{code}");
+    }
+}
+
+#[test]
+fn a_later_run_waits_for_the_memory_of_the_first() {
+    let mut net = net(&[64]);
+    submit(&mut net, 1, gpus(1000)).unwrap();
+    let run = *net.nodes[1].runs.keys().next().unwrap();
+    net.feed(1, Input::Run(run, RunNotice::Failed(ReasonCode::RunLost.into())));
+    net.settle();
+    net.feed(1, Input::Cordon { pool: "p".to_owned(), cordoned: true });
+    net.gossip();
+    net.settle();
+    submit(&mut net, 2, json!({ "ranks": 2, "priority": 99, "resources": { "memory": "504 GiB" } }));
+    net.feed(1, Input::Cordon { pool: "p".to_owned(), cordoned: false });
+    pass(&mut net, 5);
+    assert_eq!((size(&net, 1), size(&net, 2).is_some()), (None, true));
+    let other = *net.nodes[1].runs.keys().find(|run| run.task == task_id(2)).unwrap();
+    net.end_run(1, other);
+    pass(&mut net, 20);
+    assert_eq!(size(&net, 1), Some([8, 65_536, 100]));
+}
+
+fn failure(net: &Net, n: u64) -> Option<Reason> {
+    net.nodes[0].disk.custody[&task_id(n)].end.as_ref()?.reason.clone()
+}
+
+#[test]
+fn a_task_that_no_region_can_accept_fails_with_the_field_and_the_limit() {
+    let mut net = net(&[64]);
+    assert!(submit(&mut net, 1, json!({ "max_runtime": "90d" })).is_some());
+    submit(&mut net, 2, with(gpus(1000), "resources.memory", json!("1 TiB")));
+    let detail = failure(&net, 2).unwrap().detail;
+    assert!(detail.contains("524288 MiB") && detail.ends_with("lower `resources.memory`"), "{detail}");
+
+    let mut config = NegotiationConfig::default();
+    config.provider.runtime_ms_max = 86_400_000;
+    let mut net = Net::of(&[(1, 0), (1, 0)], config);
+    net.gossip();
+    submit(&mut net, 1, json!({ "max_runtime": "14d" }));
+    assert!(failure(&net, 1).unwrap().detail.contains("lower `max_runtime` to 1d"));
+    // A region that cannot be asked may have another limit.
+    net.feed(0, Input::Rtt { member: MemberId(2), rtt_ms: None });
+    assert_eq!((submit(&mut net, 2, json!({ "max_runtime": "14d" })), failure(&net, 2)), (None, None));
+}

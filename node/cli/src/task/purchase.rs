@@ -1,0 +1,57 @@
+//! Shows on standard error what a task buys: its amounts, its time limit and its price.
+
+use super::show::price;
+use crate::client::Client;
+use crate::output::Output;
+use cpi::task::job::Amount;
+use cpi::units::{ByteSize, DurationText};
+use node_api::tasks::purchase::PurchaseView;
+
+/// Shows the purchase of a new task. The task is accepted, so a failure, as at an older node, is not an error.
+pub(super) async fn announce(client: &Client, output: &Output, id: &str) {
+    let (path, query) = (format!("/v1/tasks/{id}/purchase"), vec![("quote", Some("true".to_owned()))]);
+    if !output.quiet
+        && let Ok(purchase) = client.get_as::<PurchaseView>(&path, query).await
+    {
+        output.say(text(&purchase));
+    }
+}
+
+/// Shows the purchase in the response to a plan, if it has one.
+pub(super) fn show_planned(output: &Output, plan: &serde_json::Value) {
+    if let Ok(purchase) = serde_json::from_value(plan["purchase"].clone()) {
+        output.say(text(&purchase));
+    }
+}
+
+fn counted(milli: u64, noun: &str) -> String {
+    format!("{} {noun}{}", milli as f64 / 1000.0, if milli == 1000 { "" } else { "s" })
+}
+
+fn text(purchase: &PurchaseView) -> String {
+    if let Some(refusal) = &purchase.refusal {
+        return format!("warning: no region can accept this task: {} ({})", refusal.sentence, refusal.detail);
+    }
+    let chips = match (&purchase.chip_model, purchase.chip_milli) {
+        (_, 0) => String::new(),
+        (Some(model), milli) => format!("{} x {model}, ", milli as f64 / 1000.0),
+        (None, milli) => counted(milli, "chip") + ", ",
+    };
+    let ranks = if purchase.ranks > 1 { format!("{} servers, each with ", purchase.ranks) } else { String::new() };
+    let (memory, storage) = (ByteSize(purchase.memory_bytes), ByteSize(purchase.storage_bytes));
+    let cores = counted(purchase.cpu_milli, "core");
+    let mut text = format!("resources: {ranks}{chips}{cores}, {memory} memory, {storage} storage");
+    if !purchase.defaults.is_empty() {
+        let names: Vec<&str> = purchase.defaults.iter().copied().map(Amount::name).collect();
+        text.push_str(&format!(" (by default: {})", names.join(", ")));
+    }
+    text.push_str(&format!("\ntime limit: {}; price: ", DurationText::from_secs(purchase.max_runtime_s)));
+    text + &match purchase.price.as_ref().zip(purchase.region.as_ref()) {
+        None => "no offer yet".to_owned(),
+        Some((cost, region)) if cost.hour_micro == 0 => format!("no charge in {region}"),
+        Some((cost, region)) => {
+            let [hour, most] = [cost.hour_micro, cost.max_micro].map(|micro| price(micro, &cost.currency));
+            format!("{hour} per hour in {region}, at most {most} for each run")
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Makes plans, and obtains the default amounts of tasks with chips from the negotiator.
+
+use super::plans::plan_view;
+use super::purchase::unplaced;
+use super::{TaskError, TaskService, new_id};
+use consensus_core::negotiation::{Need, PlanRequest, PlanResult, Preferences, Scores};
+use cpi::ids::{ContentDigest, PlanId};
+use cpi::task::{TaskDocument, TaskSpec};
+use node_api::access::DEFAULT_PROJECT;
+use node_api::tasks::PlanView;
+use node_api::tasks::purchase::{PricedPlanView, PurchasePrice, PurchaseView};
+
+impl TaskService {
+    /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.
+    pub async fn plan(&self, spec: TaskSpec) -> Result<PlanView, TaskError> {
+        Ok(self.plan_in(DEFAULT_PROJECT, spec.into(), &[]).await?.plan)
+    }
+
+    /// Like [`Self::plan`], for a plan that only `project` can submit. `hidden` are the inputs that the caller may not
+    /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
+    /// the task, the plan is not feasible and holds nothing.
+    pub(crate) async fn plan_in(
+        &self,
+        project: &str,
+        spec: TaskDocument,
+        hidden: &[ContentDigest],
+    ) -> Result<PricedPlanView, TaskError> {
+        let mut request = self.plan_request(&spec, hidden)?;
+        let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
+        let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;
+        let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
+        let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
+        request.hold = quota.is_none();
+        let (result, purchase) = self.collect_offers(project, &spec, request).await?;
+        self.plan_owners.insert(result.plan, project);
+        let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), spec.max_runtime.ms);
+        plan.weights = Some(self.weights(spec.objective).await?);
+        if let Some(quota) = quota {
+            (plan.feasible, plan.reason) = (false, Some((&quota).into()));
+        }
+        Ok(PricedPlanView::new(plan, Some(purchase)))
+    }
+
+    /// The request for a plan that holds nothing.
+    pub(super) fn plan_request(&self, spec: &TaskDocument, hidden: &[ContentDigest]) -> Result<PlanRequest, TaskError> {
+        let (document, need, wishes) = self.read(spec, false, hidden)?;
+        let (plan, deadline_ms) = (PlanId(new_id(self.parts.mesh.me())), spec.deadline.map(|deadline| deadline.ms));
+        Ok(PlanRequest { plan, document, need, wishes, deadline_ms, hold: false, scores: Scores::NotAsked })
+    }
+
+    /// Asks the regions, and again with smaller default amounts for as long as that may get an offer.
+    pub(super) async fn collect_offers(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        mut request: PlanRequest,
+    ) -> Result<(PlanResult, PurchaseView), TaskError> {
+        let negotiation = &self.parts.negotiation;
+        let ceiling = self.with_shares(project, spec, request.need.clone(), &request.wishes).await?;
+        if ceiling != request.need {
+            let (name, need, PlanRequest { document, wishes, .. }) =
+                (project.to_owned(), ceiling.clone(), request.clone());
+            request.need = negotiation.inspect(move |it| it.available_need(&name, &document, (&need, &wishes))).await?;
+        }
+        let mut result = negotiation.plan_in(project, request.clone()).await?;
+        while let Some(need) = result.smaller_need(&ceiling, &request.need, &request.wishes) {
+            (request.plan, request.need) = (PlanId(new_id(self.parts.mesh.me())), need);
+            result = negotiation.plan_in(project, request.clone()).await?;
+        }
+        let Some(choice) = &result.choice else {
+            let mut purchase = unplaced(spec, &ceiling, 0);
+            let refused = result.clone();
+            let refusal = negotiation.inspect(move |machine| refused.lasting_refusal(machine.directory())).await?;
+            purchase.refusal = refusal.as_ref().map(Into::into);
+            return Ok((result, purchase));
+        };
+        let mut purchase = unplaced(spec, &request.need, choice.target.variant);
+        if let Some(chosen) = result.offers.iter().find(|offer| offer.member == choice.member) {
+            purchase.chip_milli = chosen.offer.quantity.chip_milli / u64::from(spec.ranks);
+        }
+        purchase.region = Some(self.parts.members.region(choice.member));
+        purchase.price = Some(PurchasePrice::new(choice.price_hour_micro, &choice.currency, spec.max_runtime.ms));
+        Ok((result, purchase))
+    }
+
+    /// Raises the amounts that `spec` omits to its chips' share of a server.
+    pub(super) async fn with_shares(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        need: Need,
+        wishes: &Preferences,
+    ) -> Result<Need, TaskError> {
+        if spec.omitted_amounts().next().is_none() {
+            return Ok(need);
+        }
+        let negotiation = &self.parts.negotiation;
+        let (funds, project, spec, wishes) =
+            (negotiation.funds_of(project), project.to_owned(), spec.clone(), wishes.clone());
+        Ok(negotiation.inspect(move |machine| machine.with_shares(&project, &spec, (&need, &wishes), &funds)).await?)
+    }
+}
