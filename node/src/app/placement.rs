@@ -330,8 +330,10 @@ impl Placement {
             classifications: config.negotiation.classifications.clone(),
             submits_max: config.http.concurrency_max,
         });
+        let service = Arc::new(service);
+        tasks.spawn(Arc::clone(&service).keep_logs_copied(stop.clone()));
         Ok(Self {
-            tasks: Arc::new(Tasks::start(Arc::new(service), stop.clone())),
+            tasks: Arc::new(Tasks::start(service, stop.clone())),
             pools: Arc::new(PoolService::new(*me, negotiation.clone(), members.clone()).with_plugins(&plugins)),
             adapters: Arc::new(Adapters::new(Arc::clone(&plugins), negotiation.clone())),
             artifacts: Arc::new(Artifacts {

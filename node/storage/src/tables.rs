@@ -167,6 +167,8 @@ tables! {
     TASK_DECISIONS = b'D';
     /// Regions that had a task, by the attempt that they ran.
     TASK_STAYS = b'Y';
+    /// Copies of the logs of active and lost runs.
+    LOG_COPIES = b'=';
     /// One summary for each task, for lists.
     TASK_SUMMARIES = b'S';
     /// Leases that this region granted as a provider.

@@ -34,7 +34,9 @@ impl From<TaskError> for ApiError {
     fn from(error: TaskError) -> Self {
         let detail = error.to_string();
         match error {
-            TaskError::NotFound { .. } | TaskError::NoLog { .. } => Self::new(Code::NotFound, detail),
+            TaskError::NotFound { .. } => Self::new(Code::NotFound, detail),
+            TaskError::NoLog { .. } => Self::new(Code::NotFound, detail)
+                .hint("`causeway task status` lists the task's runs, and how each ended."),
             TaskError::Unnamed(_) => Self::new(Code::NotFound, detail),
             TaskError::Ambiguous(_) => Self::parameter("id", detail),
             TaskError::NoRetry(_) => Self::new(Code::Conflict, detail),

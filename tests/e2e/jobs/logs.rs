@@ -135,6 +135,62 @@ fn waiting_shows_both_streams_and_outlives_its_reader(ring: &Ring) {
     }
 }
 
+async fn a_follower_that_is_behind_receives_every_run(ring: &Ring) {
+    let (client, mut task) = (ring.client(0).unwrap(), task("echo run; exit 75"));
+    task["retry"] = json!({ "max_attempts": 3, "on_exit": [75] });
+    let id = submit(&client, &task, "short-runs").await.unwrap()["id"].as_str().unwrap().to_owned();
+    let status = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    let (log, run) = (("base64", "cnVuCg=="), ("region", "r1"));
+    for (fence, skipped) in [("start", 0), (status["ended_runs"][0]["fence"].as_str().unwrap(), 1)] {
+        let (path, resumed) = (format!("/v1/tasks/{id}/logs:merged"), format!("{fence}:0:0"));
+        let mut events = client.events(&path, vec![], Some(&resumed)).await.unwrap();
+        for (field, value) in [run, log, run, log, run, log].into_iter().skip(skipped) {
+            let event = futures::StreamExt::next(&mut events).await.unwrap().unwrap();
+            assert_eq!(event.data[field], value, "{}", event.data);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
+    let mut ring = Ring::start(super::secrets::impatient_ring()).await.unwrap();
+    let mut task = task("echo one; await a; echo two >&2; await b");
+    task["max_runtime"] = json!("10m");
+    let client = ring.client(0).unwrap();
+    let id = submit(&client, &task, "lost").await.unwrap()["id"].as_str().unwrap().to_owned();
+    until_shown(&ring, &id, "one\n").await;
+    release(&ring, "a");
+    until_shown(&ring, &id, "two\n").await;
+    ring.nodes[1].kill().unwrap();
+    e2e::ring::kill_runs_below(&ring.nodes[1].data_dir);
+    let check = |ring: &Ring, run: &str| {
+        assert_eq!(cli(ring, &format!("task logs {id} --merge{run}")).0, "one\ntwo\n");
+    };
+    check(&ring, " --run 1");
+
+    let path = format!("/v1/tasks/{id}");
+    let is_lost = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["ended_runs"][0]["run"] == 1) };
+    until(WAIT_TIMEOUT, is_lost).await.unwrap();
+    check(&ring, " --run 1");
+    assert_eq!(cli(&ring, &format!("task logs {id} --run 1 --offset 1")).0, "ne\n");
+    let is_stored = || async {
+        let files = e2e::ring::files_below(&ring.nodes[0].data_dir.join("artifacts/sha256"));
+        files.len() >= 3
+    };
+    until(WAIT_TIMEOUT, is_stored).await.unwrap();
+    // A read waits for the save in flight.
+    check(&ring, " --run 1");
+
+    cli(&ring, &format!("task cancel {id} --yes"));
+    ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    ring.nodes[0].kill().unwrap();
+    ring.nodes[0].start().unwrap();
+    ring.ready(0).await.unwrap();
+    check(&ring, "");
+    let sizes = ring.client(0).unwrap().get(&format!("{path}/logs:size"), vec![]).await.unwrap();
+    assert_eq!((&sizes["stdout_bytes"], &sizes["complete"]), (&json!(4), &json!(true)));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_read_the_same_from_another_region_during_and_after_a_run() {
     let extra = format!("[adapters.local]\nlog_bytes_max = {LIMIT}\n");
@@ -142,4 +198,5 @@ async fn logs_read_the_same_from_another_region_during_and_after_a_run() {
     both_streams_keep_their_order(&ring).await;
     a_long_log_keeps_both_ends(&ring).await;
     waiting_shows_both_streams_and_outlives_its_reader(&ring);
+    a_follower_that_is_behind_receives_every_run(&ring).await;
 }

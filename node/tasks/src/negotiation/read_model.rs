@@ -498,6 +498,13 @@ impl TaskReadModel {
         newest
     }
 
+    /// Returns the custody records of the running tasks, including those stored for other origins.
+    pub(crate) fn running(&self) -> Vec<Arc<CustodyRecord>> {
+        let inner = self.read();
+        let running = inner.tasks.values().filter(|task| task.summary.state == TaskState::Running);
+        running.map(|task| Arc::clone(&task.custody)).collect()
+    }
+
     /// Counts this origin's tasks whose state matches `wanted`.
     pub fn count(&self, wanted: impl Fn(TaskState) -> bool) -> usize {
         self.read().index.count(wanted)

@@ -5,6 +5,7 @@
 //! or only replicates it.
 
 mod checkpoints;
+mod log_copies;
 pub(crate) mod quotas;
 mod removal;
 mod rows;

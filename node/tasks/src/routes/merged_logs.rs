@@ -23,6 +23,10 @@ use utoipa::{IntoParams, ToSchema};
 
 /// How often a download waits for bytes that exist but cannot be read, as while an ended run's logs move to this node.
 const DOWNLOAD_WAITS_MAX: u32 = 30;
+/// How many earlier runs a follower catches up on. Another origin could claim any number of runs.
+const RUNS_BEHIND_MAX: u32 = 64;
+/// In place of a fence in `Last-Event-ID`, requests the logs of all runs.
+const BEFORE_FIRST_RUN: &str = "start";
 
 /// Selects the streams and where to start.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
@@ -88,8 +92,12 @@ pub async fn merged_logs(
             (log.fence.clone(), Merger::new(from, if follows { endless } else { lengths }))
         }
     };
+    let number = match fence.as_deref().filter(|_| query.run.is_none()) {
+        Some(BEFORE_FIRST_RUN) => 1,
+        fence => fence.and_then(|fence| log.number_of(fence)).unwrap_or(log.run),
+    };
     drop(log);
-    let mut reader = Reader { service, task, run: query.run, fence, merger, endless };
+    let mut reader = Reader { service, task, run: query.run, number, fence, merger, endless };
     // Reject a lost or expired log before the response starts.
     let first = match reader.step().await {
         Err(error) if follows && is_transient(&error) => Step::Entries(Vec::new()),
@@ -140,6 +148,8 @@ struct Reader {
     task: TaskId,
     /// If set, read only this run's logs.
     run: Option<u32>,
+    /// The number of the run that is being read or awaited.
+    number: u32,
     /// The run that `merger` reads, once it is known.
     fence: Option<String>,
     merger: Merger,
@@ -156,17 +166,37 @@ enum Step {
 }
 
 impl Reader {
+    /// Reads each run to its end before the next, however far the task is ahead.
     async fn step(&mut self) -> Result<Step, ApiError> {
-        let log: RunLog<'_> = self.service.open_log(self.task, self.run).await?;
+        let service = Arc::clone(&self.service);
+        let current = service.open_log(self.task, self.run).await?;
+        for number in self.number.max(current.run.saturating_sub(RUNS_BEHIND_MAX))..current.run {
+            self.number = number;
+            let step = match service.open_log(self.task, Some(number)).await {
+                Ok(log) => self.step_in(&log).await,
+                Err(error) => Err(error.into()),
+            };
+            match step {
+                Ok(Step::End) if !self.merger.is_done() => {}
+                // This run's log is lost.
+                Err(error) if !is_transient(&error) => {}
+                step => return step,
+            }
+        }
+        self.number = current.run;
+        self.step_in(&current).await
+    }
+
+    async fn step_in(&mut self, log: &RunLog<'_>) -> Result<Step, ApiError> {
         if log.fence.is_some()
             && log.fence != self.fence
             && std::mem::replace(&mut self.fence, log.fence.clone()).is_some()
         {
             self.merger = Merger::new([0; 2], self.endless);
-            return Ok(Step::Run(LogRun { fence: log.fence, region: log.region }));
+            return Ok(Step::Run(LogRun { fence: log.fence.clone(), region: log.provider()? }));
         }
         // A task that ended while it had no run has no logs, whatever was read from an earlier run.
-        let entries = if log.fence.is_some() { self.merger.next(&log).await? } else { Vec::new() };
+        let entries = if log.fence.is_some() { self.merger.next(log).await? } else { Vec::new() };
         let is_over = entries.is_empty() && (log.is_complete() || self.merger.is_done());
         Ok(if is_over { Step::End } else { Step::Entries(entries) })
     }

@@ -103,6 +103,7 @@ pub struct TaskParts {
 /// Operations on this node's tasks. Share it in an `Arc`.
 pub struct TaskService {
     pub(crate) parts: TaskParts,
+    log_copies: logs::LogCopies,
     key_locks: Vec<Arc<Mutex<()>>>,
     plan_locks: Vec<Arc<Mutex<()>>>,
     plan_owners: PlanOwners,
@@ -154,6 +155,7 @@ impl TaskService {
         let places = Arc::new(Semaphore::new(parts.submits_max));
         Self {
             parts,
+            log_copies: logs::LogCopies::default(),
             key_locks: striped_locks(),
             plan_locks: striped_locks(),
             plan_owners: PlanOwners::default(),

@@ -72,6 +72,9 @@ impl TaskService {
             return self.logs_as_written(id, run, stream, offset, bytes_max).await;
         }
         let task = self.find(id)?;
+        if let Some(piece) = self.read_lost_log(&task, run, stream, offset, bytes_max).await? {
+            return Ok(piece);
+        }
         let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? else {
             return self.logs_as_written(id, run, stream, offset, bytes_max).await;
         };
@@ -88,6 +91,9 @@ impl TaskService {
             return Ok(LogSizes { stdout_bytes: 0, stderr_bytes: 0, complete, fence: None });
         }
         let task = self.find(id)?;
+        if let Some(sizes) = self.lost_log_sizes(&task, run).await {
+            return Ok(sizes);
+        }
         if let Some(StoredLogs { files, fence }) = self.stored_logs(&task, run)? {
             let size = |name| files.iter().find(|file| file.path == name).map_or(0, |file| file.size_bytes);
             let fence = fence.map(|fence| fence.to_string());

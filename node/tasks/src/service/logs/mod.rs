@@ -1,9 +1,13 @@
 //! Reads the logs of one run by the offsets at which they were written, from its provider while it is active and from
-//! the local store afterwards.
+//! the local store afterwards. If the provider is unreachable or has lost them, the local copy is read.
 
+mod copier;
+mod copy;
 mod merge;
 mod tail;
 
+pub(crate) use copier::LogCopies;
+pub(crate) use copy::LogCopy;
 pub(crate) use merge::{Entry, Merger};
 
 use super::results::StoredLogs;
@@ -13,10 +17,13 @@ use adapter_files::log::{GAPS, Gaps, Part};
 use bytes::Bytes;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::FileRef;
+use copier::SharedCopy;
 use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
 use node_api::tasks::LogPiece;
 use node_runs::logs::{ReadLogError, size};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The longest list of gaps that is read.
 const GAPS_BYTES_MAX: usize = 16 << 10;
@@ -30,12 +37,16 @@ pub(crate) struct RunLog<'a> {
     pub fence: Option<String>,
     /// The region that the logs are read from.
     pub region: String,
+    /// The run's number, or that of the next run if the task waits for one.
+    pub run: u32,
 }
 
 enum Source {
     Unplaced,
-    Provider(MemberId, RunKey),
+    /// The flag is set once the copy has been read in its place, so that no further read waits for a timeout.
+    Provider(MemberId, RunKey, AtomicBool),
     Store(Vec<FileRef>, [Gaps; 3]),
+    Copy(SharedCopy),
 }
 
 /// Bytes of a log. They start after the requested offset if that was left out, and are empty at the end.
@@ -59,9 +70,14 @@ impl TaskService {
             let source = if has_ended { Source::Store(Vec::new(), Default::default()) } else { Source::Unplaced };
             let (custody, region) =
                 (Arc::new(CustodyRecord::submitted(id, vec![me], me)), self.parts.members.region(me));
-            return Ok(RunLog { service: self, custody, source, fence: None, region });
+            return Ok(RunLog { service: self, custody, source, fence: None, region, run: 1 });
         }
         let task = self.find(id)?;
+        let (custody, number) = (task.custody.clone(), run.unwrap_or(task.custody.runs));
+        if let Some((fence, copy)) = self.lost_log(&task, run).await {
+            let (fence, region) = (Some(fence.to_string()), self.parts.members.region(me));
+            return Ok(RunLog { service: self, custody, source: Source::Copy(copy), fence, region, run: number });
+        }
         let (source, fence, member) = match (self.stored_logs(&task, run)?, &task.custody.binding) {
             (Some(StoredLogs { files, fence }), _) => {
                 let gaps = self.read_stored(&task.custody, &files, GAPS, 0, GAPS_BYTES_MAX).await?;
@@ -69,12 +85,14 @@ impl TaskService {
             }
             (None, Some(binding)) => {
                 let key = RunKey { task: id, fence: binding.fence };
-                (Source::Provider(binding.provider, key), Some(binding.fence), binding.provider)
+                (Source::Provider(binding.provider, key, false.into()), Some(binding.fence), binding.provider)
             }
             (None, None) => (Source::Unplaced, None, me),
         };
         let (fence, region) = (fence.map(|fence| fence.to_string()), self.parts.members.region(member));
-        Ok(RunLog { service: self, custody: task.custody.clone(), source, fence, region })
+        // A task that waits, or has ended without a result, is past its last run.
+        let run = number.saturating_add(u32::from(fence.is_none()));
+        Ok(RunLog { service: self, custody, source, fence, region, run })
     }
 
     /// Like [`Self::logs`], but offsets also count the bytes that were left out of a stored log, as they do while the
@@ -89,6 +107,11 @@ impl TaskService {
     ) -> Result<LogPiece, TaskError> {
         let log = self.open_log(id, run).await?;
         let chunk = log.read(Part::Stream(stream), offset, bytes_max).await?;
+        // A download must not take the end of the copy for the end of the log.
+        if chunk.bytes.is_empty() && matches!(&log.source, Source::Provider(.., flag) if flag.load(Ordering::Relaxed)) {
+            let detail = format!("the rest of the log is in {}", log.region);
+            return Err(TaskError::Refused(Reason::new(ReasonCode::PeerUnreachable, detail)));
+        }
         let end = log.is_complete() && chunk.end() >= log.length(stream).await?;
         Ok(LogPiece { offset: chunk.offset, bytes: chunk.bytes, end, region: log.region, fence: log.fence })
     }
@@ -97,29 +120,64 @@ impl TaskService {
 impl RunLog<'_> {
     /// Whether the logs no longer grow.
     pub fn is_complete(&self) -> bool {
-        matches!(self.source, Source::Store(..))
+        matches!(self.source, Source::Store(..) | Source::Copy(_))
+    }
+
+    /// The region that executes or executed the run.
+    pub fn provider(&self) -> Result<String, TaskError> {
+        let ended = self.service.find(self.custody.task)?.ended_runs().into_iter().rfind(|ended| ended.run == self.run);
+        Ok(ended.map_or_else(|| self.region.clone(), |ended| self.service.parts.members.region(ended.provider)))
+    }
+
+    /// Returns the number of the task's ended run that had `fence`.
+    pub fn number_of(&self, fence: &str) -> Option<u32> {
+        let runs = self.service.find(self.custody.task).ok()?.ended_runs();
+        runs.iter().find(|ended| ended.fence.to_string() == fence).map(|ended| ended.run)
     }
 
     async fn read(&self, part: Part, offset: u64, bytes_max: usize) -> Result<Chunk, TaskError> {
-        let (logs, mesh) = (&self.service.parts.logs, &self.service.parts.mesh);
-        let read = match (&self.source, part) {
-            (Source::Unplaced, _) => return Ok(Chunk { offset, bytes: Bytes::new() }),
-            (Source::Store(files, gaps), _) => {
+        let TaskService { parts, log_copies, .. } = self.service;
+        let (member, key, is_unreachable) = match &self.source {
+            Source::Unplaced => return Ok(Chunk { offset, bytes: Bytes::new() }),
+            Source::Store(files, gaps) => {
                 let at = gaps[part.number()].locate(offset);
                 let bytes_max = at.contiguous.min(bytes_max as u64) as usize;
                 let bytes = self.service.read_stored(&self.custody, files, part.name(), at.stored, bytes_max).await?;
                 return Ok(Chunk { offset: at.written, bytes });
             }
-            (Source::Provider(member, key), Part::Index) => logs.read_index(mesh, *member, *key, offset).await,
-            (Source::Provider(member, key), Part::Stream(stream)) => {
-                match logs.read(mesh, *member, *key, stream, offset, bytes_max, 0).await {
-                    // The run is bound, but the provider does not know it yet.
-                    Err(ReadLogError::Refused(_)) => return Ok(Chunk { offset, bytes: Bytes::new() }),
-                    read => read,
+            Source::Copy(copy) => return copy.lock().await.read(&parts.store, part, offset, bytes_max).await,
+            Source::Provider(member, key, is_unreachable) => (*member, *key, is_unreachable),
+        };
+        if let Some(copy) = log_copies.get(key).filter(|_| is_unreachable.load(Ordering::Relaxed)) {
+            return copy.lock().await.read(&parts.store, part, offset, bytes_max).await;
+        }
+        let read = match part {
+            Part::Index => parts.logs.read_index(&parts.mesh, member, key, offset).await,
+            Part::Stream(stream) => parts.logs.read(&parts.mesh, member, key, stream, offset, bytes_max, 0).await,
+        };
+        let failure = match read {
+            Ok(read) if !read.bytes.is_empty() || read.offset > offset => {
+                let chunk = Chunk { offset: read.offset.max(offset), bytes: read.bytes.into() };
+                if self.custody.holder() == parts.mesh.me() {
+                    log_copies.note(key, self.run, part, offset, &chunk).await;
                 }
+                return Ok(chunk);
             }
-        }?;
-        Ok(Chunk { offset: read.offset.max(offset), bytes: read.bytes.into() })
+            // A provider that cannot reach the run's machine also responds with no bytes.
+            Ok(_) => None,
+            // The run is bound, but the provider does not know it yet.
+            Err(ReadLogError::Refused(_)) if part != Part::Index => None,
+            Err(error @ ReadLogError::Peer { .. }) => Some(error),
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(copy) = log_copies.get(key) {
+            let copy = copy.lock().await;
+            if !copy.is_empty() {
+                is_unreachable.fetch_or(failure.is_some(), Ordering::Relaxed);
+                return copy.read(&parts.store, part, offset, bytes_max).await;
+            }
+        }
+        failure.map_or(Ok(Chunk { offset, bytes: Bytes::new() }), |error| Err(error.into()))
     }
 
     /// Returns how many bytes have been written to a stream.
@@ -128,6 +186,9 @@ impl RunLog<'_> {
         if let Source::Store(files, gaps) = &self.source {
             let stored = files.iter().find(|file| file.path == part.name()).map_or(0, |file| file.size_bytes);
             return Ok(gaps[part.number()].written_length(stored));
+        }
+        if let Source::Copy(copy) = &self.source {
+            return Ok(copy.lock().await.end(part));
         }
         size::measure(move |offset| async move {
             let chunk = self.read(part, offset, size::PROBE_BYTES).await?;
