@@ -5,6 +5,7 @@ pub mod archive;
 #[cfg(target_os = "linux")]
 pub mod checkpoint;
 pub mod folder;
+pub mod limits;
 pub mod log;
 pub mod outputs;
 pub mod remote;
