@@ -67,6 +67,7 @@ pub fn document_schema() -> Value {
     for list in ["regions", "exclude_regions", "cities", "residency"] {
         allow(&mut types["Placement"]["properties"][list], text.clone());
     }
+    allow(&mut types["Retry"]["properties"]["on_exit"], json!({ "const": "any" }));
     if let Some(input) = types["InputFile"].as_object_mut() {
         input.remove("required");
     }

@@ -282,3 +282,9 @@ fn the_canonical_form_is_read_back_unchanged() {
         }
     }
 }
+
+#[test]
+fn on_exit_any_lists_every_code() {
+    let task = cpi::task::parse_task(b"name: a\nrun: ls\nretry: { on_exit: any }", Format::Yaml).unwrap();
+    assert!(task.spec.retry.on_exit.into_iter().eq(1..=255));
+}

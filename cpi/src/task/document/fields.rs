@@ -44,6 +44,8 @@ pub(super) enum Shape {
     Checkpoint,
     Array,
     Indices,
+    /// A list of exit codes, or `any`.
+    ExitCodes,
     Input,
     Output,
 }
@@ -172,10 +174,7 @@ pub(super) const ARRAY: &[Field] =
 
 const BUDGET: &[Field] = &[required("amount_minor", U64, "5000"), required("currency", Shape::Text, "CNY")];
 
-const RETRY: &[Field] = &[
-    optional("max_attempts", U32, "3"),
-    optional("on_exit", Shape::List(&Shape::Whole(i32::MIN as i128, i32::MAX as i128)), "[75]"),
-];
+const RETRY: &[Field] = &[optional("max_attempts", U32, "3"), optional("on_exit", Shape::ExitCodes, "[75]")];
 
 #[cfg(test)]
 mod tests {

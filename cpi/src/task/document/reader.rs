@@ -131,6 +131,8 @@ impl Reader {
             Shape::Checkpoint => self.checkpoint(node, field, path),
             Shape::Array => self.array(node, field, path),
             Shape::Indices => super::short::indices(node, field).map(Value::from),
+            Shape::ExitCodes if node.text() == Some("any") => Ok((1..=255).collect()),
+            Shape::ExitCodes => self.list(node, field, Shape::Whole(i32::MIN.into(), i32::MAX.into()), path),
             Shape::Input => self.input(node, field, path),
             Shape::Output => self.output(node, field, path),
         }

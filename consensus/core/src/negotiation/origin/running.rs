@@ -487,7 +487,10 @@ impl Origin {
 /// Whether the failure is retryable: a provider, network or federation fault, or an exit code in `retry.on_exit`.
 fn is_retryable(task: &Task, outcome: &RunOutcome) -> bool {
     let Some(reason) = &outcome.reason else { return false };
-    let by_code = outcome.exit_code.is_some_and(|code| task.retry.on_exit.contains(&code));
+    // A signal counts as a shell reports it, unless the provider sent it to stop the run.
+    let signal = outcome.signal.filter(|_| matches!(reason.code, ReasonCode::KilledBySignal | ReasonCode::Oom));
+    let code = outcome.exit_code.or(signal.map(|signal| signal.saturating_add(128)));
+    let by_code = code.is_some_and(|code| task.retry.on_exit.contains(&code));
     by_code || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
 }
 

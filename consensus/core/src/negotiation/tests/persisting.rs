@@ -194,6 +194,26 @@ fn retried_run_records_its_outcome_and_fetched_logs() {
 }
 
 #[test]
+fn a_signal_is_retried_by_its_shell_code_unless_it_stopped_the_run() {
+    use ReasonCode::{KilledBySignal, Oom, TimeLimit};
+    for (signal, code, runs) in [(6, KilledBySignal, 1), (9, Oom, 1), (11, KilledBySignal, 0), (9, TimeLimit, 0)] {
+        let mut net = Net::of(&[(0, 0), (2, 0)], NegotiationConfig::default());
+        let mut spec = task();
+        spec.retry = Retry { max_attempts: 2, on_exit: vec![134, 137] };
+        net.feed(0, Input::Submit(Box::new(submission(1, &spec))));
+        net.settle();
+        let first = *net.nodes[1].runs.keys().next().expect("it was started");
+        let outcome = RunOutcome { signal: Some(signal), reason: Some(code.into()), ..RunOutcome::default() };
+        net.nodes[1].runs.remove(&first);
+        net.feed(1, Input::Run(first, RunNotice::Ended(Box::new(outcome))));
+        net.settle();
+        net.wait(5_000);
+        net.settle();
+        assert_eq!(net.nodes[1].runs.len(), runs, "{signal} {code:?}");
+    }
+}
+
+#[test]
 fn end_is_sent_after_sync_and_resent_until_acknowledged() {
     let (mut net, attempt) = running();
     let ended = |net: &Net| net.mail.iter().filter(|(.., m)| matches!(m, Message::Ended(_))).count();
