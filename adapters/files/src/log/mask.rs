@@ -30,7 +30,13 @@ impl Masker {
             let value = secret.as_ref().trim_ascii();
             let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
             values.extend(lines.filter(|line| line.len() >= LINE_BYTES_MIN).map(<[u8]>::to_vec));
-            values.extend((value.len() >= VALUE_BYTES_MIN).then(|| value.to_vec()));
+            // A JSON key file holds a key of several lines, which a program may print after parsing it.
+            let text = String::from_utf8_lossy(value);
+            let inner = text.lines().flat_map(|line| line.split("\\n")).map(str::trim);
+            values.extend(inner.filter(|line| line.len() >= LINE_BYTES_MIN).map(Vec::from));
+            if value.len() >= VALUE_BYTES_MIN {
+                values.extend(super::escapes::forms(secret.as_ref()));
+            }
         }
         values.sort();
         values.dedup();
@@ -90,6 +96,34 @@ impl Masker {
 #[cfg(test)]
 mod tests {
     use super::Masker;
+
+    /// The texts are what Python and bash print.
+    #[test]
+    fn escaped_forms_are_masked_wherever_a_write_ends() {
+        let mut masker = Masker::new([r#"p'a"s\s $wö/r&d"#, r#"{"key": "BEGIN\nnotarealkey0123456789\n"}"#]);
+        for (printed, expected) in [
+            (r#""p'a\"s\\s $w\u00f6/r&d""#, r#""***""#),
+            (r#""p'a\"s\\s $wö/r&d""#, r#""***""#),
+            (r#""\"p'a\\\"s\\\\s $w\\u00f6/r&d\"""#, r#""\"***\"""#),
+            (r#"'p\'a"s\\s $wö/r&d'"#, "'***'"),
+            (r#"b'p\'a"s\\s $w\xc3\xb6/r&d'"#, "b'***'"),
+            (r#"'p'"'"'a"s\s $wö/r&d'"#, "'***'"),
+            (r#"+ : 'p'\''a"s\s $wö/r&d'"#, "+ : '***'"),
+            (r#"declare -x V="p'a\"s\\s \$wö/r&d""#, r#"declare -x V="***""#),
+            (r#"p\'a\"s\\s\ \$wö/r\&d"#, "***"),
+            ("p%27a%22s%5Cs%20%24w%C3%B6/r%26d", "***"),
+            ("p%27a%22s%5Cs+%24w%C3%B6%2Fr%26d", "***"),
+            ("cCdhInNccyAkd8O2L3ImZA==", "***"),
+            ("cCdhInNccyAkd8O2L3ImZAo=", "***"),
+            ("dXNlcjpwJ2Eic1xzICR3w7YvciZk", "dXNlcjp***"),
+            ("BEGIN\nnotarealkey0123456789\n", "BEGIN\n***\n"),
+        ] {
+            for (first, second) in (0..printed.len()).map(|at| printed.as_bytes().split_at(at)) {
+                let masked = [masker.mask(first, false), masker.mask(second, true)].concat();
+                assert_eq!(String::from_utf8_lossy(&masked), expected, "{printed}");
+            }
+        }
+    }
 
     #[test]
     fn the_longest_of_values_with_a_common_start_is_masked() {

@@ -1,5 +1,6 @@
 //! The logs of a run: two size-limited streams with masked secrets, and an index of their times.
 
+mod escapes;
 mod file;
 mod gaps;
 mod index;
@@ -34,7 +35,7 @@ pub struct LogWriter {
 
 impl LogWriter {
     /// Opens the logs in `folder`, to append to them. Each stream keeps at most `bytes_max`. The values in `secrets`
-    /// are replaced with `***`.
+    /// are replaced with `***`, also in their usual escaped forms.
     pub fn open<S: AsRef<[u8]>>(
         folder: &Path,
         bytes_max: u64,
