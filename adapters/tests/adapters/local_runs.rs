@@ -86,7 +86,7 @@ async fn a_run_over_its_storage_is_ended_however_small_its_files_are() {
     greedy.need.storage_bytes = 8 << 20;
     let ended = run(&adapter, greedy).await;
     assert_eq!((ended.signal, code(&ended)), (Some(9), Some(ReasonCode::KilledBySignal)), "{ended:?}");
-    assert!(ended.reason.unwrap().detail.contains("storage is 8388608 bytes"));
+    assert!(ended.reason.unwrap().detail.contains("`storage` limit of 16 MiB: raise --storage"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

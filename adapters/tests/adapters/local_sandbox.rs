@@ -238,7 +238,7 @@ async fn unlinked_files_count_as_storage(machine: Machine) {
         holding(1, ".", &format!("{map}; os.dup(fd); os.fork()"), 3),
     );
     for ended in [open, in_tmp, mapped] {
-        assert!(ended.reason.as_ref().is_some_and(|reason| reason.detail.contains("storage is")), "{ended:?}");
+        assert!(ended.reason.as_ref().is_some_and(|reason| reason.detail.contains("`storage` limit")), "{ended:?}");
     }
     assert_eq!(within.reason, None);
 }

@@ -395,7 +395,7 @@ impl RunExecutor {
     pub(super) fn cancel_run(&self, key: RunKey) {
         let Some(job) = self.jobs.get(&key) else { return };
         let adapter = Arc::clone(&job.adapter);
-        let grace_ms = job.spec.job.grace_period.map_or(self.cancel_grace_ms, |grace| grace.ms);
+        let grace_ms = job.grace_ms(self.cancel_grace_ms);
         tokio::spawn(async move {
             if let Err(error) = adapter.cancel(key, grace_ms).await {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to cancel run; will retry");

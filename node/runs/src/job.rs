@@ -3,11 +3,12 @@
 use crate::channel::{RunLease, RunReportState};
 use crate::custodians::{BoundInputs, Saver};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
+use adapter_files::limits::SAVING_GRACE_MS;
 use adapter_files::outputs::is_result_of;
 use consensus_core::negotiation::RunOutcome;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
-use cpi::task::job::TaskDocument;
+use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -53,6 +54,21 @@ pub(super) struct Job {
     /// Copies its checkpoints while it runs.
     pub saver: Option<Saver>,
     pub activity: crate::activity::Activity,
+}
+
+impl Job {
+    /// The grace period of a cancellation. The default is longer if the run has work to save, unless its backend may
+    /// wait that time out without delivering the signal.
+    pub fn grace_ms(&self, default_ms: u64) -> u64 {
+        let saves = self.lease.need.chip_milli > 0 || self.spec.job.checkpoint.is_some();
+        match self.spec.job.grace_period {
+            Some(grace) => grace.ms,
+            None if saves && self.adapter.job_features().contains(JobFeatures::GRACE_PERIOD) => {
+                default_ms.max(SAVING_GRACE_MS)
+            }
+            None => default_ms,
+        }
+    }
 }
 
 /// The result of a background operation.

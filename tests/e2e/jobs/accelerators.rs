@@ -12,7 +12,7 @@ use std::path::Path;
 const REPORT: &str = r#"for node in /dev/nvidia* /dev/davinci* /dev/kfd /dev/dri/*; do
     if [ -c $node ] && true <> $node; then printf '%s ' ${node#/dev/}; fi
 done
-echo "cuda=${CUDA_VISIBLE_DEVICES-unset} ascend=${ASCEND_RT_VISIBLE_DEVICES-unset} rocr=${ROCR_VISIBLE_DEVICES-unset}""#;
+echo "cuda=${CUDA_VISIBLE_DEVICES-unset} ascend=${ASCEND_RT_VISIBLE_DEVICES-unset} hip=${HIP_VISIBLE_DEVICES-unset}${ROCR_VISIBLE_DEVICES+ rocr}""#;
 
 pub(super) fn script(path: &Path, text: &str) {
     std::fs::write(path, format!("#!/bin/sh\n{text}\n")).unwrap();
@@ -98,18 +98,18 @@ async fn detected_gpus_are_offered_and_each_run_opens_only_its_own() {
         assert!(findings.contains(part), "{part}: {findings}");
     }
 
-    let with = |nodes: &str, ids: &str| format!("nvidia-uvm {nodes} nvidiactl cuda={ids} ascend=unset rocr=unset");
+    let with = |nodes: &str, ids: &str| format!("nvidia-uvm {nodes} nvidiactl cuda={ids} ascend=unset hip=unset");
     let (first, report) = hold(&ring, "two", Some("H800:2")).await;
-    assert_eq!(report, with("nvidia0 nvidia2", "GPU-a,GPU-b"));
-    assert_eq!(hold(&ring, "none", None).await.1, "cuda= ascend= rocr=unset");
+    assert_eq!(report, with("nvidia0 nvidia2", "0,1"));
+    assert_eq!(hold(&ring, "none", None).await.1, "cuda= ascend= hip=unset");
 
     ring.kill_and_restart(0).await.unwrap();
     for name in ["half", "other-half"] {
-        assert_eq!(hold(&ring, name, Some("0.5")).await.1, with("nvidia1", "GPU-c"));
+        assert_eq!(hold(&ring, name, Some("0.5")).await.1, with("nvidia1", "0"));
     }
     ok(&ring, 0, &format!("task cancel {first} --yes"));
     ended(&ring.client(0).unwrap(), &first, WAIT_TIMEOUT).await.unwrap();
-    assert_eq!(hold(&ring, "next", Some("H800:1")).await.1, with("nvidia2", "GPU-a"));
+    assert_eq!(hold(&ring, "next", Some("H800:1")).await.1, with("nvidia2", "0"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,10 +133,10 @@ async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() 
     let ring = node(&settings, pool(&chips)).await;
 
     for (name, gpus, expected) in [
-        ("first", "910B3:1", "davinci4 davinci_manager cuda=unset ascend=0 rocr=unset"),
-        ("second", "910B3:1", "davinci5 davinci_manager cuda=unset ascend=0 rocr=unset"),
-        ("amd", "MI300X:1", "kfd dri/renderD136 cuda=unset ascend=unset rocr=0"),
-        ("declared", "H800:8", "cuda=unset ascend= rocr="),
+        ("first", "910B3:1", "davinci4 davinci_manager cuda=unset ascend=0 hip=unset"),
+        ("second", "910B3:1", "davinci5 davinci_manager cuda=unset ascend=0 hip=unset"),
+        ("amd", "MI300X:1", "kfd dri/renderD136 cuda=unset ascend=unset hip=0"),
+        ("declared", "H800:8", "cuda=unset ascend= hip="),
     ] {
         assert_eq!(hold(&ring, name, Some(gpus)).await.1, expected);
     }

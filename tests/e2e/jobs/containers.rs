@@ -119,7 +119,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let waiting = start(&ring, &waiting).await;
 
     let script = r#"set -e; exec > out; echo $(whoami) $PWD $HOME $A $B $(cat /root/weights) $(ls /dev/nvidia?)
-        echo $CUDA_VISIBLE_DEVICES $(cat $LD_LIBRARY_PATH/libcuda.so.1) $(grep -c : /proc/net/dev) $(grep CapEff /proc/self/status)
+        echo $NVIDIA_VISIBLE_DEVICES $(cat $LD_LIBRARY_PATH/libcuda.so.1) $(grep -c : /proc/net/dev) $(grep CapEff /proc/self/status)
         true <> /dev/nvidia2; test ! -e /usr/bin/podman; nvidia-smi > /dev/shm/list; echo changed > /root/weights"#;
     for name in ["environment", "unchanged"] {
         let mut task = task(name, &image, script);

@@ -41,9 +41,10 @@ pub struct LocalConfig {
     pub isolation_required: bool,
     /// Maximum bytes kept of each of a run's two streams; the rest is replaced by a marker. Default 64 MiB.
     pub log_bytes_max: u64,
-    /// Maximum processes and threads per run. Default 4,096.
+    /// Maximum processes and threads per run. Default 4,096. From that value up, a run gets at least 512 per core.
     pub processes_max: u32,
-    /// How long a run over its time limit may take to end by itself before it is killed, in ms. Default 5,000.
+    /// How long a run over its time limit may take to end by itself before it is killed, in ms. Default 5,000. A run
+    /// with chips or a checkpoint gets at least 5 minutes.
     pub time_limit_grace_ms: u64,
 }
 

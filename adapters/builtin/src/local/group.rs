@@ -135,6 +135,10 @@ impl RunGroup {
 
     /// Makes the group and sets its limits. A group left by a dead supervisor is taken over.
     pub fn create(&self, controllers: &Controllers, need: &Quantity, processes_max: u32) -> io::Result<()> {
+        // A hierarchy that was unmounted after its detection is left out without an error.
+        if self.group.subsystems().len() < controllers.names.len() {
+            return Err(io::Error::other(format!("a controller is no longer mounted ({})", controllers.describe())));
+        }
         self.create_unlimited(controllers)?;
         if let Some(memory) = self.group.controller_of::<MemController>() {
             let bytes = i64::try_from(need.memory_bytes.max(1 << 20)).unwrap_or(i64::MAX);
@@ -306,5 +310,17 @@ impl RunGroup {
                 self.freezer = Some(cgroup);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_refused_if_its_controllers_have_vanished() {
+        let controllers = Controllers { parent: "causeway".to_owned(), v2: false, names: vec!["vanished".to_owned()] };
+        let error = controllers.group_of("run").unwrap().create(&controllers, &Quantity::default(), 1).unwrap_err();
+        assert!(error.to_string().contains("no longer mounted"), "{error}");
     }
 }

@@ -3,7 +3,7 @@
 use crate::config::GatewayConfig;
 use crate::proto;
 use crate::record::GatewayRecord;
-use adapter_contract::contract::{RunRequest, chips};
+use adapter_contract::contract::RunRequest;
 use std::collections::BTreeMap;
 
 /// Specializes the request for one rank of a gang.
@@ -21,9 +21,7 @@ pub(super) fn specialize(request: &mut RunRequest, rank: u32, address: String) {
 pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Order {
     let request = &record.request;
     let mut env: BTreeMap<String, String> = request.env.clone();
-    env.insert("CAUSEWAY_TASK".to_owned(), request.key.task.to_string());
-    env.insert("CAUSEWAY_FENCE".to_owned(), request.key.fence.to_string());
-    env.insert("CAUSEWAY_CHIPS".to_owned(), chips(request.need.chip_milli));
+    env.extend(adapter_builtin::command::variables::reserved(request));
     proto::Order {
         command: request.command.clone(),
         env: env.into_iter().collect(),

@@ -12,6 +12,9 @@ use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+/// How much of each stream's end is searched for error messages.
+const TAIL_BYTES: usize = 4 << 10;
+
 /// The logs as they grow.
 #[derive(Clone)]
 pub(super) struct Spool {
@@ -58,6 +61,15 @@ impl Spool {
     /// How much was written to each [`Part`], at one moment.
     pub fn lengths(&self) -> [u64; 3] {
         lock(&self.writer).lengths()
+    }
+
+    /// The end of both streams.
+    pub fn tails(&self) -> String {
+        let tails = log::STREAMS.into_iter().zip(self.lengths()).filter_map(|(stream, length)| {
+            let path = self.folder.join(log::name(stream));
+            Some(log::read_kept(&path, length.saturating_sub(TAIL_BYTES as u64), TAIL_BYTES).ok()?.1)
+        });
+        String::from_utf8_lossy(&tails.collect::<Vec<_>>().join(&b'\n')).into_owned()
     }
 
     /// At most `bytes_max` bytes from `offset` or, if those were left out, from the returned offset.

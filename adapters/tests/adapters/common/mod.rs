@@ -1,5 +1,7 @@
 //! Helpers shared by the tests that start real runs.
 
+pub mod training;
+
 use adapters::conformance::CaseResult;
 use adapters::conformance::results::{BackendResults, Exceptions, complaints};
 use adapters::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};

@@ -1,7 +1,7 @@
 //! A run has a normal Linux environment, and learns what its limits did to it.
 
 use super::machine::{self, Machine, User, log, on_machine, python, shell};
-use crate::common::{end, eventually, request, run};
+use crate::common::{end, eventually, request, run, training};
 use adapters::contract::{Adapter as _, LogStream, RunInput};
 use adapters::local::Network;
 use cpi::ids::ContentDigest;
@@ -89,16 +89,17 @@ async fn limits_are_reported(machine: Machine) {
         (detail, log(&adapter, key, LogStream::Stderr).await)
     };
     for (script, limit) in [
-        ("exec head -c 20M /dev/zero > large", "`storage` limit"),
-        ("head -c 20M /dev/zero > /tmp/large 2>&1 || exit 1", "`storage` limit"),
-        ("python3 -c 'open(\"/dev/shm/large\", \"wb\").write(bytes(20 << 20))'", "`storage` limit"),
-        ("exec >&- 2>/dev/null; head -c 20M /dev/zero > /var/tmp/large; exit 1", "`storage` limit"),
-        ("for i in $(seq 40); do sleep 1000 >&- 2>&- & done; wait", "16 processes"),
+        ("exec truncate -s 80M large", "64 MiB: raise --storage"),
+        ("sleep 0.1; truncate -s 64M /tmp/large; (echo >> /tmp/large) 2>&- || exit 1", "raise --storage"),
+        ("python3 -c 'open(\"/dev/shm/large\", \"wb\").truncate(80 << 20)'", "--memory if it is in /dev/shm"),
+        ("exec >&- 2>/dev/null; sleep 0.1; truncate -s 64M /var/tmp/large; exit 1", "raise --storage"),
+        ("for i in $(seq 40); do sleep 1000 >&- 2>&- & done; wait", "16 on processes"),
         ("ulimit -n 20; python3 -c '[open(\"/dev/null\") for _ in range(20)]'", "open files"),
     ] {
         let (detail, log) = limited(script).await;
         assert!(detail.as_ref().is_some_and(|detail| detail.contains(limit)), "{script}: {detail:?} {log}");
     }
+    assert_eq!(limited("head -c 20M /dev/zero > /dev/shm/above-storage").await.0, None);
     // Only a cgroup kills a single process.
     if machine.user == User::Root {
         let (detail, log) = limited("python3 -c 'b\"x\" * (100 << 20)'; true").await;
@@ -127,4 +128,13 @@ async fn children_may_finish(machine: Machine) {
     eventually("the handler is installed", || work.join("ready").exists()).await;
     adapter.cancel(key, 60_000).await.unwrap();
     assert!(end(&adapter, key).await.signal == Some(15) && work.join("saved").exists());
+
+    let wanted = training::request();
+    let key = wanted.key;
+    adapter.submit(wanted).await.unwrap();
+    let stdout = adapter.folder(key).join("stdout");
+    eventually("the training has begun", || stdout.exists()).await;
+    adapter.cancel(key, 600_000).await.unwrap();
+    end(&adapter, key).await;
+    assert_eq!(log(&adapter, key, LogStream::Stdout).await, training::LOG);
 }

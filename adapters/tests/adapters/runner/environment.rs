@@ -1,6 +1,7 @@
 //! What the command inherits from its job, and the conditions in which the runner must work.
 
 use super::{OWNER, accept, code, end, log, open_gateway, request, start};
+use crate::common::{eventually, training};
 use adapter_contract::job::RunOptions;
 use adapters::contract::LogStream;
 use adapters::vault::Secret;
@@ -76,4 +77,24 @@ async fn a_run_dir_that_cannot_be_written_ends_the_run_as_the_providers_fault() 
     let end = end(&gateway, &run.key).await;
     assert_eq!(code(&end), Some(ReasonCode::DiskFull));
     assert!(end.reason.unwrap().detail.contains("CAUSEWAY_RUN_DIR"));
+}
+
+#[tokio::test]
+async fn a_cancelled_program_can_save_or_learns_that_its_grace_period_was_too_short() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let slow = request(&["sh", "-c", "trap '' TERM; echo; sleep 1000"]);
+    for (run, grace_ms, stream, expected) in [
+        (training::request(), 600_000, LogStream::Stdout, training::LOG),
+        (slow, 100, LogStream::Stderr, "grace period of 100ms: raise --grace-period (`grace_period`)]\n"),
+    ] {
+        accept(&gateway, &run);
+        let _runner = start(&gateway, &run.key, dir.path());
+        let has_printed = || gateway.logs(&run.key, LogStream::Stdout, 0, 1).is_ok_and(|chunk| !chunk.bytes.is_empty());
+        eventually("the program has begun", has_printed).await;
+        gateway.cancel(&run.key, grace_ms).unwrap();
+        assert_eq!(code(&end(&gateway, &run.key).await), Some(ReasonCode::Cancelled));
+        let printed = log(&gateway, &run.key, stream);
+        assert!(printed.ends_with(expected), "{printed}");
+    }
 }

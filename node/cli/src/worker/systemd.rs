@@ -39,6 +39,7 @@ RestartSec=2
 KillMode=process
 Delegate=yes
 LimitNOFILE=65536
+LimitMEMLOCK=infinity
 
 [Install]
 WantedBy=multi-user.target

@@ -1,5 +1,6 @@
 //! The devices that one run was given, as stored in its record and applied by its supervisor.
 
+use crate::command::devices::is_among;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ pub(crate) struct Grant {
     pub driver_files: BTreeMap<PathBuf, PathBuf>,
     /// Folders to append to search path variables in an image.
     pub search_paths: Vec<(String, String)>,
-    /// Variables that the task cannot choose; `None` unsets one.
+    /// Variables that the task can only narrow; `None` unsets one.
     pub variables: BTreeMap<String, Option<String>>,
 }
 
@@ -44,8 +45,13 @@ impl Grant {
         self.nodes.iter().filter_map(|node| node.group)
     }
 
-    /// Sets the visibility variables, and in an image the driver's search paths. Call it last.
-    pub fn set_variables(&self, environment: &mut BTreeMap<String, Vec<u8>>, in_image: bool) {
+    /// Sets the visibility variables, and in an image the driver's search paths. `env` is the task's.
+    pub fn set_variables(
+        &self,
+        environment: &mut BTreeMap<String, Vec<u8>>,
+        env: &BTreeMap<String, String>,
+        in_image: bool,
+    ) {
         for (name, folder) in self.search_paths.iter().filter(|_| in_image) {
             let value = environment.entry(name.clone()).or_default();
             if !value.is_empty() {
@@ -55,7 +61,10 @@ impl Grant {
         }
         for (name, value) in &self.variables {
             match value {
-                Some(value) => environment.insert(name.clone(), value.clone().into_bytes()),
+                Some(value) => {
+                    let narrowed = env.get(name).filter(|wanted| is_among(wanted.as_bytes(), value.as_bytes()));
+                    environment.insert(name.clone(), narrowed.unwrap_or(value).clone().into_bytes())
+                }
                 None => environment.remove(name),
             };
         }

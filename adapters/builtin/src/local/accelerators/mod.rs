@@ -16,6 +16,7 @@ pub use options::AcceleratorOptions;
 
 use super::Warning;
 use super::known::lock;
+use crate::command::devices::ROCR;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
 use cpi::dictionary::Dictionary;
 use cpi::reason::ReasonCode;
@@ -140,7 +141,7 @@ impl Accelerators {
         let chip = in_pool.find(|class| class.name == request.class).and_then(|class| class.chip.as_ref());
         // Unset the other vendors' variables instead of emptying them: HIP also obeys CUDA's.
         let names = Vendor::ALL.into_iter().flat_map(|vendor| vendor.variables(&[], true));
-        grant.variables = names.map(|(name, _)| (name.to_owned(), None)).collect();
+        grant.variables = names.map(|(name, _)| name).chain([ROCR]).map(|name| (name.to_owned(), None)).collect();
         let set = |(name, value): (&str, String)| (name.to_owned(), Some(value));
         let model = chip.filter(|_| request.need.chip_milli > 0).map(|chip| chip.model.as_str());
         for (vendor, found) in vendors.iter() {
@@ -167,7 +168,7 @@ impl Accelerators {
                 AdapterError::passing(ReasonCode::NoCapacityNow, why)
             })?;
             let ids: Vec<&str> = shares.keys().map(|index| devices[*index].id.as_str()).collect();
-            grant.variables.extend(vendor.variables(&ids, has_own_dev).map(set));
+            grant.variables.extend(vendor.variables(&ids, has_own_dev).into_iter().map(set));
             grant.shares = shares.iter().map(|(index, milli)| (devices[*index].id.clone(), *milli)).collect();
             grant.nodes =
                 shares.keys().map(|index| &devices[*index].node).chain(&found.control_nodes).cloned().collect();

@@ -2,6 +2,7 @@
 
 use super::listing::{self, Listed};
 use super::{AcceleratorOptions, tool};
+use crate::command::devices::from_zero;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -135,17 +136,15 @@ impl Vendor {
     /// The visibility variables for a run with the devices `ids`.
     ///
     /// The runtimes number the devices that a process can reach from 0, so the machine's indices would select wrong
-    /// devices. CUDA takes UUIDs. Ascend's driver renumbers only for a process with a `/dev` of its own.
-    pub fn variables(self, ids: &[&str], has_own_dev: bool) -> [(&'static str, String); 2] {
-        let from_zero = (0..ids.len()).map(|index| index.to_string()).collect::<Vec<_>>().join(",");
-        let ids = ids.join(",");
+    /// devices. Without a `/dev` of its own, a run gets ids where the runtime takes them; vLLM accepts only indices.
+    /// AMD gets one variable, because verl and Ray refuse `ROCR_VISIBLE_DEVICES`.
+    pub fn variables(self, ids: &[&str], has_own_dev: bool) -> Vec<(&'static str, String)> {
+        let (indices, ids) = (from_zero(ids.len()), ids.join(","));
+        let visible = if has_own_dev { indices.clone() } else { ids.clone() };
         match self {
-            Self::Nvidia => [("CUDA_VISIBLE_DEVICES", ids.clone()), ("NVIDIA_VISIBLE_DEVICES", ids)],
-            Self::Ascend => [
-                ("ASCEND_RT_VISIBLE_DEVICES", if has_own_dev { from_zero } else { ids.clone() }),
-                ("ASCEND_VISIBLE_DEVICES", ids),
-            ],
-            Self::Amd => [("ROCR_VISIBLE_DEVICES", from_zero.clone()), ("HIP_VISIBLE_DEVICES", from_zero)],
+            Self::Nvidia => vec![("CUDA_VISIBLE_DEVICES", visible), ("NVIDIA_VISIBLE_DEVICES", ids)],
+            Self::Ascend => vec![("ASCEND_RT_VISIBLE_DEVICES", visible), ("ASCEND_VISIBLE_DEVICES", ids)],
+            Self::Amd => vec![("HIP_VISIBLE_DEVICES", indices)],
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::local::folder::{RunFolder, RunRecord};
 use crate::local::group::RunGroup;
 use nix::fcntl::{OFlag, open};
 use nix::sys::prctl;
-use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, rlim_t, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{self, Gid, Pid, Uid};
@@ -68,6 +68,11 @@ impl Child<'_> {
         set_limit(Resource::RLIMIT_CORE, 0, "limit of core files")?;
         set_limit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX, "limit of open files")?;
         set_limit(Resource::RLIMIT_FSIZE, file_bytes_max(&self.record.request), "limit of file sizes")?;
+        // RDMA and pinned buffers lock memory, which the memory limit bounds. Raising the hard limit needs privileges.
+        let locked = if self.group.is_some() { RLIM_INFINITY } else { self.record.request.need.memory_bytes };
+        if setrlimit(Resource::RLIMIT_MEMLOCK, locked, locked).is_err() {
+            set_limit(Resource::RLIMIT_MEMLOCK, locked, "limit of locked memory")?;
+        }
         let inside = self.sandbox.enter_view(self).step("own view of the file system")?;
         // The limit counts per user id and user namespace, so it works only if the run has one of them to itself.
         if self.record.uid.is_some() || self.sandbox.enter_user().step("own user namespace")? {

@@ -2,13 +2,13 @@
 
 use super::sandbox::Inside;
 use super::{uplink, view};
+use crate::command::port::Port;
+use crate::command::variables::{Variables, add_defaults, add_task, reserved};
 use crate::local::Network;
 use crate::local::container::Image;
 use crate::local::folder::RunRecord;
-use adapter_contract::contract::chips;
 use adapter_contract::job::RunSecrets;
 use nix::unistd::{Gid, Uid};
-use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The name of every run's user and group.
@@ -29,7 +29,8 @@ pub(super) fn variables(
     image: Option<&Image>,
     secrets: &RunSecrets,
     inside: &Inside,
-) -> BTreeMap<String, Vec<u8>> {
+    port: &Port,
+) -> Variables {
     let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
     let path = of_image.remove("PATH").unwrap_or_else(|| PATH.to_owned());
     let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
@@ -46,16 +47,15 @@ pub(super) fn variables(
         ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let texts = defaults.into_iter().chain(of_image).chain(request.env.clone());
-    let mut variables: BTreeMap<_, _> = texts.map(|(name, value)| (name, value.into_bytes())).collect();
+    let bytes = |(name, value): (String, String)| (name, value.into_bytes());
+    let mut variables: Variables = defaults.into_iter().chain(of_image).map(bytes).collect();
+    let mut env = request.env.clone();
+    env.extend(reserved(request));
+    add_task(&mut variables, &env);
     variables.extend(secrets.env.iter().map(|(name, value)| (name.clone(), value.expose().to_vec())));
-    let reserved = [
-        ("CAUSEWAY_TASK", request.key.task.to_string()),
-        ("CAUSEWAY_FENCE", request.key.fence.to_string()),
-        ("CAUSEWAY_CHIPS", chips(request.need.chip_milli)),
-    ];
-    variables.extend(reserved.map(|(name, value)| (name.to_owned(), value.into_bytes())));
-    record.grant.set_variables(&mut variables, image.is_some());
+    variables.extend(reserved(request).map(bytes));
+    record.grant.set_variables(&mut variables, &env, image.is_some());
+    add_defaults(&mut variables, &request.command, port);
     variables
 }
 

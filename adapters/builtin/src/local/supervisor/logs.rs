@@ -79,6 +79,12 @@ impl Logs {
         String::from_utf8_lossy(&self.tails.join(&b'\n')).into_owned()
     }
 
+    /// How many bytes were written to the longer stream.
+    pub fn longest_bytes(&self) -> u64 {
+        let [stdout, stderr, _] = self.writer.lengths();
+        stdout.max(stderr)
+    }
+
     /// Adds a line of the supervisor's own to stderr.
     pub fn note(&mut self, text: &str) {
         let tail = &mut self.tails[1];

@@ -31,13 +31,9 @@ pub(super) fn allowance(request: &RunRequest) -> u64 {
     request.need.storage_bytes.max(ALLOWANCE_MIN_BYTES)
 }
 
-/// The limit on the size of one file, in bytes. It also applies to shared memory, so it is raised to the run's memory
-/// unless the allowance is small enough to be overrun between two walks.
+/// The limit on the size of one file, in bytes. It also applies to shared memory, so it is at least the run's memory.
 pub(super) fn file_bytes_max(request: &RunRequest) -> u64 {
-    match allowance(request) {
-        small @ ..1_000_000_000 => small,
-        large => large.max(request.need.memory_bytes),
-    }
+    allowance(request).max(request.need.memory_bytes)
 }
 
 /// A resumable walk over a run's folders and then its unlinked files, with their size limit.

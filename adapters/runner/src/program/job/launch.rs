@@ -3,6 +3,9 @@
 use crate::program::Setting;
 use crate::program::spool::Spool;
 use crate::proto;
+use adapter_builtin::command::devices::{drop_redundant, is_among, selects_devices};
+use adapter_builtin::command::port::Port;
+use adapter_builtin::command::variables::{Variables, add_defaults, add_task};
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE, URL_VARIABLE,
@@ -10,9 +13,11 @@ use adapter_contract::ticket::{
 };
 use adapter_contract::vault::Secret;
 use adapter_files::log::LogWriter;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,6 +47,7 @@ pub(super) struct Launched {
     /// Copies the command's output to `logs`.
     pub pump: JoinHandle<()>,
     pub started: Instant,
+    pub port: Port,
 }
 
 pub(super) fn launch(
@@ -54,7 +60,12 @@ pub(super) fn launch(
     let program = program.ok_or_else(|| io::Error::other("the command is empty"))?;
     let writer = LogWriter::open(&setting.folder, order.log_bytes_max, options.secrets.values().map(Secret::expose))?;
     let mut command = Command::new(program);
-    let ignored = set_environment(&mut command, setting, order, options)?;
+    let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
+    let run = format!("{}-{}", of_order("CAUSEWAY_TASK"), of_order("CAUSEWAY_FENCE"));
+    let port = Port::choose(&run, !matches!(of_order("CAUSEWAY_RANKS"), "" | "1"));
+    let (variables, ignored) = environment(setting, order, options, &port)?;
+    command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
+    raise_soft_limits();
     let started = Instant::now();
     let mut child = command
         .args(&order.command[1..])
@@ -69,36 +80,47 @@ pub(super) fn launch(
     for name in ignored {
         logs.note(&format!("the task's {name} is ignored, because the platform assigns the devices"));
     }
-    Ok(Launched { child, logs, pump, started })
+    Ok(Launched { child, logs, pump, started, port })
 }
 
 /// Later variables replace earlier ones: defaults, the platform's, the run's folders, the task's, and its secrets.
-/// Returns the names of those that the task may not set.
-fn set_environment<'a>(
-    command: &mut Command,
+/// Also returns the names of those that the task may not set.
+fn environment<'a>(
     setting: &Setting,
     order: &'a proto::Order,
     options: &'a RunOptions,
-) -> io::Result<Vec<&'a str>> {
-    for name in PRIVATE {
-        command.env_remove(name);
-    }
+    port: &Port,
+) -> io::Result<(Variables, Vec<&'a String>)> {
     let user = fallback_user();
     let user = user.iter().flat_map(|user| [("USER", user.as_str()), ("LOGNAME", user.as_str())]);
-    command.envs(DEFAULTS.into_iter().chain(user).filter(|(name, _)| std::env::var_os(name).is_none()));
-    let work = setting.folder.join("work");
-    command.env("HOME", &work).env("PWD", &work).env("TMPDIR", crate::program::folder::create_tmp(setting)?);
-    let plain = order.env.iter().map(|(name, value)| (name.as_str(), OsStr::new(value)));
-    let secret = options.secrets.env.iter().map(|(name, value)| (name.as_str(), OsStr::from_bytes(value.expose())));
-    let (ignored, allowed): (Vec<_>, Vec<_>) = plain.chain(secret).partition(|(name, _)| selects_devices(name));
-    command.envs(allowed);
-    Ok(ignored.into_iter().map(|(name, _)| name).collect())
+    let mut variables: Variables =
+        DEFAULTS.into_iter().chain(user).map(|(name, value)| (name.to_owned(), value.into())).collect();
+    variables
+        .extend(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_vec()))));
+    variables.retain(|name, _| !PRIVATE.contains(&name.as_str()));
+    drop_redundant(&mut variables, Path::new("/dev"));
+    let (work, tmp) = (setting.folder.join("work"), crate::program::folder::create_tmp(setting)?);
+    let folders = [("HOME", &work), ("PWD", &work), ("TMPDIR", &tmp)];
+    variables.extend(folders.map(|(name, path)| (name.to_owned(), path.as_os_str().as_bytes().to_vec())));
+    let (plain, refused): (Vec<_>, Vec<_>) = order.env.iter().partition(|(name, wanted)| {
+        !selects_devices(name) || variables.get(*name).is_some_and(|assigned| is_among(wanted.as_bytes(), assigned))
+    });
+    add_task(&mut variables, plain);
+    let secrets = options.secrets.env.iter().filter(|(name, _)| !selects_devices(name));
+    variables.extend(secrets.map(|(name, value)| (name.clone(), value.expose().to_vec())));
+    add_defaults(&mut variables, &order.command, port);
+    let refused_secrets = options.secrets.env.keys().filter(|name| selects_devices(name));
+    Ok((variables, refused.into_iter().map(|(name, _)| name).chain(refused_secrets).collect()))
 }
 
-/// Whether an accelerator vendor's runtime chooses its devices by this variable.
-fn selects_devices(name: &str) -> bool {
-    const SUFFIXES: [&str; 4] = ["_VISIBLE_DEVICES", "_VISIBLE_CHIPS", "_VISIBLE_CORES", "_VISIBLE_MODULES"];
-    SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) || matches!(name, "GPU_DEVICE_ORDINAL" | "ZE_AFFINITY_MASK")
+/// A job may inherit the soft limits of a login shell, which are too low for data loaders and RDMA.
+fn raise_soft_limits() {
+    // Some programs close every possible descriptor, so that limit stays moderate.
+    let wanted =
+        [(Resource::RLIMIT_MEMLOCK, u64::MAX), (Resource::RLIMIT_NPROC, u64::MAX), (Resource::RLIMIT_NOFILE, 1 << 16)];
+    for (resource, value) in wanted {
+        let _ = getrlimit(resource).and_then(|(soft, hard)| setrlimit(resource, value.max(soft).min(hard), hard));
+    }
 }
 
 /// A name for a user who is not in `/etc/passwd`. Python's `getpass.getuser`, which PyTorch calls, fails without one.

@@ -11,8 +11,12 @@ use crate::program::spool::Spool;
 use crate::program::transfers::{Progress, Transfer};
 use crate::program::{Setting, outputs};
 use crate::proto;
+use adapter_builtin::command::port::Port;
+use adapter_builtin::command::termination::{self, Termination};
+use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
 use adapter_files::checkpoint::Outcome;
+use adapter_files::limits::{Limit, LimitsHit, SAVING_GRACE_MS};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use std::path::PathBuf;
@@ -22,16 +26,16 @@ use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
-/// Time between SIGTERM and SIGKILL at the time limit, unless the task chooses it.
-const TIME_LIMIT_GRACE: Duration = Duration::from_secs(5);
-/// The same when the platform terminates the job. Short, because platforms kill it after a few seconds.
-const PLATFORM_GRACE: Duration = Duration::from_secs(1);
+/// Default time between SIGTERM and SIGKILL at the time limit: without, and with chips or a checkpoint.
+const TIME_LIMIT_GRACE: [Duration; 2] = [Duration::from_secs(5), Duration::from_millis(SAVING_GRACE_MS)];
+/// The same when the platform terminates the job. By default, Slurm and Kubernetes kill it after 30 s.
+const PLATFORM_GRACE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(20)];
 /// How much later than the command this process may get the platform's SIGTERM.
 const SIGNAL_LAG: Duration = Duration::from_millis(500);
 /// Memory poll interval, if there is a limit.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Poll interval for processes that outlive the command in its grace period.
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Poll interval during the grace period.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(termination::POLL_MS);
 /// Timeout for draining the pipes after exit, in case an unkillable process holds them open.
 const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
@@ -56,6 +60,13 @@ pub(super) struct Watcher {
     /// `None` for never.
     lease_until: Option<Instant>,
     kill_at: Option<Instant>,
+    /// The grace period that ends at `kill_at`.
+    grace_period: Duration,
+    termination: Termination,
+    limits: LimitsHit,
+    /// The cgroup's count of OOM kills at the start.
+    kills_before: u64,
+    _port: Port,
     cause: Option<Reason>,
     by_platform: bool,
 }
@@ -65,7 +76,7 @@ impl Watcher {
         setting: &Setting,
         order: proto::Order,
         options: RunOptions,
-        Launched { child, logs, pump, started }: Launched,
+        Launched { child, logs, pump, started, port }: Launched,
         saver: Option<Saver>,
         lease: Duration,
         channels: Channels,
@@ -87,6 +98,11 @@ impl Watcher {
             channels,
             lease_until: started.checked_add(lease),
             kill_at: None,
+            grace_period: Duration::ZERO,
+            termination: Termination::default(),
+            limits: LimitsHit::default(),
+            kills_before: oom_kills(),
+            _port: port,
             cause: None,
             by_platform: false,
         }
@@ -95,13 +111,13 @@ impl Watcher {
     /// Supervises the command until it has ended, then publishes its result.
     pub async fn watch(mut self) {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
-        let kills_before = oom_kills();
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let limit = limit.filter(|_| self.kill_at.is_none());
             let memory_poll = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
             let checkpoint = self.saver.as_ref().and_then(Saver::due).filter(|_| self.may_save());
-            let next = [lease, limit, self.kill_at, memory_poll, checkpoint].into_iter().flatten().min();
+            let exit_poll = (!self.termination.is_over()).then(|| Instant::now() + EXIT_POLL_INTERVAL);
+            let next = [lease, limit, self.kill_at, exit_poll, memory_poll, checkpoint].into_iter().flatten().min();
             let next = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
             tokio::select! {
                 status = self.child.wait() => break status.ok(),
@@ -131,11 +147,13 @@ impl Watcher {
             self.stop(Reason::new(ReasonCode::RunLost, "its platform ended the job"), self.grace(PLATFORM_GRACE));
         }
         // A shell ends at SIGTERM before its children do, and they have the same grace period.
-        while self.kill_at.is_some_and(|at| Instant::now() < at) && has_children() {
+        while self.kill_at.is_some_and(|at| Instant::now() < at) && has_children() && !self.termination.is_over() {
+            self.advance_termination();
             if let Ok(control) = tokio::time::timeout(EXIT_POLL_INTERVAL, self.channels.control_rx.recv()).await {
                 self.apply_control(control.unwrap_or(JobControl::Abandon));
             }
         }
+        self.report_unfinished();
         // Kill leftover processes, then drain their output.
         if has_children() {
             self.saver.iter_mut().for_each(Saver::before_signal);
@@ -143,12 +161,14 @@ impl Watcher {
             has_children();
         }
         let _ = tokio::time::timeout(DRAIN_WITHIN, &mut self.pump).await;
+        self.examine_limits(status.is_none_or(|status| !status.success()));
         let (outputs, collected) = outputs::collect(&self.folder, &self.order).await;
         collected.warnings.iter().for_each(|warning| self.logs.note(warning));
         // A shell reports an OOM-killed child only through its exit code, so check the cgroup's counter.
-        let was_oom_killed = status.is_none_or(|status| !status.success()) && oom_kills() > kills_before;
+        let was_oom_killed = status.is_none_or(|status| !status.success()) && oom_kills() > self.kills_before;
         let failure = was_oom_killed.then(|| Reason::new(ReasonCode::Oom, "the platform's limit"));
-        let failure = self.cause.clone().or(failure).or_else(|| reason_of(status));
+        let failure =
+            self.cause.clone().or(failure).or_else(|| reason_of(status)).map(|reason| self.limits.explain(reason));
         let upload_failure = self.upload(limit).await.err();
         if let (Some(_), Some(upload)) = (&failure, &upload_failure) {
             self.logs.note(&upload.to_string());
@@ -201,9 +221,44 @@ impl Watcher {
         }
     }
 
-    /// The task's grace period, or else `default`.
-    fn grace(&self, default: Duration) -> Duration {
-        self.options.grace_ms.map_or(default, Duration::from_millis)
+    /// The task's grace period, or else the one of `defaults` that applies to it.
+    fn grace(&self, defaults: [Duration; 2]) -> Duration {
+        let saves = self.options.checkpoint.is_some() || self.order.env.get(CHIPS).is_some_and(|chips| chips != "0");
+        self.options.grace_ms.map_or(defaults[usize::from(saves)], Duration::from_millis)
+    }
+
+    fn advance_termination(&mut self) {
+        self.termination.advance(|| self.saver.iter_mut().for_each(Saver::before_signal));
+    }
+
+    fn report(&mut self, limit: Limit, value: Option<u64>) {
+        if let Some(line) = self.limits.record(limit, value) {
+            self.logs.note(&line);
+        }
+    }
+
+    /// Call this before killing what is left after a grace period.
+    fn report_unfinished(&mut self) {
+        if !self.grace_period.is_zero() && self.termination.is_waiting() {
+            self.report(Limit::GracePeriod, self.grace_period.as_millis().try_into().ok());
+        }
+    }
+
+    fn report_oom_kills(&mut self) {
+        if oom_kills() > self.kills_before {
+            self.report(Limit::Memory, Some(self.order.memory_bytes).filter(|bytes| *bytes > 0));
+        }
+    }
+
+    /// Looks for the traces of limits after the command has ended. The values of the platform's limits are unknown.
+    fn examine_limits(&mut self, has_failed: bool) {
+        self.report_oom_kills();
+        if self.logs.lengths()[..2].iter().any(|length| *length > self.order.log_bytes_max) {
+            self.report(Limit::Log, Some(self.order.log_bytes_max));
+        }
+        if has_failed {
+            Limit::suggested_by(&self.logs.tails()).into_iter().for_each(|limit| self.report(limit, None));
+        }
     }
 
     fn is_frozen(&self) -> bool {
@@ -232,13 +287,16 @@ impl Watcher {
 
     fn enforce_limits(&mut self, limit: Option<Instant>) {
         let now = Instant::now();
+        self.advance_termination();
+        self.report_oom_kills();
         if self.kill_at.is_some_and(|at| now >= at) {
+            self.report_unfinished();
             self.saver.iter_mut().for_each(Saver::before_signal);
             pids().kill_all();
             self.kill_at = Some(now + Duration::from_millis(100));
         } else if limit.is_some_and(|at| now >= at) {
-            let detail = format!("{} ms", self.order.max_runtime_ms);
-            self.stop(Reason::new(ReasonCode::TimeLimit, detail), self.grace(TIME_LIMIT_GRACE));
+            self.report(Limit::Time, Some(self.order.max_runtime_ms));
+            self.stop(ReasonCode::TimeLimit.into(), self.grace(TIME_LIMIT_GRACE));
         } else if self.order.freeze_on_lapse && !self.is_frozen() && self.lease_until.is_some_and(|at| now >= at) {
             // Signal twice, in case a fork was in progress.
             pids().signal(Signal::SIGSTOP);
@@ -249,11 +307,9 @@ impl Watcher {
             self.saver.iter_mut().for_each(Saver::begin_if_due);
         }
         let limit_bytes = self.order.memory_bytes;
-        if limit_bytes > 0
-            && self.kill_at.is_none()
-            && let Some(held) = self.memory.over(limit_bytes, &pids())
-        {
-            self.stop(Reason::new(ReasonCode::Oom, format!("{held} bytes of {limit_bytes}")), Duration::ZERO);
+        if limit_bytes > 0 && self.kill_at.is_none() && self.memory.over(limit_bytes, &pids()).is_some() {
+            self.report(Limit::Memory, Some(limit_bytes));
+            self.stop(ReasonCode::Oom.into(), Duration::ZERO);
         }
     }
 
@@ -261,11 +317,13 @@ impl Watcher {
     fn stop(&mut self, cause: Reason, grace: Duration) {
         self.saver.iter_mut().for_each(Saver::before_signal);
         let at = Instant::now() + grace;
-        self.kill_at = Some(self.kill_at.map_or(at, |earlier| earlier.min(at)));
+        if self.kill_at.is_none_or(|earlier| at < earlier) {
+            (self.kill_at, self.grace_period) = (Some(at), grace);
+        }
         if self.cause.is_none() {
             self.cause = Some(cause);
             if !grace.is_zero() {
-                pids().signal(Signal::SIGTERM);
+                self.termination = Termination::begin(&pids().list());
             }
         }
         if grace.is_zero() {

@@ -1,6 +1,7 @@
 //! The main step of a run: starts its command, waits for it, and ends the processes that it leaves behind.
 
 use super::{Step, Supervision, notify_node};
+use crate::command::port::Port;
 use crate::local::folder::NoticeState;
 use crate::local::supervisor::{child, environment, sys};
 use crate::local::{clock, folder};
@@ -15,8 +16,6 @@ use std::os::fd::{AsFd as _, OwnedFd};
 const LINGER_QUIET_MS: u64 = 1000;
 /// The same for processes that keep writing.
 const LINGER_MS_MAX: u64 = 5000;
-/// Interval for checking whether terminated processes have exited.
-const EXIT_POLL_MS: u64 = 20;
 
 impl Supervision<'_> {
     /// Runs the command. When this returns, the run has no processes.
@@ -24,7 +23,8 @@ impl Supervision<'_> {
         self.step = Step::Command;
         self.begin_checkpoints();
         let output = self.logs.connect(self.record.uid)?;
-        match self.start_process(output)? {
+        let port = Port::choose(self.name, false);
+        match self.start_process(output, &port)? {
             Ok(main) => self.child = Some(main),
             Err(reason) => {
                 self.cause = Some(reason);
@@ -45,7 +45,7 @@ impl Supervision<'_> {
     }
 
     /// Starts the command in the sandbox, as a child of this process. `output` is its stdout and stderr.
-    fn start_process(&self, output: [OwnedFd; 2]) -> io::Result<Result<Pid, Reason>> {
+    fn start_process(&self, output: [OwnedFd; 2], port: &Port) -> io::Result<Result<Pid, Reason>> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let (sandbox, request) = (self.sandbox(), &self.record.request);
         let Some(main) = sys::fork()? else {
@@ -56,7 +56,7 @@ impl Supervision<'_> {
                 if command.is_empty() {
                     return Err(io::Error::other("the image has no ENTRYPOINT or CMD; give the task a command"));
                 }
-                child::exec(command, &environment::variables(&self.record, image, &self.secrets, &inside))
+                child::exec(command, &environment::variables(&self.record, image, &self.secrets, &inside, port))
             });
             let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
             sys::exit_now(127)
@@ -75,12 +75,8 @@ impl Supervision<'_> {
     /// Lets other processes finish after the main one has exited. Takes no time if there are none.
     fn linger(&mut self) -> io::Result<()> {
         // A shell dies of SIGTERM at once, while the program that it started still needs the grace period.
-        while !self.killed && !self.terminated.is_empty() {
-            let living = self.pids().list();
-            self.terminated.retain(|pid| living.contains(pid));
-            if !self.terminated.is_empty() {
-                self.turn(Some(clock::boot_ms() + EXIT_POLL_MS))?;
-            }
+        while !self.killed && !self.termination.is_over() {
+            self.turn(None)?;
         }
         let exited_ms = clock::boot_ms();
         self.logs.pump();

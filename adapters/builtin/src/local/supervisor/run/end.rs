@@ -67,9 +67,7 @@ impl Supervision<'_> {
     fn command_failure(&self) -> Option<Reason> {
         Some(match self.status? {
             WaitStatus::Exited(_, 0) => return None,
-            _ if self.limits.killed_for_memory() => {
-                Reason::new(ReasonCode::Oom, format!("limit {} bytes", self.record.request.need.memory_bytes))
-            }
+            _ if self.limits.killed_for_memory() => ReasonCode::Oom.into(),
             WaitStatus::Signaled(_, signal, _) => Reason::new(ReasonCode::KilledBySignal, signal.as_str()),
             WaitStatus::Exited(_, code) => {
                 let hint = adapter_files::start::hint(code, &self.logs.tails()).map(|hint| format!("; {hint}"));

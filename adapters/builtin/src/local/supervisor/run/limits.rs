@@ -5,63 +5,77 @@ use super::{Step, Supervision};
 use crate::local::group::RunGroup;
 use crate::local::memory::{Resident, system_v_bytes};
 use crate::local::supervisor::child::open_files_max;
-use crate::local::supervisor::scratch::{SCAN_INTERVAL_MS, allowance};
+use crate::local::supervisor::scratch::{SCAN_INTERVAL_MS, allowance, file_bytes_max};
 use crate::local::supervisor::view;
+use adapter_files::limits::{Limit, LimitHit, LimitsHit, SAVING_GRACE_MS};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Memory poll interval if no cgroup limits memory.
 const MEMORY_POLL_MS: u64 = 200;
 /// How long to search for a file that has reached the size limit, after a success and after a failure.
 const SEARCH_BUDGETS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
-/// What programs print when a system call fails because of a limit. The kernel counts none of these.
-const SYMPTOMS: [(Limit, &[&str]); 3] = [
-    (Limit::FileSize, &["file too large", "file size limit exceeded"]),
-    (Limit::OpenFiles, &["too many open files"]),
-    (Limit::Processes, &["cannot fork", "fork: retry", "can't start new thread", "unable to create native thread"]),
-];
+/// Half of the process ids that the kernel provides for each core by default.
+const PROCESSES_PER_CORE: u64 = 512;
+/// An operator who sets `processes_max` below this default wants a fixed limit.
+const PROCESSES_DEFAULT: u32 = 4096;
+/// The highest `processes_max` that can be configured.
+const PROCESSES_MAX: u64 = 1_000_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Limit {
-    Memory,
-    FileSize,
-    Processes,
-    OpenFiles,
+/// A run's limit of processes and threads.
+pub(super) fn processes_max(configured: u32, cpu_milli: u64) -> u32 {
+    let by_cores = (cpu_milli / 1000 * PROCESSES_PER_CORE).min(PROCESSES_MAX) as u32;
+    if configured < PROCESSES_DEFAULT { configured } else { configured.max(by_cores) }
 }
 
-/// The limits that a run has reached, each with its report, and the times of the next polls.
+/// The limits that a run has reached, and the times of the next polls.
 pub(super) struct Limits {
-    reached: BTreeMap<Limit, String>,
+    reached: LimitsHit,
     memory_poll_ms: u64,
     scan_ms: u64,
 }
 
 impl Limits {
     pub fn new(now_ms: u64) -> Self {
-        Self { reached: BTreeMap::new(), memory_poll_ms: now_ms + MEMORY_POLL_MS, scan_ms: now_ms + SCAN_INTERVAL_MS }
+        Self {
+            reached: LimitsHit::default(),
+            memory_poll_ms: now_ms + MEMORY_POLL_MS,
+            scan_ms: now_ms + SCAN_INTERVAL_MS,
+        }
     }
 
     pub fn killed_for_memory(&self) -> bool {
-        self.reached.contains_key(&Limit::Memory)
+        self.reached.contains(Limit::Memory)
     }
 
     /// Whether the kernel stopped a process without warning, perhaps in the middle of writing a file.
     pub fn interrupted_a_process(&self) -> bool {
-        self.killed_for_memory() || self.reached.contains_key(&Limit::FileSize)
+        self.killed_for_memory() || self.reached.contains(Limit::FileSize)
     }
 
-    /// Appends the reports to the detail of a failure, unless its code says the same.
+    pub fn hits(&self) -> Vec<LimitHit> {
+        self.reached.hits()
+    }
+
+    /// Appends the limits to the detail of a failure.
     pub fn explain(&self, reason: Reason) -> Reason {
-        let reports =
-            self.reached.iter().filter(|(limit, _)| (**limit, reason.code) != (Limit::Memory, ReasonCode::Oom));
-        Reason::new(reason.code, reports.fold(reason.detail.clone(), |detail, (_, report)| detail + "; " + report))
+        self.reached.explain(reason)
     }
 }
 
 impl Supervision<'_> {
+    pub(super) fn processes_max(&self) -> u32 {
+        processes_max(self.launch.settings.processes_max, self.record.request.need.cpu_milli)
+    }
+
+    pub(super) fn time_limit_grace_ms(&self) -> u64 {
+        let (options, default_ms) = (&self.record.options, self.launch.settings.time_limit_grace_ms);
+        let saves = self.record.request.need.chip_milli > 0 || options.checkpoint.is_some();
+        options.grace_ms.unwrap_or(if saves { default_ms.max(SAVING_GRACE_MS) } else { default_ms })
+    }
+
     fn polls_memory(&self) -> bool {
         self.record.request.need.memory_bytes > 0 && !(self.group.is_some() && self.launch.controllers.limits_memory())
     }
@@ -74,9 +88,9 @@ impl Supervision<'_> {
     pub(super) fn poll_limits(&mut self, now_ms: u64) {
         if self.polls_memory() && now_ms >= self.limits.memory_poll_ms {
             self.limits.memory_poll_ms = now_ms + MEMORY_POLL_MS;
-            let memory_bytes = self.record.request.need.memory_bytes;
-            if let Some(held) = self.memory_over(memory_bytes) {
-                return self.stop(Reason::new(ReasonCode::Oom, format!("{held} bytes of {memory_bytes}")), 0);
+            if self.memory_over(self.record.request.need.memory_bytes).is_some() {
+                self.report(Limit::Memory);
+                return self.stop(ReasonCode::Oom.into(), 0);
             }
         }
         if now_ms < self.limits.scan_ms {
@@ -94,11 +108,9 @@ impl Supervision<'_> {
             let (name, folder) = (self.name, folder.display());
             eprintln!("run-supervisor {name}: {folder} cannot be read and is not counted in the run's disk usage");
         }
-        if let Some(bytes) = found {
-            let asked = self.record.request.need.storage_bytes;
-            let detail =
-                format!("SIGKILL: {bytes} bytes on the disk with its inputs and /tmp, storage is {asked} bytes");
-            self.stop(Reason::new(ReasonCode::KilledBySignal, detail), 0);
+        if found.is_some() {
+            self.report(Limit::Storage);
+            self.stop(Reason::new(ReasonCode::KilledBySignal, "SIGKILL"), 0);
         }
     }
 
@@ -144,35 +156,37 @@ impl Supervision<'_> {
         {
             self.report(Limit::FileSize);
         }
+        if self.logs.longest_bytes() > self.launch.settings.log_bytes_max {
+            self.report(Limit::Log);
+        }
         if failed {
-            let output = self.logs.tails().to_lowercase();
             let counted = self.group.is_some() && self.launch.controllers.limits_processes();
-            for (limit, texts) in SYMPTOMS {
-                if !(limit == Limit::Processes && counted) && texts.iter().any(|text| output.contains(text)) {
+            for limit in Limit::suggested_by(&self.logs.tails()) {
+                // What is measured needs no guess.
+                let is_measured = limit == Limit::Storage || (limit == Limit::Processes && counted);
+                if !is_measured {
                     self.report(limit);
                 }
             }
         }
     }
 
-    fn report(&mut self, limit: Limit) {
-        if self.limits.reached.contains_key(&limit) {
-            return;
-        }
+    pub(super) fn report(&mut self, limit: Limit) {
         let request = &self.record.request;
-        let report = match limit {
-            Limit::Memory => format!(
-                "a process was killed at the `memory` limit of {} bytes, which includes /dev/shm",
-                request.need.memory_bytes
-            ),
-            Limit::FileSize => format!("a file reached the `storage` limit of {} bytes", allowance(request)),
-            Limit::Processes => {
-                format!("the run reached the limit of {} processes and threads", self.launch.settings.processes_max)
-            }
-            Limit::OpenFiles => format!("a process ran out of open files; the region allows {}", open_files_max()),
+        let value = match limit {
+            Limit::Memory | Limit::SharedMemory => Some(request.need.memory_bytes),
+            Limit::Storage => Some(allowance(request)),
+            Limit::FileSize => Some(file_bytes_max(request)),
+            Limit::Processes => Some(self.processes_max().into()),
+            Limit::OpenFiles => Some(open_files_max()),
+            Limit::Time => Some(request.max_runtime_ms),
+            Limit::Log => Some(self.launch.settings.log_bytes_max),
+            Limit::GracePeriod => Some(self.grace_ms),
+            _ => None,
         };
-        self.logs.note(&report);
-        self.limits.reached.insert(limit, report);
+        if let Some(line) = self.limits.reached.record(limit, value) {
+            self.logs.note(&line);
+        }
     }
 }
 
@@ -180,4 +194,15 @@ impl Supervision<'_> {
 fn shm_bytes(pid: i32) -> Option<u64> {
     let usage = nix::sys::statvfs::statvfs(&*format!("/proc/{pid}/root{}", view::SHM)).ok()?;
     Some((usage.blocks() - usage.blocks_free()) * usage.fragment_size())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::processes_max;
+
+    #[test]
+    fn the_process_limit_grows_with_the_cores_unless_the_operator_lowered_it() {
+        let cases = [(4096, 100), (4096, 96_000), (100, 96_000), (4096, u64::MAX)];
+        assert_eq!(cases.map(|(configured, milli)| processes_max(configured, milli)), [4096, 49_152, 100, 1_000_000]);
+    }
 }

@@ -15,6 +15,7 @@ use super::logs::Logs;
 use super::namespaces::Namespaces;
 use super::scratch::Scratch;
 use super::{Launch, block, sys};
+use crate::command::termination::Termination;
 use crate::local::container::{Image, Pull};
 use crate::local::folder::{Control, Notice, NoticeState, RunFolder, RunRecord, SupervisorId};
 use crate::local::group::RunGroup;
@@ -140,8 +141,9 @@ struct Supervision<'a> {
     lease_until_ms: u64,
     /// When to send SIGKILL, once termination has begun.
     kill_at_ms: Option<u64>,
-    /// The processes that were sent SIGTERM and may still be alive.
-    terminated: Vec<i32>,
+    /// The grace period that ends then.
+    grace_ms: u64,
+    termination: Termination,
     /// The step's processes were sent SIGKILL; `stuck` if some survived it.
     killed: bool,
     stuck: bool,
@@ -210,12 +212,14 @@ impl<'a> Supervision<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
         let logs = Logs::open(&folder.0, launch.settings.log_bytes_max, &secrets)?;
+        let processes_max = limits::processes_max(launch.settings.processes_max, request.need.cpu_milli);
         let group = launch.controllers.group_of(name);
         if let Some(group) = &group
-            && let Err(error) = group.create(&launch.controllers, &request.need, launch.settings.processes_max)
+            && let Err(error) = group.create(&launch.controllers, &request.need, processes_max)
         {
             group.delete();
-            return failed(ReasonCode::StartFailed, format!("failed to create a cgroup: {error}"));
+            eprintln!("run-supervisor {name}: failed to create a cgroup: {error}");
+            return failed(ReasonCode::AdapterDown, format!("failed to create a cgroup: {error}"));
         }
         Ok(Ok(Self {
             launch,
@@ -243,7 +247,8 @@ impl<'a> Supervision<'a> {
             time_limit_ms: started_ms.saturating_add(request.max_runtime_ms),
             lease_until_ms,
             kill_at_ms: None,
-            terminated: Vec::new(),
+            grace_ms: 0,
+            termination: Termination::default(),
             killed: false,
             stuck: false,
             lapsed: false,
@@ -264,7 +269,7 @@ impl<'a> Supervision<'a> {
             folder: &self.folder,
             group: self.group.as_ref(),
             sandbox: &self.launch.sandbox,
-            processes_max: settings.processes_max.saturating_mul(if counted { 2 } else { 1 }),
+            processes_max: self.processes_max().saturating_mul(if counted { 2 } else { 1 }),
             network: settings.options.network_of(&self.record.request.pool),
             image: self.image.as_ref().filter(|_| self.step == Step::Command),
             supervisor: self.namespaces.parent_of_run(),

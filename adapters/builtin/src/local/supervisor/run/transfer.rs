@@ -76,10 +76,8 @@ impl Supervision<'_> {
         self.set_progress(None);
         if self.cause.is_none() && !matches!(status, WaitStatus::Exited(_, 0)) {
             self.cause = Some(if self.oom_kills() > oom_kills {
-                Reason::new(
-                    ReasonCode::Oom,
-                    format!("in a transfer, limit {} bytes", self.record.request.need.memory_bytes),
-                )
+                self.report(adapter_files::limits::Limit::Memory);
+                Reason::new(ReasonCode::Oom, "in a transfer")
             } else {
                 Reason::new(ReasonCode::TransferFailed, format!("the transfer's process failed: {status:?}"))
             });

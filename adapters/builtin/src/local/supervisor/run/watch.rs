@@ -1,16 +1,17 @@
 //! The supervisor's event loop: logs, time limit, lease and control messages.
 
 use super::{Step, Supervision, notify_node};
+use crate::command::termination::{self, Termination};
 use crate::local::clock;
 use crate::local::folder::{Control, NoticeState};
 use crate::local::pids::RunPids;
+use adapter_files::limits::Limit;
 use cpi::reason::{Reason, ReasonCode};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::time::{TimeSpec, TimeValLike as _};
 use nix::sys::timerfd::{Expiration, TimerSetTimeFlags};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
 use std::io;
 use std::os::fd::AsFd;
 
@@ -61,6 +62,8 @@ impl Supervision<'_> {
             let optional = lease.into_iter().chain(self.checkpoint_due_ms());
             optional.fold(self.time_limit_ms.min(self.limits_due_ms()), u64::min)
         });
+        let is_terminating = self.kill_at_ms.is_some() && !self.termination.is_over();
+        let next = if is_terminating { next.min(clock::boot_ms() + termination::POLL_MS) } else { next };
         let at = next.min(until_ms.unwrap_or(u64::MAX)).clamp(1, i64::MAX.unsigned_abs() / 2_000_000);
         let at = TimeSpec::milliseconds(at.cast_signed());
         Ok(self.timer.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
@@ -69,19 +72,26 @@ impl Supervision<'_> {
     fn handle_time(&mut self) {
         let now = clock::boot_ms();
         if let Some(at) = self.kill_at_ms {
-            if now >= at {
+            if now < at {
+                let mut termination = std::mem::take(&mut self.termination);
+                termination.advance(|| self.interrupt_checkpoints());
+                self.termination = termination;
+            } else {
+                if self.step == Step::Command && self.grace_ms > 0 && self.termination.is_waiting() {
+                    self.report(Limit::GracePeriod);
+                }
                 self.kill_all();
                 // Any survivors are stuck in the kernel; retry after a delay.
                 self.kill_at_ms = Some(now + 100);
             }
         } else if now >= self.time_limit_ms {
             let step = match self.step {
-                Step::Download => ", while it fetched its inputs",
+                Step::Download => "while it fetched its inputs",
                 Step::Command => "",
-                Step::Upload => ", while it sent its outputs",
+                Step::Upload => "while it sent its outputs",
             };
-            let reason = Reason::new(ReasonCode::TimeLimit, format!("{} ms{step}", self.record.request.max_runtime_ms));
-            self.stop(reason, self.record.options.grace_ms.unwrap_or(self.launch.settings.time_limit_grace_ms));
+            self.report(Limit::Time);
+            self.stop(Reason::new(ReasonCode::TimeLimit, step), self.time_limit_grace_ms());
         } else {
             if self.record.request.freeze_on_lapse && now >= self.lease_until_ms {
                 self.set_lapsed(true);
@@ -145,6 +155,9 @@ impl Supervision<'_> {
     pub(super) fn stop(&mut self, cause: Reason, grace_ms: u64) {
         let grace_ms = if self.step == Step::Command { grace_ms } else { grace_ms.min(TRANSFER_GRACE_MS) };
         let at = clock::boot_ms().saturating_add(grace_ms);
+        if self.kill_at_ms.is_none_or(|earlier| at < earlier) {
+            self.grace_ms = grace_ms;
+        }
         if let Some(earlier) = self.kill_at_ms {
             self.kill_at_ms = Some(earlier.min(at));
             return;
@@ -155,10 +168,7 @@ impl Supervision<'_> {
             return self.kill_all();
         }
         self.interrupt_checkpoints();
-        self.terminated = self.pids().list();
-        for pid in &self.terminated {
-            let _ = kill(Pid::from_raw(*pid), Signal::SIGTERM);
-        }
+        self.termination = Termination::begin(&self.pids().list());
         self.hold(false, false);
     }
 
@@ -178,9 +188,9 @@ impl Supervision<'_> {
     /// Lets the next step start processes after those of the previous one were stopped.
     pub(super) fn reopen(&mut self) {
         if let Some(group) = self.group.as_ref().filter(|_| self.killed) {
-            group.reopen(self.launch.settings.processes_max);
+            group.reopen(self.processes_max());
         }
-        (self.killed, self.kill_at_ms) = (false, None);
+        (self.killed, self.kill_at_ms, self.termination) = (false, None, Termination::default());
     }
 
     pub(super) fn reap(&mut self) {

@@ -1,0 +1,6 @@
+//! What the `local` backend and the runner do alike for a run's command: its variables and its termination.
+
+pub mod devices;
+pub mod port;
+pub mod termination;
+pub mod variables;
