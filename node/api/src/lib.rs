@@ -31,6 +31,7 @@ pub mod quotas;
 pub mod reports;
 pub mod scheduling;
 pub mod secrets;
+pub mod storage;
 pub mod system;
 pub mod tasks;
 pub mod time;

@@ -1,7 +1,8 @@
 //! Garbage collection of unpinned artifacts and expired run results.
 
-use crate::pins::ms_of;
+use crate::pins::{PinOwner, ms_of};
 use crate::store::{ArtifactStore, length_of};
+use adapter_contract::contract::RunKey;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -26,11 +27,23 @@ impl ArtifactStore {
     /// Removes expired result pins, old partial files and old unpinned artifacts. Returns the number of artifacts
     /// removed. Blocking.
     pub fn collect(&self, now: SystemTime, retention: Retention) -> io::Result<usize> {
+        self.collect_except(now, retention, |_| false)
+    }
+
+    /// Like [`Self::collect`], but keeps the results of the runs whose origin still waits for them.
+    pub fn collect_except(
+        &self,
+        now: SystemTime,
+        retention: Retention,
+        is_awaited: impl Fn(RunKey) -> bool,
+    ) -> io::Result<usize> {
         let before = |kept: Duration| now.checked_sub(kept).unwrap_or(UNIX_EPOCH);
         // Collect before the loop, which would otherwise hold the lock that `unpin` also takes.
         let waited_too_long = self.pins().runs_before(ms_of(before(retention.results)));
         for owner in waited_too_long {
-            self.unpin(owner)?;
+            if !matches!(owner, PinOwner::Run(key) if is_awaited(key)) {
+                self.unpin(owner)?;
+            }
         }
         self.clear_unclaimed_inputs()?;
         let mut removed = 0;
@@ -50,10 +63,12 @@ impl ArtifactStore {
                 let Ok(digest) = format!("sha256:{hex}").parse() else { continue };
                 // Hold the lock during removal, so a concurrent pin either protects the artifact or finds it already
                 // gone.
-                let pins = self.pins();
+                let mut pins = self.pins();
                 let size = entry.metadata().map_or(0, |meta| length_of(&path, &meta));
                 if !pins.is_pinned(&digest) && old(&path) && std::fs::remove_file(&path).is_ok() {
                     removed += 1;
+                    pins.cached.remove(&digest);
+                    pins.claimed.remove(&digest);
                     self.inner.count.fetch_sub(1, Ordering::Relaxed);
                     self.inner.bytes.fetch_sub(size, Ordering::Relaxed);
                 }

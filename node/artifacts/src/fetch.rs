@@ -4,7 +4,7 @@
 use crate::draft::{Draft, DraftLock};
 use crate::error::PutError;
 use crate::proof::is_proved;
-use crate::protocol::{Answer, Ask, Check, TIMED_BYTES_MIN, Transfer, TransferAck};
+use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -170,6 +170,29 @@ impl ArtifactFetcher {
         self.obtain(member, task, digest, size_bytes_max, Reuse::Allowed).await
     }
 
+    /// Like [`Self::fetch`], for a result whose caller tries again until there is space. One that does not fit is refused
+    /// before `member` sends anything, and counts as waiting.
+    pub async fn fetch_result(
+        &self,
+        member: MemberId,
+        task: TaskId,
+        digest: ContentDigest,
+        size_bytes: u64,
+    ) -> Result<Transfer, FetchError> {
+        if !self.store.has(&digest) && member != self.me {
+            let store = self.store.clone();
+            let admit = move || {
+                let written = std::fs::metadata(store.partial_path(member, &digest)).map_or(0, |file| file.len());
+                store.admit(Some(task), digest, size_bytes, written)
+            };
+            tokio::task::spawn_blocking(admit).await.map_err(broken_task)??;
+        }
+        let fetched = self.fetch(member, task, digest, size_bytes).await;
+        let refusal = if let Err(FetchError::Store(error)) = &fetched { Some(error) } else { None };
+        self.store.note_refusal(Some(task), digest, refusal);
+        fetched
+    }
+
     /// Like [`Self::fetch`], for a run of `origin`. If `member` is not the origin, it must first confirm that the origin
     /// may read the artifact, because an origin can name any member as a custodian.
     pub async fn fetch_for(
@@ -235,6 +258,13 @@ impl ArtifactFetcher {
     pub async fn send_receipt(&self, member: MemberId, task: TaskId) -> bool {
         let response = async { self.opener.open_stream(member, TransferAck(task).to_header()).await?.read_u8().await };
         matches!(tokio::time::timeout(STALL, response).await, Ok(Ok(1)))
+    }
+
+    /// Asks `member` to delete its copies of the files of `task`. Returns whether it responded.
+    pub async fn send_deletion(&self, member: MemberId, task: TaskId) -> bool {
+        let response =
+            async { self.opener.open_stream(member, DeletionNotice(task).to_header()).await?.read_u8().await };
+        matches!(tokio::time::timeout(STALL, response).await, Ok(Ok(_)))
     }
 
     /// Restarts the grace period of a stored copy that can stand in for a transfer from `member`, and returns whether
@@ -359,6 +389,8 @@ impl ArtifactFetcher {
             tracing::warn!(%member, %digest, size_bytes, size_bytes_max, "artifact is larger than its task declares");
             return Err(FetchError::Corrupt { member, digest });
         }
+        self.store.check_limit(size_bytes)?;
+        self.store.check_space_for(size_bytes - offset)?;
         let _room = self.room(size_bytes)?;
         let mut writing = draft.take().expect("the draft is created before the stream opens");
         let (chunks, mut received) = mpsc::channel::<Bytes>(CHUNKS_WAITING);

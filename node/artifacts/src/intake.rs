@@ -91,12 +91,8 @@ impl ArtifactStore {
         if bytes > object_bytes_max {
             return Err(PutError::TooLarge { bytes_max: object_bytes_max });
         }
-        let total_bytes_max = self.inner.total_bytes_max.load(Ordering::Relaxed);
-        let left = total_bytes_max.saturating_sub(self.inner.bytes.load(Ordering::Relaxed));
-        if bytes > left {
-            return Err(PutError::StoreFull { bytes, bytes_max: total_bytes_max });
-        }
-        self.check_space_for(bytes)?;
+        self.admit(None, expected, bytes, 0)?;
+        let left = self.total_bytes_max().saturating_sub(self.totals().1).max(bytes);
         let mut draft = self.draft()?;
         each_chunk(&mut file, |chunk| draft.write(chunk, object_bytes_max.min(left)))?;
         draft.finish(self, Some(expected))
@@ -106,27 +102,6 @@ impl ArtifactStore {
         self.check_space()?;
         let number = self.inner.drafts.fetch_add(1, Ordering::Relaxed);
         Draft::begin(self, self.root().join("partial").join(format!(".draft-{number}")))
-    }
-
-    /// Fails if free disk space is below the configured minimum.
-    ///
-    /// # Errors
-    /// [`PutError::DiskFull`].
-    pub fn check_space(&self) -> Result<(), PutError> {
-        self.check_space_for(0)
-    }
-
-    /// Whether new work can be stored: the disk has its minimum of free space, and the store is below its size limit.
-    pub fn has_room(&self) -> bool {
-        self.check_space().is_ok() && self.totals().1 < self.inner.total_bytes_max.load(Ordering::Relaxed)
-    }
-
-    fn check_space_for(&self, bytes: u64) -> Result<(), PutError> {
-        let free_bytes_min = self.free_bytes_min.saturating_add(bytes);
-        let free_bytes = nix::sys::statvfs::statvfs(self.root())
-            .map_err(|error| PutError::Disk(error.into()))
-            .map(|stat| stat.blocks_available() * stat.fragment_size())?;
-        if free_bytes < free_bytes_min { Err(PutError::DiskFull { free_bytes, free_bytes_min }) } else { Ok(()) }
     }
 
     /// Moves a verified file to its final path. `from` must be in `partial/` and already synced.
@@ -140,7 +115,8 @@ impl ArtifactStore {
         std::fs::set_permissions(from, std::fs::Permissions::from_mode(0o400))?;
         // Under the lock, only the first of two concurrent writers counts the artifact, and the collector cannot delete
         // the new file based on the old one's age.
-        let pins = self.pins();
+        let mut pins = self.pins();
+        pins.cached.remove(digest);
         let (size, is_new) = (length_of(&to, &std::fs::metadata(from)?), !to.exists());
         std::fs::rename(from, &to)?;
         self.altered().remove(digest);

@@ -13,12 +13,13 @@
 //! ```
 //!
 //! A member may fetch an artifact only if it takes part in a task that pins it. Unpinned artifacts are removed after a
-//! configurable time, one day by default.
+//! configurable time, one day by default. Cached copies are removed earlier if their space is needed (`room`).
 //!
 //! Knowing a digest gives no access to its content. A stored artifact replaces a transfer from a member only if that
 //! member is a known holder: it sent the content before, its run produced it, or it proves that it has it (`proof`).
 
 mod collector;
+mod deletion;
 mod draft;
 mod error;
 mod fetch;
@@ -33,12 +34,14 @@ pub mod projects;
 mod proof;
 mod protocol;
 mod release;
+mod room;
 pub mod routes;
 mod serve;
 pub mod store;
 pub mod usage;
 
 pub use collector::Retention;
+pub use deletion::Deletion;
 pub use draft::Stored;
 pub use error::PutError;
 pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener};

@@ -45,9 +45,26 @@ pub(super) struct Pin {
     pub readers: BTreeSet<MemberId>,
     /// Time of the last change, in Unix milliseconds. Result retention counts from here.
     pub made_ms: u64,
+    /// Those of `digests` that are given up if their space is needed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub expendable: BTreeSet<ContentDigest>,
+    /// Results that a user gave up while they waited for space. They are not fetched.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub abandoned: BTreeSet<ContentDigest>,
+    /// Whether a user deleted the task's results. Nothing is added to the pin afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deleted: bool,
 }
 
 impl Pin {
+    pub fn empty(owner: PinOwner) -> Self {
+        let (task, run) = match owner {
+            PinOwner::Task(task) => (Some(task), None),
+            PinOwner::Run(key) => (None, Some(key)),
+        };
+        Self { task, run, made_ms: now_ms(), ..Self::default() }
+    }
+
     pub fn owner(&self) -> Option<PinOwner> {
         match (self.task, self.run) {
             (Some(task), None) => Some(PinOwner::Task(task)),
@@ -62,6 +79,12 @@ impl Pin {
 pub struct Pins {
     pins: BTreeMap<PinOwner, Pin>,
     by_digest: BTreeMap<ContentDigest, BTreeSet<PinOwner>>,
+    /// The owners of pins with expendable artifacts.
+    with_expendable: BTreeSet<PinOwner>,
+    /// Unpinned files of released runs. They only save a later transfer.
+    pub(super) cached: BTreeSet<ContentDigest>,
+    /// Stored artifacts that a writer has reused and not pinned yet. Only the collector removes them.
+    pub(super) claimed: BTreeSet<ContentDigest>,
 }
 
 impl Pins {
@@ -78,11 +101,15 @@ impl Pins {
         for digest in &pin.digests {
             self.by_digest.entry(*digest).or_default().insert(owner);
         }
+        if !pin.expendable.is_empty() {
+            self.with_expendable.insert(owner);
+        }
         self.pins.insert(owner, pin);
     }
 
     pub(super) fn remove(&mut self, owner: &PinOwner) -> bool {
         let Some(pin) = self.pins.remove(owner) else { return false };
+        self.with_expendable.remove(owner);
         for digest in &pin.digests {
             if let Some(owners) = self.by_digest.get_mut(digest) {
                 owners.remove(owner);
@@ -97,6 +124,22 @@ impl Pins {
     /// Whether any pin names `digest`.
     pub fn is_pinned(&self, digest: &ContentDigest) -> bool {
         self.by_digest.contains_key(digest)
+    }
+
+    /// The owners of all pins that name `digest`.
+    pub(super) fn pinning(&self, digest: &ContentDigest) -> impl Iterator<Item = PinOwner> {
+        self.by_digest.get(digest).into_iter().flatten().copied()
+    }
+
+    /// Whether `owner` has marked `digest` as expendable.
+    pub(super) fn is_expendable(&self, owner: PinOwner, digest: &ContentDigest) -> bool {
+        self.get(&owner).is_some_and(|pin| pin.expendable.contains(digest))
+    }
+
+    /// The artifacts that are expendable for all of their owners.
+    pub(super) fn expendable(&self) -> BTreeSet<ContentDigest> {
+        let marked = self.with_expendable.iter().filter_map(|owner| self.get(owner)).flat_map(|pin| &pin.expendable);
+        marked.filter(|digest| self.pinning(digest).all(|owner| self.is_expendable(owner, digest))).copied().collect()
     }
 
     /// The tasks that have `digest` as a verified input or result. A task may appear more than once.
@@ -122,7 +165,7 @@ impl Pins {
         verified.filter(move |pin| pin.digests.contains(digest)).filter_map(Pin::owner)
     }
 
-    fn of_task(&self, task: TaskId) -> impl Iterator<Item = &Pin> {
+    pub(super) fn of_task(&self, task: TaskId) -> impl Iterator<Item = &Pin> {
         use cpi::ids::{Epoch, Fence};
         let fence = |counter, member, attempt| Fence { epoch: Epoch { counter, member: MemberId(member) }, attempt };
         let first = PinOwner::Run(RunKey { task, fence: fence(0, 0, 0) });

@@ -7,6 +7,7 @@ use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use futures::stream::BoxStream;
 use node_api::problem::{ApiError, Code};
+use node_api::storage::FULL_STORE_ADVICE;
 use node_http::ports::ArtifactPort;
 use node_storage::encrypted::content::Content;
 
@@ -28,10 +29,17 @@ impl ArtifactPort for Artifacts {
         expected: Option<ContentDigest>,
     ) -> Result<(ContentDigest, u64), ApiError> {
         let left = self.total_bytes_max.saturating_sub(self.store.stats().bytes);
+        let full = || {
+            let detail = format!("the artifact store is full: {left} bytes are left of `artifacts.total_bytes_max`");
+            ApiError::new(Code::DiskFull, detail).hint(FULL_STORE_ADVICE)
+        };
         if left == 0 {
-            return Err(ApiError::new(Code::DiskFull, "the artifact store has reached `artifacts.total_bytes_max`"));
+            return Err(full());
         }
-        let stored = self.store.put(content, expected, self.object_bytes_max.min(left)).await?;
+        let stored = match self.store.put(content, expected, self.object_bytes_max.min(left)).await {
+            Err(PutError::TooLarge { .. }) if left < self.object_bytes_max => return Err(full()),
+            stored => stored?,
+        };
         Ok((stored.digest, stored.size_bytes))
     }
 
@@ -51,7 +59,7 @@ impl From<PutError> for ApiError {
         let detail = error.to_string();
         match error {
             PutError::DiskFull { .. } | PutError::StoreFull { .. } => {
-                Self::new(Code::DiskFull, detail).reason(ReasonCode::DiskFull)
+                Self::new(Code::DiskFull, detail).reason(ReasonCode::DiskFull).hint(FULL_STORE_ADVICE)
             }
             PutError::TooLarge { .. } => Self::new(Code::TooLarge, detail),
             PutError::Mismatch { .. } => Self::new(Code::Invalid, detail).reason(ReasonCode::InputCorrupt),

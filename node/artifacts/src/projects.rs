@@ -50,7 +50,17 @@ impl ProjectArtifacts {
         self.records.write(batch).await.unwrap_or(Err(StoreError::Stopped)).map_err(failed)
     }
 
-    fn uploaders(&self, digest: &ContentDigest) -> Result<Vec<String>, ApiError> {
+    /// Stops counting artifacts for `project`, and forgets that it uploaded them. Blocking.
+    pub(crate) fn remove(&self, project: &str, digests: &[ContentDigest]) -> Result<(), ApiError> {
+        let mut batch = RecordBatch::default();
+        for digest in digests {
+            batch.delete(ARTIFACT_OWNERS, &key(digest, project));
+            self.store.project_bytes().remove(project, digest);
+        }
+        self.records.write_blocking(batch).map_err(failed)
+    }
+
+    pub(crate) fn uploaders(&self, digest: &ContentDigest) -> Result<Vec<String>, ApiError> {
         // Project names are ASCII.
         let until = [&digest.0[..], &[0xff]].concat();
         let rows = self.records.scan(ARTIFACT_OWNERS, &digest.0, Some(&until), usize::MAX).map_err(failed)?;

@@ -13,6 +13,8 @@ pub(super) const TAG: &[u8] = b"artifact";
 const RECEIPT_TAG: &[u8] = b"artifact-kept";
 /// Header prefix of a [`Check`]. Older releases drop it likewise.
 const CHECK_TAG: &[u8] = b"artifact-check";
+/// Header prefix of a [`DeletionNotice`]. Older releases drop it likewise.
+const DELETION_TAG: &[u8] = b"artifact-deleted";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
 /// Minimum size of a transfer that is timed and acknowledged. Smaller ones measure latency, not bandwidth.
@@ -101,6 +103,20 @@ impl TransferAck {
 
     pub fn from_header(header: &[u8]) -> Option<Self> {
         Some(Self(TaskId(header.strip_prefix(RECEIPT_TAG)?.try_into().ok()?)))
+    }
+}
+
+/// An origin's request to delete the copies of a task's files. The response is one byte: 1 if they were deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct DeletionNotice(pub TaskId);
+
+impl DeletionNotice {
+    pub fn to_header(self) -> bytes::Bytes {
+        [DELETION_TAG, &self.0.0].concat().into()
+    }
+
+    pub fn from_header(header: &[u8]) -> Option<Self> {
+        Some(Self(TaskId(header.strip_prefix(DELETION_TAG)?.try_into().ok()?)))
     }
 }
 

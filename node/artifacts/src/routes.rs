@@ -31,6 +31,8 @@ async fn store(
     let port = state.services().artifacts()?;
     let put = |pieces| port.put(pieces, expected);
     let Some(artifacts) = state.extension::<ProjectArtifacts>() else { return put(pieces).await };
+    // This only evicts. The upload fails by itself if it does not fit.
+    let _ = artifacts.store.check_limit(length);
     let (digest, size_bytes) = artifacts.store.project_bytes().upload(project, length, pieces, put).await?;
     artifacts.add(project, &digest, size_bytes).await?;
     Ok((digest, size_bytes))

@@ -1,7 +1,7 @@
 //! The server side of transfers: sends an artifact to a member that takes part in a task that pins it.
 
 use crate::pins::PinOwner;
-use crate::protocol::{Answer, Ask, Check, TIMED_BYTES_MIN, Transfer, TransferAck};
+use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use async_trait::async_trait;
@@ -21,6 +21,7 @@ type Decides = dyn Fn(MemberId, RunKey) -> bool + Send + Sync;
 type NoteTransfer = dyn Fn(MemberId, Transfer) + Send + Sync;
 type NoteEgress = dyn Fn(RunKey, u64) + Send + Sync;
 type NoteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
+type DeleteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 
 /// Serves artifact streams.
 #[derive(Clone)]
@@ -29,6 +30,7 @@ pub struct ArtifactServer {
     takes_part: Arc<TakesPart>,
     decides: Arc<Decides>,
     note_copy: Arc<NoteCopy>,
+    delete_copy: Arc<DeleteCopy>,
     note_transfer: Arc<NoteTransfer>,
     note_egress: Arc<NoteEgress>,
 }
@@ -42,6 +44,7 @@ impl ArtifactServer {
             takes_part: Arc::new(takes_part),
             decides: Arc::new(|_, _| false),
             note_copy: Arc::new(|_, _| false),
+            delete_copy: Arc::new(|_, _| false),
             note_transfer: Arc::new(|_, _| ()),
             note_egress: Arc::new(|_, _| ()),
         }
@@ -58,6 +61,13 @@ impl ArtifactServer {
     #[must_use]
     pub fn noting_copies(self, note: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
         Self { note_copy: Arc::new(note), ..self }
+    }
+
+    /// Calls `delete`, which may block, when a member reports that it deleted a task's results. `delete` checks the
+    /// member's right, and returns whether it deleted this node's copies.
+    #[must_use]
+    pub fn deleting_copies(self, delete: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
+        Self { delete_copy: Arc::new(delete), ..self }
     }
 
     /// Calls `note` when a member acknowledges a large transfer.
@@ -77,6 +87,13 @@ impl ArtifactServer {
         if let Some(TransferAck(task)) = TransferAck::from_header(header) {
             // Ignore failures: the sender retries if it gets no response.
             let _ = stream.write_u8((self.note_copy)(from, task).into()).await;
+            let _ = stream.shutdown().await;
+            return;
+        }
+        if let Some(DeletionNotice(task)) = DeletionNotice::from_header(header) {
+            let delete = Arc::clone(&self.delete_copy);
+            let is_deleted = tokio::task::spawn_blocking(move || delete(from, task)).await.unwrap_or(false);
+            let _ = stream.write_u8(is_deleted.into()).await;
             let _ = stream.shutdown().await;
             return;
         }

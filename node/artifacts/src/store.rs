@@ -2,6 +2,7 @@
 //! at its final path is always complete.
 
 use crate::pins::{Pin, PinOwner, Pins, now_ms, read_pins};
+use crate::room::Refusals;
 use crate::usage::ProjectBytes;
 use adapter_contract::contract::RunKey;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -56,6 +57,7 @@ pub(super) struct Inner {
     pub(super) object_bytes_max: AtomicU64,
     pub(super) total_bytes_max: AtomicU64,
     pub(super) project_bytes: ProjectBytes,
+    pub(super) refusals: Refusals,
 }
 
 impl ArtifactStore {
@@ -93,6 +95,7 @@ impl ArtifactStore {
             object_bytes_max: u64::MAX.into(),
             total_bytes_max: u64::MAX.into(),
             project_bytes: ProjectBytes::default(),
+            refusals: Refusals::default(),
         };
         Ok(Self { inner: Arc::new(inner), free_bytes_min })
     }
@@ -145,7 +148,7 @@ impl ArtifactStore {
         self.inner.root.join("partial").join(format!("{}-{from}.{SEALED}", digest.hex()))
     }
 
-    fn find(&self, digest: &ContentDigest) -> Option<PathBuf> {
+    pub(super) fn find(&self, digest: &ContentDigest) -> Option<PathBuf> {
         [self.path(digest), self.plain_path(digest)].into_iter().find(|path| path.is_file())
     }
 
@@ -168,13 +171,16 @@ impl ArtifactStore {
 
     /// Restarts an artifact's grace period and returns true if it is stored and can be opened. Returns false for one
     /// that is truncated or whose key is gone, so the caller replaces it. Blocking.
+    ///
+    /// Until it is next pinned, the artifact is protected from deletion and eviction.
     pub(super) fn touch(&self, digest: &ContentDigest) -> bool {
         let opens = self.is_intact(digest);
         // The collector checks the modification time and deletes under this same lock.
-        let _pins = self.pins();
+        let mut pins = self.pins();
         let found = self.find(digest).filter(|_| opens);
         if let Some(Ok(file)) = found.as_ref().map(File::open) {
             let _ = file.set_modified(SystemTime::now());
+            pins.claimed.insert(*digest);
         }
         found.is_some()
     }
@@ -232,13 +238,16 @@ impl ArtifactStore {
     ) -> io::Result<()> {
         let mut pins = self.pins();
         let before = pins.get(&owner).cloned();
-        let mut pin = before.clone().unwrap_or_else(|| Pin {
-            task: if let PinOwner::Task(task) = owner { Some(task) } else { None },
-            run: if let PinOwner::Run(key) = owner { Some(key) } else { None },
-            made_ms: now_ms(),
-            ..Pin::default()
-        });
-        pin.digests.extend(digests);
+        let mut pin = before.clone().unwrap_or_else(|| Pin::empty(owner));
+        if pin.is_deleted {
+            return Ok(());
+        }
+        for digest in digests {
+            pins.cached.remove(&digest);
+            pins.claimed.remove(&digest);
+            pin.expendable.remove(&digest);
+            pin.digests.insert(digest);
+        }
         pin.readers.extend(readers);
         if before.as_ref() == Some(&pin) {
             return Ok(());
@@ -267,7 +276,15 @@ impl ArtifactStore {
     /// Blocking.
     pub fn unpin(&self, owner: PinOwner) -> io::Result<()> {
         let mut pins = self.pins();
+        let of_run = pins.get(&owner).filter(|pin| pin.run.is_some()).map(|pin| pin.digests.clone());
         if pins.remove(&owner) {
+            for digest in of_run.into_iter().flatten() {
+                // A run pins its inputs before it reuses them, which leaves their claims behind.
+                pins.claimed.remove(&digest);
+                if !pins.is_pinned(&digest) {
+                    pins.cached.insert(digest);
+                }
+            }
             match std::fs::remove_file(self.root().join("pins").join(owner.file_name())) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}

@@ -2,6 +2,7 @@
 
 mod encryption;
 mod possession;
+mod room;
 
 use super::*;
 use crate::draft::Draft;

@@ -35,7 +35,9 @@ impl Project {
         let Some(limit) = self.limit.filter(|limit| used.saturating_add(more) > *limit) else { return Ok(()) };
         let needed = if more > 0 { format!("; the upload needs at least {}", ByteSize(more)) } else { String::new() };
         let (limit, used) = (ByteSize(limit), ByteSize(used));
-        let detail = format!("the quota of project {name} on stored bytes is {limit}, with {used} in use{needed}");
+        let advice = "`causeway result list` shows what to delete";
+        let detail =
+            format!("the quota of project {name} on stored bytes is {limit}, with {used} in use{needed}; {advice}");
         Err(Reason::new(ReasonCode::QuotaExceeded, detail))
     }
 }
@@ -178,7 +180,7 @@ impl ArtifactStore {
 
     /// Counts a task's pinned inputs and results for `project`. Blocking.
     pub fn count_task(&self, task: TaskId, project: &str) {
-        let digests = self.pins().get(&PinOwner::Task(task)).map(|pin| pin.digests.clone());
+        let digests = self.pins().get(&PinOwner::Task(task)).map(|pin| &pin.digests - &pin.expendable);
         digests.into_iter().flatten().for_each(|digest| self.count_for(project, digest));
     }
 

@@ -1,0 +1,55 @@
+//! The use of the artifact store, and the deletion of results.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What to do about a full store.
+pub const FULL_STORE_ADVICE: &str = "Delete results that are no longer needed (`causeway result list`, `causeway result \
+    delete TASK`), or have the operator free disk space or raise `artifacts.total_bytes_max`.";
+
+/// This node's artifact store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StorageView {
+    /// The size of all artifacts.
+    pub used_bytes: u64,
+    /// `artifacts.total_bytes_max`.
+    pub limit_bytes: u64,
+    /// Free space on the store's disk.
+    pub free_bytes: u64,
+    /// Why the store takes no new work, or why results wait for space. Null if it has room.
+    #[schema(example = "results wait for space")]
+    pub full: Option<String>,
+}
+
+/// A task or array that has files at this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StoredTaskView {
+    /// Its id.
+    pub id: String,
+    /// The end of its id, such as `000000AB`.
+    pub short_id: String,
+    /// Its name, such as `train`.
+    pub name: String,
+    /// Its project, such as `default`.
+    pub project: String,
+    /// Its state, such as `succeeded`.
+    pub state: String,
+    /// Its inputs, outputs, logs and checkpoints. Content that tasks share counts for each.
+    pub stored_bytes: u64,
+}
+
+/// The effect of deleting a task's results.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DeletedResults {
+    /// The task's id.
+    pub task: String,
+    /// What its project no longer stores.
+    pub freed_bytes: u64,
+    /// What stays because other tasks of the project have the same content.
+    pub shared_bytes: u64,
+    /// Uploads that stay because `inputs` was not set.
+    pub input_bytes: u64,
+}

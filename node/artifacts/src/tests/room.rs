@@ -1,0 +1,36 @@
+//! Eviction, and results that wait for space.
+
+use super::*;
+
+const RUN: RunKey = RunKey { task: TASK, fence: Fence { epoch: Epoch { counter: 1, member: HERE }, attempt: 1 } };
+
+#[tokio::test]
+async fn a_write_evicts_cached_copies_and_then_expendable_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = store(&dir, "here").bounded(MAX, 400);
+    let put = async |byte| here.put_bytes(vec![byte; 100].into()).await.unwrap().digest;
+    let all @ [cached, expendable, needed, _upload] = [put(1).await, put(2).await, put(3).await, put(4).await];
+    here.pin(PinOwner::Run(RUN), [cached, needed], [THERE]).unwrap();
+    here.pin(PinOwner::Task(TASK), [expendable, needed], []).unwrap();
+    here.mark_expendable(PinOwner::Task(TASK), &expendable).unwrap();
+    here.unpin(PinOwner::Run(RUN)).unwrap();
+    let result = ContentDigest([9; 32]);
+    let admit = |bytes| (here.admit(Some(TASK), result, bytes, 0).is_ok(), all.map(|digest| here.has(&digest)));
+    assert_eq!(admit(100), (true, [false, true, true, true]));
+    assert_eq!(admit(201), (false, [false, true, true, true]));
+    assert!(here.status().full.unwrap().contains("201 more bytes"));
+    assert_eq!(here.waiting_results(TASK), [result]);
+    assert_eq!(admit(200), (true, [false, false, true, true]));
+    assert_eq!(here.status().full, None);
+}
+
+#[tokio::test]
+async fn results_do_not_expire_while_their_origin_waits_for_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = store(&dir, "here");
+    let digest = here.put_bytes(content(10)).await.unwrap().digest;
+    here.pin(PinOwner::Run(RUN), [digest], [THERE]).unwrap();
+    let later = SystemTime::now() + Duration::from_secs(100 * 86_400);
+    assert_eq!(here.collect_except(later, Retention::default(), |run| run == RUN).unwrap(), 0);
+    assert_eq!(here.collect(later, Retention::default()).unwrap(), 1);
+}
