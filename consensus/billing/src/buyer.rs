@@ -37,10 +37,17 @@ impl Buyer {
         }
         // This also reopens a run that this node gave up while a custodian kept it.
         let starts = |purchase: &Purchase| task.is_running && purchase.started_at.is_none();
-        if book.purchase(run).is_some_and(|purchase| purchase.ending != task.ending || starts(purchase))
+        // A run that has started and no longer runs costs nothing more while its results are fetched.
+        let is_finishing =
+            |purchase: &Purchase| !task.is_running && task.ending.is_none() && purchase.started_at.is_some();
+        let changes = |purchase: &Purchase| {
+            purchase.ending != task.ending || starts(purchase) || is_finishing(purchase) != purchase.limit.is_some()
+        };
+        if book.purchase(run).is_some_and(changes)
             && let Some(purchase) = book.purchase_mut(run)
         {
             purchase.started_at = purchase.started_at.or(task.is_running.then_some(at));
+            purchase.limit = is_finishing(purchase).then(|| purchase.limit.unwrap_or(at));
             purchase.ending = task.ending;
         }
         Ok(())

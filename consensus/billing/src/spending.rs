@@ -94,7 +94,7 @@ impl Totals {
                 *amounts.entry(key).or_default() += micro;
             }
             let priced = purchase.award.as_ref().filter(|award| award.terms.price_hour_micro > 0);
-            if let Some(award) = priced.filter(|_| Subject::of(run) == Subject::Task) {
+            if let Some(award) = priced.filter(|_| Subject::of(run) == Subject::Task && purchase.limit.is_none()) {
                 runs.push(OpenRun { run, project: purchase.project.clone(), currency: award.terms.currency.clone() });
             }
         }

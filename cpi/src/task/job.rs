@@ -5,10 +5,12 @@
 mod features;
 mod json;
 mod omitted;
+mod variables;
 
 pub use features::JobFeatures;
 pub(super) use json::InputKind;
 pub use omitted::Amount;
+pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 
 use super::TaskSpec;
 use crate::ids::ContentDigest;
@@ -72,6 +74,16 @@ pub struct JobOptions {
     /// Tasks that must succeed first, by id, short id or name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
+    /// Tasks that must end first, in any way. Inputs from them have the outputs that exist.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after_any: Vec<String>,
+    /// Once this many elements of the array have failed, no more are started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_failures: Option<u32>,
+    /// A folder with a subfolder for each index. An uploaded input at `FOLDER/INDEX/PATH` goes only to that element, at
+    /// `PATH`. The client sets this if a local `from` contains the index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub element_inputs: Option<String>,
     /// Uploaded folders. In a document, these are the `inputs` with `folder: true`.
     #[serde(skip)]
     pub folders: Vec<FolderInput>,

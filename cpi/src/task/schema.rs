@@ -58,7 +58,7 @@ pub fn document_schema() -> Value {
     for list in ["inputs", "outputs"] {
         allow(&mut fields[list]["items"], text.clone());
     }
-    for field in ["inputs", "outputs", "secrets", "after", "checkpoint"] {
+    for field in ["inputs", "outputs", "secrets", "after", "after_any", "checkpoint"] {
         allow(&mut fields[field], text.clone());
     }
 

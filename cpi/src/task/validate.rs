@@ -2,8 +2,10 @@
 
 mod files;
 mod options;
+mod variables;
 
 pub use options::GRACE_PERIOD_MS_MAX;
+pub use variables::path_warnings;
 
 use super::job::JobOptions;
 use super::{ChipRequest, Placement, Resources, TaskDocument, TaskSpec};
@@ -98,7 +100,10 @@ fn nearest<'a>(code: &str, known: impl IntoIterator<Item = &'a str>) -> Option<S
 /// # Errors
 /// Returns an error for every invalid field, in document order.
 pub fn validate_task(task: &TaskDocument, dictionary: &Dictionary) -> Result<(), Vec<FieldError>> {
-    check_all(&task.spec, &task.job, dictionary)
+    let sample = variables::sample(task);
+    let mut errors = check_all(&sample.spec, &sample.job, dictionary).err().unwrap_or_default();
+    errors.extend(variables::overwrites(task));
+    if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
 /// Like [`validate_task`], for a task without job options.

@@ -203,7 +203,6 @@ fn errors_name_the_line_and_what_to_write() {
         ("outputs: [{ path: a, to: 'https://b/' }]", 3, "outputs[0].to: an s3:// URL"),
         ("inputs:\n  - https://me:hunter2@host/a\n  - b", 4, "inputs[0]: a URL must not contain credentials"),
         ("inputs: ['s3://key:hunter2/x@bucket/a']", 3, "must not contain credentials"),
-        ("inputs: ['s3://b/${CAUSEWAY_ARRAY_INDEX}.tar']", 3, "give this input a `path`"),
         ("inputs: ['gs://bucket/a']", 3, "only s3://"),
         ("secrets: [TOKEN=hunter2]", 3, "only the secret's name"),
         ("secrets: { TOKEN: hunter2 }", 3, "list only names"),

@@ -8,6 +8,7 @@ mod forgiving_documents;
 mod golden_identifiers;
 mod identifier_errors;
 mod identifier_properties;
+mod path_variables;
 mod published_grammar;
 mod release_one;
 mod release_two;

@@ -12,6 +12,7 @@ use clap::Args;
 use node_api::adapters::AdapterView;
 use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
+use node_api::storage::{FULL_STORE_ADVICE, StorageView};
 use node_api::system::{Readiness, Version};
 use node_config::{ConfigLoader, NodeConfig};
 use serde::Serialize;
@@ -264,6 +265,9 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
             }
         }
         Err(error) => findings.add("ready ready", Some(false), error.to_string(), "see the node's log"),
+    }
+    if let Ok(store) = client.get_as::<StorageView>("/v1/storage", Vec::new()).await {
+        findings.add("artifact store", Some(store.full.is_none()), crate::results::describe(&store), FULL_STORE_ADVICE);
     }
     if let Ok(adapters) = client.list_as::<AdapterView>("/v1/adapters", Vec::new(), true).await {
         adapters.items.iter().for_each(|adapter| check_adapter(findings, adapter));

@@ -40,6 +40,7 @@ pub mod registry;
 mod reply;
 pub mod report;
 pub mod resource;
+pub mod results;
 pub mod scheduling;
 mod secret;
 pub mod signin;

@@ -85,8 +85,9 @@ section! {
         /// Longest `max_runtime` of a task that runs here, in milliseconds, 1000 to 31536000000. Also applies to this
         /// region's own tasks.
         pub runtime_ms_max: u64 = 90 * 24 * 3_600_000,
-        /// Maximum input bytes of a task that runs here, 0 to 1099511627776. Also applies to this region's own tasks.
-        pub input_bytes_max: u64 = 64 << 30,
+        /// Maximum input bytes of a task that runs here, 0 to 1125899906842624 (1 PiB).
+        /// Also applies to this region's own tasks.
+        pub input_bytes_max: u64 = 1 << 50,
         /// Maximum tasks from all origins that run here at once, 1 to 10000000. Further requests are declined as busy.
         pub leases_max: usize = 100_000,
         /// Milliseconds that a run stays frozen after losing its origin before it is terminated, 0 to 86400000. It

@@ -16,7 +16,7 @@ impl Check {
     pub(super) fn policy(&mut self, config: &NodeConfig) {
         let negotiation = &config.negotiation;
         self.range("negotiation.runtime_ms_max", negotiation.runtime_ms_max, 1_000..=31_536_000_000);
-        self.range("negotiation.input_bytes_max", negotiation.input_bytes_max, 0..=1 << 40);
+        self.range("negotiation.input_bytes_max", negotiation.input_bytes_max, 0..=1 << 50);
         self.range("negotiation.leases_max", negotiation.leases_max, 1..=10_000_000);
         self.range("negotiation.frozen_ms_max", negotiation.frozen_ms_max, 0..=86_400_000);
         self.range("negotiation.roster_age_ms_max", negotiation.roster_age_ms_max, 60_000..=31_536_000_000);

@@ -163,14 +163,15 @@ section! {
     /// Content-addressed storage for task inputs and outputs. Artifacts are encrypted with the key in
     /// `keys/artifacts.key` and cannot be read without it. `docs/security.md` explains how to rotate the key.
     pub struct ArtifactsConfig {
-        /// Largest single artifact in bytes.
-        pub object_bytes_max: u64 = 16 << 30,
-        /// Maximum total size of all artifacts in bytes. Further artifacts are refused with `staging_full`.
-        pub total_bytes_max: u64 = 256 << 30,
+        /// Largest single artifact in bytes. The default, 1 PiB, leaves the limit to the disk.
+        pub object_bytes_max: u64 = 1 << 50,
+        /// Maximum total size of all artifacts in bytes. Beyond it, uploads and inputs are refused and results wait.
+        /// The default, 1 PiB, leaves the limit to the disk.
+        pub total_bytes_max: u64 = 1 << 50,
         /// Seconds that an uploaded artifact is kept if no task refers to it, 60 to 31536000.
         pub unused_ttl_s: u64 = 86_400,
         /// Seconds that inputs, outputs and logs are kept after a task ends, 60 to 31536000. A provider also keeps a
-        /// run this long if the origin never fetches it.
+        /// run this long, and at least 7 days, after its origin last responded.
         pub result_ttl_s: u64 = 7 * 86_400,
     }
 }

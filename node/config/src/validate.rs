@@ -181,7 +181,7 @@ impl Check {
     }
 
     fn together(&mut self, config: &NodeConfig) {
-        let NodeConfig { mesh, registry, negotiation, adapters, artifacts, .. } = config;
+        let NodeConfig { mesh, registry, negotiation, adapters, .. } = config;
         if registry.election_ms_min < 3 * registry.heartbeat_ms_min {
             self.refuse("registry.election_ms_min", "must be at least three times `registry.heartbeat_ms_min`", None);
         }
@@ -203,9 +203,6 @@ impl Check {
         }
         if negotiation.retry_ms_max < negotiation.retry_ms_min {
             self.refuse("negotiation.retry_ms_max", "must not be less than `negotiation.retry_ms_min`", None);
-        }
-        if artifacts.object_bytes_max > artifacts.total_bytes_max {
-            self.refuse("artifacts.object_bytes_max", "must not be more than `artifacts.total_bytes_max`", None);
         }
         let cgroup = &adapters.local.cgroup;
         if cgroup.is_empty() || cgroup.split('/').any(|part| part.is_empty() || part == "..") {

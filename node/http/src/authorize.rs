@@ -71,6 +71,10 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/artifacts/{digest}/places", AnyProject(View)),
     ("GET", "/v1/watch", Region(Catalog)),
     ("GET", "/v1/tasks/{id}/checkpoint", Task(Outputs)),
+    // Stored results.
+    ("GET", "/v1/storage", Region(Catalog)),
+    ("GET", "/v1/storage/tasks", AnyProject(View)),
+    ("DELETE", "/v1/tasks/{id}/results", Task(Cancel)),
     // Secrets.
     ("GET", "/v1/secrets", AnyProject(Secrets)),
     ("PUT", "/v1/secrets/{secret}", AnyProject(Secrets)),

@@ -58,6 +58,7 @@ pub(crate) async fn authorize(
     let denied = |detail: String| Err(ApiError::new(Code::Denied, detail).hint("Use a token at the task's origin."));
     match (need, &path.split('/').skip(2).collect::<Vec<_>>()[..]) {
         (_, ["tasks", _, "ticket"]) => return denied("a ticket cannot be used to get another ticket".to_owned()),
+        (_, ["tasks", _, "results"]) => return denied("a ticket cannot be used to delete results".to_owned()),
         (Some(Need::Task(permission)), ["tasks", id, ..]) => {
             if id.parse().ok() != Some(ticket.task) {
                 return Err(ApiError::not_found("task with this id for this ticket"));

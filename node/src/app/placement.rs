@@ -44,19 +44,18 @@ use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
+use node_tasks::service::storage::delete_copies;
 use node_tasks::service::{TaskParts, TaskService};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Capacity of the command and report channels between negotiation and the executor.
 const RUNS_WAITING_MAX: usize = 4_096;
-/// Interval between artifact garbage collections.
-const COLLECT_EVERY: Duration = Duration::from_secs(600);
 
 /// Why the parts could not be started.
 #[derive(Debug, thiserror::Error)]
@@ -206,7 +205,9 @@ impl Placement {
         let (runs, runs_in) = mpsc::channel(RUNS_WAITING_MAX);
         let (reports, reports_in) = mpsc::channel(RUNS_WAITING_MAX);
         let section = &config.negotiation;
-        let negotiator = negotiation_config(section);
+        let mut negotiator = negotiation_config(section);
+        let result_ms_max = &mut negotiator.provider.result_ms_max;
+        *result_ms_max = config.artifacts.result_ttl_s.saturating_mul(1000).max(*result_ms_max);
         // Read once; `follow_dictionary` sends later releases to the negotiator.
         let dictionary = (parts.dictionary)();
         let evidence = EvidenceQueue::new(*me, Arc::clone(&plugins));
@@ -297,7 +298,12 @@ impl Placement {
             unpinned: Duration::from_secs(config.artifacts.unused_ttl_s),
             results: Duration::from_secs(config.artifacts.result_ttl_s),
         };
-        tasks.spawn(collect_artifacts(store.clone(), retention, stop.clone()));
+        tasks.spawn(super::storage::collect(
+            store.clone(),
+            Arc::clone(negotiation.read_model()),
+            retention,
+            stop.clone(),
+        ));
         let kept = TaskRetention {
             results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
             tasks_ms: config.data.task_ttl_s.saturating_mul(1000),
@@ -310,9 +316,11 @@ impl Placement {
 
         let (read_model, copies) = (Arc::clone(negotiation.read_model()), Arc::clone(negotiation.read_model()));
         let (leases, learner) = (Arc::clone(negotiation.read_model()), negotiation.clone());
+        let (known, copied) = (Arc::clone(negotiation.read_model()), store.clone());
         let bulk = ArtifactServer::new(store.clone(), move |member, task| read_model.takes_part(member, task))
             .with_deciders(move |member, run| leases.decides(member, run))
             .noting_copies(move |member, task| copies.note_copy(member, task))
+            .deleting_copies(move |member, task| delete_copies(&known, &copied, member, task))
             .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
         let service = TaskService::new(TaskParts {
@@ -451,24 +459,6 @@ async fn follow_dictionary(
         }
         if negotiation.feed(Input::Dictionary(dictionary())).await.is_err() {
             return;
-        }
-    }
-}
-
-/// Periodically removes expired artifacts.
-async fn collect_artifacts(store: ArtifactStore, retention: Retention, stop: CancellationToken) {
-    let mut timer = tokio::time::interval(COLLECT_EVERY);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = timer.tick() => {}
-        }
-        let store = store.clone();
-        match tokio::task::spawn_blocking(move || store.collect(SystemTime::now(), retention)).await {
-            Ok(Ok(0)) => {}
-            Ok(Ok(removed)) => tracing::info!(removed, "removed expired artifacts"),
-            Ok(Err(error)) => tracing::warn!(%error, "failed to collect expired artifacts"),
-            Err(error) => tracing::error!(%error, "the artifact collection task failed"),
         }
     }
 }

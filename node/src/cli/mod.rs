@@ -125,6 +125,9 @@ enum Command {
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskCommand),
+    /// The stored outputs, logs and checkpoints of tasks: list by size, delete.
+    #[command(subcommand)]
+    Result(node_cli::results::ResultCommand),
     /// Projects, which own tasks and data.
     #[command(subcommand)]
     Project(project::ProjectCommand),
@@ -279,6 +282,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),
         Command::Run(arguments) => block_on(task::command::run(*arguments, context)),
         Command::Task(command) => block_on(task::run(command, context)),
+        Command::Result(command) => block_on(node_cli::results::run(command, context)),
         Command::Project(command) => block_on(project::run(command, context)),
         Command::User(command) => block_on(user::run(command, context)),
         Command::Group(command) => block_on(group::run(command, context)),

@@ -148,8 +148,9 @@ async fn every_role_gets_exactly_its_permissions_on_every_route() {
 
     let mut operations = Api::new(document).operations();
     operations.retain(|operation| operation.about["x-permission-scope"] != "open");
-    // These close the region's pools, so they come after the submissions.
-    operations.sort_by_key(|operation| operation.path.starts_with("/v1/region/"));
+    // These close the region's pools or delete the tasks' results, so they come last.
+    operations
+        .sort_by_key(|operation| operation.path.starts_with("/v1/region/") || operation.path.ends_with("/results"));
     let (mut wrong, mut cells) = (Vec::new(), 0);
     for operation in &operations {
         let route = format!("{} {}", operation.method, operation.path);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// A task without outputs, unless `fields` has some.
-fn task(name: &str, script: &str, fields: Value) -> Value {
+pub(super) fn task(name: &str, script: &str, fields: Value) -> Value {
     let mut document = shell_task(name, script, &[]);
     document["outputs"] = json!([]);
     document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -15,11 +15,11 @@ fn task(name: &str, script: &str, fields: Value) -> Value {
 }
 
 /// Submits a document with its name as the idempotency key, and returns the task's id.
-async fn start(client: &Client, document: &Value) -> String {
+pub(super) async fn start(client: &Client, document: &Value) -> String {
     text(&submit(client, document, &text(&document["name"])).await.unwrap()["id"])
 }
 
-async fn get(client: &Client, task: &str) -> Value {
+pub(super) async fn get(client: &Client, task: &str) -> Value {
     client.get(&format!("/v1/tasks/{task}"), vec![]).await.unwrap()
 }
 
@@ -119,6 +119,50 @@ async fn failed_elements_are_retried_and_waiting_work_is_cancelled() {
     assert!(cli(&ring, 0, &["cancel", "large", "--yes", "--wait"]).contains("10000 cancelled"));
     let elements = list(&client, Some(&large)).await;
     assert!(elements.len() == 2 && elements.iter().all(|task| task["state"] == "cancelled"), "{elements:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered() {
+    let ring = one_node().await;
+    let client = ring.client(0).unwrap();
+    for (index, text) in ["a", "b", "", "d"].iter().enumerate() {
+        std::fs::write(ring.folder().join(format!("7-{index}.txt")), text).unwrap();
+    }
+    let fields = json!({
+        "array": "0-3%1",
+        "max_failures": 1,
+        "env": { "SEED": "7" },
+        "inputs": [{ "path": "in", "from": "$SEED-$CAUSEWAY_ARRAY_INDEX.txt" }],
+        "outputs": ["r${SEED}-${CAUSEWAY_ARRAY_INDEX}"],
+    });
+    let file = ring.folder().join("sweep.json");
+    std::fs::write(&file, task("sweep", "test -s in && cp in r7-$CAUSEWAY_ARRAY_INDEX", fields).to_string()).unwrap();
+    cli(&ring, 0, &["run", file.to_str().unwrap()]);
+    let reader = |name: &str, source: &str, script: &str, array: Value| {
+        let inputs = json!([{ "path": "in", "from": format!("task:{source}/r$SEED-$CAUSEWAY_ARRAY_INDEX") }]);
+        task(name, script, json!({ "after_any": "sweep", "array": array, "inputs": inputs, "outputs": ["out"] }))
+    };
+    start(&client, &reader("all", "sweep", "cat in/*/* > out", Value::Null)).await;
+    start(&client, &reader("each", "sweep.$CAUSEWAY_ARRAY_INDEX", "cat in > out; true", json!("1,3"))).await;
+    assert!(cli(&ring, 7, &["wait", "sweep"]).contains("`max_failures` was reached"));
+    assert_eq!(get(&client, "sweep").await["array"]["summary"], "2 succeeded, 1 failed, 1 cancelled");
+    cli(&ring, 0, &["wait", "all"]);
+    cli(&ring, 0, &["wait", "each"]);
+    for (name, expected) in [("all", "ab"), ("each.1", "b"), ("each.3", ""), ("sweep.1", "b")] {
+        let done = get(&client, name).await;
+        assert_eq!(output(&client, &done, &text(&done["artifacts"][0]["path"])).await.unwrap(), expected.as_bytes());
+        // Regions of earlier releases would refuse these.
+        let sent = get(&client, &format!("{name}/document")).await;
+        assert!(["after_any", "max_failures", "element_inputs"].iter().all(|field| sent["document"][field].is_null()));
+    }
+
+    let outputs = json!(["$CAUSEWAY_TASK", { "path": "$TYPO", "optional": true }]);
+    let single = task("single", "printf x > $CAUSEWAY_TASK", json!({ "outputs": outputs }));
+    let accepted = submit(&client, &single, "single").await.unwrap();
+    assert!(text(&accepted["warnings"][0]).contains("unknown variable $TYPO"), "{accepted}");
+    let id = start(&client, &single).await;
+    assert_eq!(accepted["id"], id);
+    assert_eq!(output(&client, &ended(&client, &id, WAIT_TIMEOUT).await.unwrap(), &id).await.unwrap(), b"x");
 }
 
 #[tokio::test(flavor = "multi_thread")]

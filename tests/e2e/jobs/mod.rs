@@ -13,3 +13,4 @@ mod object_storage;
 mod python;
 mod secrets;
 mod sizing;
+mod storage;

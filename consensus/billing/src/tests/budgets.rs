@@ -3,6 +3,7 @@
 use super::world::World;
 use crate::budget::{Budget, Enforcement};
 use crate::money::{Currency, Money};
+use crate::observation::Observation;
 use crate::period::Calendar;
 use crate::spending::Spending;
 use consensus_core::time::Timestamp;
@@ -30,6 +31,23 @@ fn runs_count_once_with_or_without_receipts_and_after_a_restart() {
     world.restart(0);
     let ended = spending(&mut world);
     assert_eq!((world.agreed(signed), total.spent(&ended), ended.open.len()), (24_000, 47_000, 0));
+}
+
+#[test]
+fn a_task_that_is_finishing_spends_nothing() {
+    let (mut world, total) = (World::new(0), budget(1, "CNY", false, true));
+    let deal = world.start(0, 1);
+    world.nodes[1].is_down = true;
+    world.pass(2_000);
+    let finishing = world.nodes[0].disk.lock().tasks.get_mut(&deal.run.task).map(|facts| {
+        facts.progress.is_running = false;
+        facts.progress.clone()
+    });
+    world.observe(0, Observation::Task(finishing.unwrap()));
+    world.pass(30_000);
+    world.restart(0);
+    let waiting = spending(&mut world);
+    assert_eq!((total.spent(&waiting), waiting.open.len()), (2_000, 0));
 }
 
 #[test]

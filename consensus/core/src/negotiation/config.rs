@@ -103,7 +103,7 @@ pub struct ProviderPolicy {
     pub own_only_pools: BTreeMap<String, String>,
     /// Maximum run time, in ms. Default 90 days.
     pub runtime_ms_max: u64,
-    /// Maximum total input size of one task, in bytes. Default 64 GiB.
+    /// Maximum total input size of one task, in bytes. Default 1 PiB.
     pub input_bytes_max: u64,
     /// Maximum concurrent holds per origin. Default 1,024; reduced for origins that leave their holds unused.
     pub holds_per_origin_max: u32,
@@ -150,7 +150,7 @@ impl Default for ProviderPolicy {
             accept_countries: Vec::new(),
             own_only_pools: BTreeMap::new(),
             runtime_ms_max: 90 * 24 * 3_600_000,
-            input_bytes_max: 64 << 30,
+            input_bytes_max: 1 << 50,
             holds_per_origin_max: 1_024,
             leases_per_origin_max: 10_000,
             leases_max: 100_000,

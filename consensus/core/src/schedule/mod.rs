@@ -79,6 +79,10 @@ pub struct Schedule {
     obstacle: Option<Reason>,
     is_paused: bool,
     counts: BTreeMap<TaskState, u32>,
+    /// Once this many elements have failed, no more are started.
+    failures_max: u32,
+    /// After [`Schedule::compact`], the elements as runs of equal ones, each with its last position.
+    runs: Vec<(u32, Element)>,
 }
 
 impl Schedule {
@@ -110,6 +114,8 @@ impl Schedule {
             obstacle: None,
             is_paused: false,
             counts,
+            failures_max: u32::MAX,
+            runs: Vec::new(),
         };
         schedule.apply_stop();
         schedule
@@ -118,6 +124,61 @@ impl Schedule {
     /// The state to persist.
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot
+    }
+
+    /// Frees the memory of the elements while nothing happens to them: before the dependencies have ended, and after the
+    /// end. [`Self::snapshot`] then has no elements, so a caller of this reads [`Self::elements`] instead.
+    pub fn compact(&mut self) {
+        if !self.runs.is_empty() || (self.snapshot.after.is_empty() && !self.state().is_ended()) {
+            return;
+        }
+        for (position, element) in (0..).zip(std::mem::take(&mut self.snapshot.elements)) {
+            self.runs.pop_if(|(_, last)| *last == element);
+            self.runs.push((position, element));
+        }
+    }
+
+    fn expand(&mut self) {
+        for (last, element) in std::mem::take(&mut self.runs) {
+            self.snapshot.elements.resize(last as usize + 1, element);
+        }
+    }
+
+    /// The number of elements.
+    pub fn total(&self) -> u32 {
+        self.counts.values().sum()
+    }
+
+    /// The element at `position`, which must be less than [`Self::total`].
+    pub fn element(&self, position: u32) -> Element {
+        let compacted = || self.runs[self.runs.partition_point(|(last, _)| *last < position)].1;
+        self.snapshot.elements.get(position as usize).copied().unwrap_or_else(compacted)
+    }
+
+    /// The elements, by position.
+    pub fn elements(&self) -> impl Iterator<Item = Element> {
+        (0..self.total()).map(|position| self.element(position))
+    }
+
+    /// Once `max` elements have failed, cancels those that are not placed yet. The others run to their end. The limit is
+    /// not part of the snapshot.
+    pub fn limit_failures(&mut self, max: u32) {
+        self.failures_max = max;
+        self.apply_failure_limit();
+    }
+
+    /// Whether the limit on failures is reached.
+    pub fn has_too_many_failures(&self) -> bool {
+        self.count(TaskState::Failed) >= self.failures_max
+    }
+
+    fn apply_failure_limit(&mut self) {
+        if self.has_too_many_failures() {
+            self.end_waiting(TaskState::Cancelled);
+            let is_queued = |at: &u32| matches!(self.element(*at).state, TaskState::Pending | TaskState::Placing);
+            let queued: Vec<u32> = self.live().filter(is_queued).collect();
+            self.to_cancel.extend(queued);
+        }
     }
 
     /// The positions of the elements whose task has not ended.
@@ -147,7 +208,7 @@ impl Schedule {
 
     /// The state of the whole array. It is running from the start of its first element to the end of its last.
     pub fn state(&self) -> TaskState {
-        let len = self.snapshot.elements.len() as u32;
+        let len = self.total();
         if self.ended() < len {
             let waiting = self.count(TaskState::Pending) + self.count(TaskState::Placing);
             let has_begun =
@@ -211,12 +272,16 @@ impl Schedule {
                 self.live.remove(&position);
                 self.to_cancel.remove(&position);
             }
+            if state == TaskState::Failed && self.count(state) == self.failures_max {
+                self.apply_failure_limit();
+            }
         }
     }
 
     /// Repeats what failed temporarily, and cancellations that have not taken effect. Call it periodically.
     pub fn resume(&mut self) {
         self.is_paused = false;
+        self.apply_failure_limit();
         if self.is_cancelled() {
             self.to_cancel.clone_from(&self.live);
         }
@@ -236,6 +301,7 @@ impl Schedule {
         if self.is_cancelled() && !self.state().is_ended() {
             return 0;
         }
+        self.expand();
         let mut retried = 0;
         for position in 0..self.snapshot.elements.len() {
             let element = &mut self.snapshot.elements[position];
@@ -247,6 +313,7 @@ impl Schedule {
             }
         }
         if retried > 0 {
+            self.to_cancel.clear();
             (self.snapshot.stopped, self.obstacle, self.is_paused, self.next) = (None, None, false, 0);
         }
         retried
@@ -258,10 +325,17 @@ impl Schedule {
         if let Some(position) = self.to_cancel.pop_first() {
             return Some(Action::Cancel(position));
         }
-        let Snapshot { concurrency, after, is_prepared, stopped, elements } = &self.snapshot;
-        if stopped.is_some() || self.is_paused || !after.is_empty() {
+        let Snapshot { after, stopped, .. } = &self.snapshot;
+        if stopped.is_some()
+            || self.is_paused
+            || !after.is_empty()
+            || self.has_too_many_failures()
+            || self.state().is_ended()
+        {
             return None;
         }
+        self.expand();
+        let Snapshot { concurrency, is_prepared, elements, .. } = &self.snapshot;
         if !is_prepared {
             return (!std::mem::replace(&mut self.is_preparing, true)).then_some(Action::Prepare);
         }
@@ -305,13 +379,18 @@ impl Schedule {
     /// If the schedule is stopped, ends the elements that wait for their creation.
     fn apply_stop(&mut self) {
         let Some(state) = self.stopped_state() else { return };
+        self.end_waiting(state);
+        self.resume();
+    }
+
+    fn end_waiting(&mut self, state: TaskState) {
+        self.expand();
         for position in 0..self.snapshot.elements.len() as u32 {
             let element = self.snapshot.elements[position as usize];
             if !element.is_created && !element.state.is_ended() && !self.creating.contains(&position) {
                 self.set(position, state);
             }
         }
-        self.resume();
     }
 
     fn set(&mut self, position: u32, state: TaskState) {

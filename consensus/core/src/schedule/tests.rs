@@ -157,3 +157,24 @@ fn a_failed_dependency_fails_every_element_without_a_task() {
     assert_eq!((schedule.poll_action(), schedule.state()), (None, TaskState::Failed));
     assert_eq!(schedule.snapshot().stopped, Some(Reason::new(ReasonCode::DependencyFailed, "it failed")));
 }
+
+#[test]
+fn the_limit_on_failures_spares_running_elements_and_a_compacted_array_can_be_retried() {
+    use TaskState::{Cancelled, Failed, Pending, Running, Succeeded};
+    let mut schedule = Schedule::new(100_000, 3, BTreeSet::new());
+    schedule.limit_failures(1);
+    for (position, state) in (0..).zip([Running, Running, Pending]) {
+        assert_eq!(schedule.poll_action(), Some(Action::Create(position)));
+        schedule.created(position, Ok(state));
+    }
+    schedule.observe(1, Failed);
+    assert_eq!((schedule.poll_action(), schedule.poll_action()), (Some(Action::Cancel(2)), None));
+    schedule.observe(2, Cancelled);
+    schedule.observe(0, Succeeded);
+    let elements = schedule.snapshot().elements.clone();
+    schedule.compact();
+    assert_eq!((schedule.state(), schedule.count(Cancelled), schedule.poll_action()), (Failed, 99_998, None));
+    assert_eq!((schedule.runs.len(), schedule.snapshot().elements.capacity()), (4, 0));
+    assert!(schedule.elements().eq(elements));
+    assert_eq!((schedule.retry(), schedule.poll_action()), (99_999, Some(Action::Create(1))));
+}

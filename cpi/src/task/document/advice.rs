@@ -34,6 +34,7 @@ const FOREIGN: &[(&[&str], &str, &str)] = &[
     (&["imagepullsecrets", "registryauth"], "image_pull_secret", ""),
     (&["jobname"], "name", ""),
     (&["dependency", "dependencies", "dependson", "needs"], "after", ""),
+    (&["maxfails", "maxfailed", "maxfailedindexes", "failfast"], "max_failures", "It is a number of failed elements"),
     (&["completions", "parallelism", "replicas", "matrix"], "array", "Write `array: 0-99%10` for 100 elements, 10 at a time"),
     (&["retries", "maxretries", "backofflimit", "attempts", "restart", "restartpolicy", "reschedule", "requeue", "jobrecovery"],
         "retry.max_attempts", ""),

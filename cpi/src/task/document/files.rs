@@ -28,13 +28,6 @@ impl Reader {
                 folder_path(&format!("{folder}{}", default_path(from)))
             }
             (Some(target), _) => folder_path(target),
-            (None, Some(from)) if default_path(from).contains("CAUSEWAY_ARRAY_") => {
-                return Err(invalid(
-                    node.at,
-                    field.name,
-                    "give this input a `path`, because its name differs by element",
-                ));
-            }
             (None, Some(from)) => default_path(from),
             (None, None) => return Err(invalid(node.at, field.name, "an input needs `from`, or `path` and `digest`")),
         };

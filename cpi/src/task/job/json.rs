@@ -4,8 +4,18 @@ use super::{JobOptions, TaskDocument, TaskInput, is_url};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value, from_value, json, to_value};
 
-const OPTION_FIELDS: [&str; 7] =
-    ["workdir", "grace_period", "secrets", "image_pull_secret", "checkpoint", "array", "after"];
+const OPTION_FIELDS: [&str; 10] = [
+    "workdir",
+    "grace_period",
+    "secrets",
+    "image_pull_secret",
+    "checkpoint",
+    "array",
+    "after",
+    "after_any",
+    "max_failures",
+    "element_inputs",
+];
 
 /// The kinds of entries in `inputs`, in their canonical order.
 #[derive(Debug, Clone, Copy)]

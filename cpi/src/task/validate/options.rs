@@ -37,9 +37,18 @@ impl Check<'_> {
             }
             self.unless(array.concurrency != Some(0), "array.concurrency", "at least 1");
         }
-        self.unless(job.after.len() <= AFTER_MAX, "after", "at most 100 tasks");
-        for (index, earlier) in job.after.iter().enumerate() {
-            self.task_reference(&format!("after[{index}]"), earlier);
+        self.unless(job.max_failures != Some(0), "max_failures", "at least 1, which stops at the first failure");
+        let message = "this is for arrays; `retry.max_attempts` limits the runs of one task";
+        self.unless(job.max_failures.is_none() || job.array.is_some(), "max_failures", message);
+        if let Some(folder) = &job.element_inputs {
+            self.path("element_inputs", folder);
+            self.unless(job.array.is_some(), "element_inputs", "this is for arrays");
+        }
+        for (field, tasks) in [("after", &job.after), ("after_any", &job.after_any)] {
+            self.unless(tasks.len() <= AFTER_MAX, field, "at most 100 tasks");
+            for (index, earlier) in tasks.iter().enumerate() {
+                self.task_reference(&format!("{field}[{index}]"), earlier);
+            }
         }
     }
 

@@ -41,7 +41,7 @@ macro_rules! permissions {
 permissions! {
     View, "view", true, "List tasks and read their state, events and explanations.";
     Submit, "submit", true, "Upload inputs, plan and submit tasks.";
-    Cancel, "cancel", true, "Cancel tasks.";
+    Cancel, "cancel", true, "Cancel tasks, and delete their results.";
     Logs, "logs", true, "Read tasks' logs.";
     Outputs, "outputs", true, "Download tasks' inputs and outputs.";
     Cost, "cost", true, "Read usage and cost.";

@@ -74,6 +74,12 @@ pub struct CommandArgs {
     /// Start after this task has succeeded.
     #[arg(long, value_name = "TASK")]
     after: Vec<String>,
+    /// Start after this task has ended in any way.
+    #[arg(long, value_name = "TASK")]
+    after_any: Vec<String>,
+    /// Start no more elements once this many have failed.
+    #[arg(long, value_name = "N", requires = "array")]
+    max_failures: Option<u32>,
     /// Run only in one of these comma-separated regions.
     #[arg(long = "in", value_name = "REGIONS", value_delimiter = ',')]
     regions: Vec<String>,
@@ -145,6 +151,8 @@ impl CommandArgs {
             "checkpoint": self.checkpoint,
             "array": self.array,
             "after": self.after,
+            "after_any": self.after_any,
+            "max_failures": self.max_failures,
             "placement": { "regions": self.regions },
             "env": self.env.variables()?,
         });

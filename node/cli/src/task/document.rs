@@ -96,6 +96,8 @@ pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliErr
 /// Prints the document's warnings, validates it and resolves its chips. Returns the errors and the dictionary release
 /// used. If the first release rejects the document, retries with a newer one.
 async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) -> (Vec<FieldError>, u32) {
+    let warnings = cpi::task::path_warnings(&parsed.document);
+    parsed.warnings.extend(warnings.iter().map(|warning| located(warning, &parsed.places)));
     for warning in &parsed.warnings {
         context.output.say(format!("warning: {source}: {warning}"));
     }
@@ -115,14 +117,16 @@ async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) 
     (checked.err().unwrap_or_default(), release)
 }
 
+/// An error with its line, and with its field as it was written.
+fn located(error: &FieldError, places: &Places) -> String {
+    let (field, at) = places.locate(&error.field);
+    let line = at.map(|at| format!("line {}: ", at.line)).unwrap_or_default();
+    format!("{line}{}", FieldError { field, ..error.clone() })
+}
+
 /// Builds a usage error that lists every field error with its line, and a hint on where to find valid values.
 fn wrong_document(source: &str, errors: &[FieldError], places: &Places) -> CliError {
-    let line = |error: &FieldError| {
-        let (field, at) = places.locate(&error.field);
-        let line = at.map(|at| format!("line {}: ", at.line)).unwrap_or_default();
-        format!("{source}: {line}{}", FieldError { field, ..error.clone() })
-    };
-    let lines: Vec<String> = errors.iter().map(line).collect();
+    let lines: Vec<String> = errors.iter().map(|error| format!("{source}: {}", located(error, places))).collect();
     let all = |part: &str| errors.iter().all(|error| error.field.contains(part));
     let hint = if all("chips.model") {
         "`causeway dict get chips` lists the chips"

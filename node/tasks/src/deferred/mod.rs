@@ -4,6 +4,7 @@
 //! A change and the write of its row happen under one lock. The record store syncs writes in order, so a row is durable
 //! before any task that is submitted because of it. Never take this lock while holding the read model's.
 
+mod indices;
 mod task;
 
 pub(crate) use task::{DeferredTask, Row};
@@ -129,6 +130,7 @@ impl DeferredTasks {
         let seq = task.last_seq();
         let result = change(task);
         task.record_progress(read_model);
+        task.schedule.compact();
         inner.events.extend(task.row.events.iter().filter(|event| event.seq > seq).cloned());
         // A released task needs its row only until a pending cancellation has reached it.
         let is_over = task.is_released() && (!task.schedule.is_cancelled() || task.schedule.state().is_ended());
@@ -244,9 +246,13 @@ impl DeferredTasks {
     pub fn needed(&self, since_ms: u64) -> IdRanges {
         let inner = self.lock();
         let mut ranges = BTreeSet::new();
-        let range = |id: TaskId| (id, inner.tasks.get(&id).map_or(id, DeferredTask::last_element_id));
+        let range = |id| inner.range(id);
         for task in inner.tasks.values().filter(|task| task.row.ended.is_none_or(|at| at.0 > since_ms)) {
             ranges.insert(range(task.row.id));
+            // One that failed may be retried.
+            if task.schedule.state() != TaskState::Succeeded {
+                ranges.extend(task.unread_sources().map(range));
+            }
             if task.row.ended.is_none() && !task.schedule.snapshot().is_prepared {
                 ranges.extend(task.row.after.iter().copied().map(range));
             }
@@ -255,6 +261,14 @@ impl DeferredTasks {
         let mut end = None;
         ranges.retain(|(_, last)| end < Some(*last) && end.replace(*last) < Some(*last));
         IdRanges(ranges.into_iter().collect())
+    }
+
+    /// The id and name of an open task that has yet to take the outputs of `id`, its elements or its array.
+    pub fn reader_of(&self, id: TaskId) -> Option<(TaskId, String)> {
+        let inner = self.lock();
+        let overlaps = |source: TaskId| source <= inner.range(id).1 && id <= inner.range(source).1;
+        let mut open = inner.open.iter().filter_map(|id| inner.tasks.get(id));
+        open.find(|task| task.unread_sources().any(overlaps)).map(|task| (task.row.id, task.row.name.clone()))
     }
 
     /// Removes the tasks that ended at or before `before_ms`, and the oldest ended ones beyond `ended_max`. Returns their
@@ -285,6 +299,11 @@ impl DeferredTasks {
 }
 
 impl Inner {
+    /// The first and last id of a task and its elements.
+    fn range(&self, id: TaskId) -> (TaskId, TaskId) {
+        (id, self.tasks.get(&id).map_or(id, DeferredTask::last_element_id))
+    }
+
     fn watch_dependencies(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id).filter(|task| task.row.ended.is_none()) else { return };
         for dependency in &task.schedule.snapshot().after {

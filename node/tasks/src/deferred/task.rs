@@ -1,16 +1,18 @@
 //! One array or waiting task: its stored row, the ids of its elements, and its history.
 
+use super::indices::Indices;
 use crate::negotiation::TaskReadModel;
+use crate::service::deferred::inputs::source_of;
 use crate::service::list::ALL as STATES;
 use crate::service::now_ms;
 use bytes::Bytes;
 use consensus_core::codec::{self, CodecError, FRAME_BYTES_MAX};
 use consensus_core::negotiation::{Actor, EventKind, TaskEvent, TaskState, read_document};
-use consensus_core::schedule::{Schedule, Snapshot};
+use consensus_core::schedule::{Element, Schedule, Snapshot};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::TaskArray;
+use cpi::task::job::{JobOptions, PathVariables, TaskArray, TaskInput};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
@@ -50,7 +52,13 @@ pub(crate) struct DeferredTask {
     /// The document's `array`.
     pub array: Option<TaskArray>,
     /// The index of each element, ascending. Empty for a single task.
-    pub indices: Vec<u32>,
+    pub indices: Indices,
+    /// The dependencies that need not succeed.
+    pub after_any: Vec<TaskId>,
+    /// The tasks whose outputs are its inputs, and whether each element takes its own.
+    sources: Vec<(TaskId, bool)>,
+    /// The reason of an element whose results wait for space.
+    pub space_wait: Option<Reason>,
     /// How many tenths of the elements had ended at the latest event.
     tenths: u32,
 }
@@ -61,40 +69,72 @@ fn element_id(id: TaskId, len: usize, position: u32, round: u8) -> TaskId {
     TaskId((u128::from_be_bytes(id.0) + offset).to_be_bytes())
 }
 
-fn indices_of(array: Option<&TaskArray>) -> Vec<u32> {
-    array.and_then(|array| array.indices().ok()).unwrap_or_default()
-}
-
 impl DeferredTask {
-    /// A new submission. `array` must be valid.
-    pub fn new(row: Row, array: Option<TaskArray>) -> Self {
-        let indices = indices_of(array.as_ref());
-        let concurrency = array.as_ref().and_then(|array| array.concurrency).unwrap_or(CONCURRENCY_DEFAULT);
+    /// A new submission. `job` must be valid, and name other tasks by their ids.
+    pub fn new(row: Row, job: JobOptions) -> Self {
+        let indices = Indices::of(job.array.as_ref());
+        let concurrency = job.array.as_ref().and_then(|array| array.concurrency).unwrap_or(CONCURRENCY_DEFAULT);
         let schedule = Schedule::new(indices.len().max(1), concurrency, row.after.iter().copied().collect());
-        let mut task = Self { row, schedule, array, indices, tenths: 0 };
+        let mut task = Self::assemble(row, schedule, indices, job);
         let actor = Actor::Principal(task.row.principal.clone());
         task.record(actor, EventKind::Submitted, task.reason(), String::new());
         task
     }
 
+    fn assemble(row: Row, mut schedule: Schedule, indices: Indices, job: JobOptions) -> Self {
+        schedule.limit_failures(job.max_failures.unwrap_or(u32::MAX));
+        schedule.compact();
+        let any_end = job.after_any.iter().filter(|id| !job.after.contains(id));
+        let has_index =
+            |input: &TaskInput| PathVariables::has_index(&input.task) || PathVariables::has_index(&input.output);
+        let source = |input: &TaskInput| Some((source_of(input).ok()?, has_index(input)));
+        Self {
+            tenths: schedule.ended() * 10 / schedule.total(),
+            after_any: any_end.filter_map(|id| id.parse().ok()).collect(),
+            sources: job.task_inputs.iter().filter_map(source).collect(),
+            array: job.array,
+            space_wait: None,
+            row,
+            schedule,
+            indices,
+        }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(VERSION, &(&self.row, self.schedule.snapshot())).expect("a row has only plain fields")
+        let snapshot = Snapshot { elements: self.schedule.elements().collect(), ..self.schedule.snapshot().clone() };
+        codec::encode(VERSION, &(&self.row, snapshot)).expect("a row has only plain fields")
     }
 
     /// Reads a stored row. `state_of` returns the state of a stored task.
     pub fn decode(bytes: &[u8], mut state_of: impl FnMut(TaskId) -> Option<TaskState>) -> Result<Self, CodecError> {
         let (row, snapshot): (Row, Snapshot) = codec::decode(VERSION, bytes, FRAME_BYTES_MAX)?;
-        let array = read_document(&row.document).ok().and_then(|document| document.job.array);
-        let indices = indices_of(array.as_ref());
+        let job = read_document(&row.document).map(|document| document.job).unwrap_or_default();
+        let indices = Indices::of(job.array.as_ref());
         let find = |position, round| state_of(element_id(row.id, indices.len(), position, round));
         let schedule = Schedule::restore(snapshot, find);
-        let tenths = schedule.ended() * 10 / indices.len().max(1) as u32;
-        Ok(Self { row, schedule, array, indices, tenths })
+        Ok(Self::assemble(row, schedule, indices, job))
+    }
+
+    /// The tasks whose outputs it has yet to take.
+    pub fn unread_sources(&self) -> impl Iterator<Item = TaskId> {
+        let is_prepared = self.schedule.snapshot().is_prepared;
+        self.sources.iter().filter(move |(_, by_element)| *by_element || !is_prepared).map(|(id, _)| *id)
+    }
+
+    /// The ended tasks of its elements, in all rounds.
+    pub fn ended_tasks(&self) -> Vec<TaskId> {
+        let rounds = |(position, element): (u32, Element)| {
+            let current = (element.is_created && element.state.is_ended()).then_some(element.round);
+            (0..element.round)
+                .chain(current)
+                .map(move |round| element_id(self.row.id, self.indices.len(), position, round))
+        };
+        (0..).zip(self.schedule.elements()).flat_map(rounds).collect()
     }
 
     /// The id of the current task of the element at `position`.
     pub fn element_id(&self, position: u32) -> TaskId {
-        let round = self.schedule.snapshot().elements[position as usize].round;
+        let round = self.schedule.element(position).round;
         element_id(self.row.id, self.indices.len(), position, round)
     }
 
@@ -114,14 +154,14 @@ impl DeferredTask {
 
     /// The index and current task of each element that has one.
     pub fn created(&self) -> Vec<(u32, TaskId)> {
-        let elements = (0..).zip(&self.schedule.snapshot().elements).zip(&self.indices);
+        let elements = (0..).zip(self.schedule.elements()).zip(self.indices.iter());
         let created = elements.filter(|((_, element), _)| element.is_created);
-        created.map(|((position, _), index)| (*index, self.element_id(position))).collect()
+        created.map(|((position, _), index)| (index, self.element_id(position))).collect()
     }
 
     /// Whether this is a single task that has become an ordinary one.
     pub fn is_released(&self) -> bool {
-        self.array.is_none() && self.schedule.snapshot().elements[0].is_created
+        self.array.is_none() && self.schedule.element(0).is_created
     }
 
     /// The reason for the current state, as far as the schedule knows one.
@@ -185,6 +225,7 @@ impl DeferredTask {
         if self.row.ended.is_some() || self.is_released() {
             return;
         }
+        self.space_wait.take_if(|_| self.schedule.count(TaskState::Finishing) == 0);
         let (state, actor, now) = (self.schedule.state(), Actor::Origin(self.row.origin), Timestamp(now_ms()));
         let tenths = self.schedule.ended() * 10 / self.indices.len().max(1) as u32;
         if state.is_ended() {
@@ -201,20 +242,29 @@ impl DeferredTask {
         }
     }
 
+    /// Adds to an array's history that the results of an element wait for space, once for each such period.
+    pub fn record_space_wait(&mut self, event: &TaskEvent) {
+        if self.array.is_some() && self.schedule.count(TaskState::Finishing) > 0 && self.space_wait.is_none() {
+            self.space_wait.clone_from(&event.reason);
+            self.record(Actor::Origin(self.row.origin), EventKind::Waiting, event.reason.clone(), event.detail.clone());
+        }
+    }
+
     /// Why the schedule was stopped, or else the reason of the first element that did not succeed.
     fn failure(&self, read_model: &TaskReadModel) -> Reason {
-        let Snapshot { stopped, elements, .. } = self.schedule.snapshot();
-        if let Some(reason) = stopped {
+        if let Some(reason) = &self.schedule.snapshot().stopped {
             return reason.clone();
         }
-        let first = |state| elements.iter().position(|element| element.state == state);
+        let first = |state| self.schedule.elements().position(|element| element.state == state);
         let position = first(TaskState::Failed).or_else(|| first(TaskState::Cancelled)).unwrap_or(0);
         let task = read_model.task(self.element_id(position as u32)).ok().flatten();
         let Reason { code, detail } = task.and_then(|task| task.summary.reason).unwrap_or(ReasonCode::Internal.into());
+        let total = self.schedule.total();
         let (count, index) =
-            (elements.len() as u32 - self.schedule.count(TaskState::Succeeded), self.indices[position]);
+            (total - self.schedule.count(TaskState::Succeeded), self.indices.get(position as u32).unwrap_or(0));
         let first = if detail.is_empty() { format!("index {index}") } else { format!("index {index}: {detail}") };
-        Reason::new(code, format!("{count} of {} elements did not succeed, such as {first}", elements.len()))
+        let limit = if self.schedule.has_too_many_failures() { "`max_failures` was reached; " } else { "" };
+        Reason::new(code, format!("{limit}{count} of {total} elements did not succeed, such as {first}"))
     }
 
     /// The number of the latest event.

@@ -16,7 +16,7 @@ use crate::records::TaskRecords;
 use arc_swap::ArcSwap;
 use consensus_core::custody;
 use consensus_core::custody::Durability;
-use consensus_core::negotiation::{Digest, Input, Message, Negotiator, PersistId, PlanResult, Record};
+use consensus_core::negotiation::{Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record};
 use consensus_core::time::{Monotonic, Now, Timestamp};
 use consensus_store::StoreError;
 use cpi::ids::{MemberId, PlanId, TaskId};
@@ -24,7 +24,7 @@ use cpi::reason::{Reason, ReasonCode};
 use nix::time::{ClockId, clock_gettime};
 use node_membership::known::KnownMembers;
 use node_runs::channel::{RunCommand, RunReport};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -121,6 +121,8 @@ pub(super) struct Driver {
     pub(super) configured: BTreeMap<String, bool>,
     pub(super) results: Arc<dyn ResultFetcher>,
     pub(super) fetched: mpsc::UnboundedSender<Fetched>,
+    /// The runs whose results are being fetched.
+    pub(super) fetching: BTreeSet<Attempt>,
     pub(super) synced_out: mpsc::UnboundedSender<Result<PersistId, StoreError>>,
     pub(super) digest: watch::Sender<Option<Digest>>,
     pub(super) gauges: Arc<ArcSwap<NegotiationGauges>>,
@@ -243,6 +245,7 @@ impl Driver {
                 self.input(Input::Run(report.key, report.state));
             }
             LoopEvent::Fetched(Fetched { attempt, result, moved }) => {
+                self.fetching.remove(&attempt);
                 if let Some((member, bytes, ms)) = moved.filter(|(member, ..)| *member != self.me) {
                     self.input(Input::Moved { member, bytes, ms });
                 }

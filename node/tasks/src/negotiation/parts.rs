@@ -154,6 +154,7 @@ pub fn start_with(parts: NegotiationParts, settings: Vec<Input>) -> Result<Start
         configured,
         results: parts.results,
         fetched,
+        fetching: Default::default(),
         synced_out: synced,
         digest,
         gauges,

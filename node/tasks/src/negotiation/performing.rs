@@ -5,10 +5,13 @@ use super::control::Switch;
 use super::driver::Driver;
 use super::results::Fetched;
 use crate::records::TaskRecords;
-use consensus_core::negotiation::{Action, AskMode, Attempt, FileRef, Input, Message, PersistId, RunGrant, RunOrder};
+use consensus_core::custody::Durability;
+use consensus_core::negotiation::{
+    Action, AskMode, Attempt, FileRef, Input, Message, PersistId, Record, RunGrant, RunOrder,
+};
 use consensus_core::time::Monotonic;
 use consensus_store::RecordBatch;
-use cpi::ids::MemberId;
+use cpi::ids::{MemberId, TaskId};
 use node_runs::channel::{RunCommand, RunLease};
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
@@ -90,7 +93,11 @@ impl Driver {
         }
     }
 
-    pub(super) fn fetch(&self, attempt: Attempt, from: MemberId, files: Vec<FileRef>) {
+    pub(super) fn fetch(&mut self, attempt: Attempt, from: MemberId, files: Vec<FileRef>) {
+        // The negotiator repeats its request while a long transfer is in flight.
+        if !self.fetching.insert(attempt) {
+            return;
+        }
         let results = Arc::clone(&self.results);
         let fetched = self.fetched.clone();
         tokio::spawn(async move {
@@ -192,6 +199,14 @@ impl Driver {
         });
     }
 
+    /// A submission that gets no `Action::Durable`, because its custodians had a later state of the task. That happens
+    /// to the elements of an array that was restored from a backup.
+    fn taken_over(&self, record: &Record) -> Option<(TaskId, Durability)> {
+        let Record::Custody(custody) = record else { return None };
+        let is_later = custody.closed || custody.promised.counter > 1;
+        (is_later && self.submits.contains_key(&custody.task)).then(|| (custody.task, custody.quorum().durability()))
+    }
+
     /// Handles a completed write: publishes its records to the read model and releases the messages that waited for it.
     pub(super) fn on_disk(&mut self, up_to: PersistId) {
         self.synced = self.synced.max(up_to);
@@ -201,7 +216,14 @@ impl Driver {
             if let Some(observer) = &self.records.observer {
                 observer.stored(&records);
             }
+            let taken_over: Vec<_> = records.iter().filter_map(|record| self.taken_over(record)).collect();
             self.read_model.show(records);
+            for (task, durability) in taken_over {
+                self.undecided.remove(task);
+                if let Some(answer) = self.submits.remove(&task) {
+                    let _ = answer.send(Ok(durability));
+                }
+            }
         }
         self.custody.on_disk(up_to);
         while let Some((to, message)) = self.held.pop(self.synced) {

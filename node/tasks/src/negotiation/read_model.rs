@@ -391,6 +391,11 @@ impl TaskReadModel {
         self.read().deciders.get(&run) == Some(&member)
     }
 
+    /// Whether this region still has a lease for `run`.
+    pub fn is_leased(&self, run: Attempt) -> bool {
+        self.read().deciders.contains_key(&run)
+    }
+
     /// Returns a task's current state, from memory or disk.
     pub fn task(&self, id: TaskId) -> Result<Option<TaskEntry>, TaskRecordsError> {
         if let Some(task) = self.read().tasks.get(&id) {

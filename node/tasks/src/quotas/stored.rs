@@ -89,6 +89,9 @@ impl Counter {
 
     fn add_results(&self, task: &TaskEntry) {
         let Some(project) = project_of(&self.read_model, task) else { return };
+        if self.store.is_deleted(task.record.task) {
+            return;
+        }
         let outcome = task.custody.end.iter().filter_map(|end| end.outcome.as_ref());
         let earlier = task.past_runs.iter().flat_map(|run| run.logs.iter().flatten());
         for file in outcome.flat_map(|outcome| outcome.outputs.iter().chain(&outcome.logs)).chain(earlier) {

@@ -19,5 +19,6 @@ pub async fn checkpoint(
     Path(id): Path<String>,
 ) -> Result<Json<TaskCheckpointView>, ApiError> {
     let task = tasks.find(task_id(&id)?)?;
+    tasks.check_not_deleted(task.record.task)?;
     Ok(Json(checkpoints.download(&task).await?))
 }

@@ -123,14 +123,29 @@ fn with_unit(line: &str) -> String {
     rewritten.unwrap_or_else(|| format!("{line}\n"))
 }
 
+/// The result of validating a document.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+pub struct ValidationWithWarnings {
+    #[serde(flatten)]
+    validation: Validation,
+    /// What is valid but probably unintended, such as an unknown variable in `outputs[0].path`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// The warnings about a document.
+pub(super) fn warnings_of(spec: &TaskDocument) -> Vec<String> {
+    cpi::task::path_warnings(spec).iter().map(ToString::to_string).collect()
+}
+
 /// Validates a task document without any effect. An invalid document is not an error of the request.
 #[utoipa::path(post, path = "/v1/tasks:validate", tag = "tasks", request_body = DocumentText,
-    responses((status = 200, description = "The errors, and the parsed document", body = Validation)))]
+    responses((status = 200, description = "The errors, and the parsed document", body = ValidationWithWarnings)))]
 pub async fn validate(
     State(state): State<AppState>,
     service: Result<Service<Arc<TaskService>>, ApiError>,
     Json(DocumentText { text }): Json<DocumentText>,
-) -> Result<Json<Validation>, ApiError> {
+) -> Result<Json<ValidationWithWarnings>, ApiError> {
     let Service(service) = service?;
     let validation = service
         .read_blocking(move |service| {
@@ -143,7 +158,10 @@ pub async fn validate(
                 }
                 Err(error) => (vec![error.into()], None),
             };
-            Ok(Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document })
+            let warnings = document.as_ref().map(warnings_of).unwrap_or_default();
+            let validation =
+                Validation { valid: errors.is_empty(), errors, yaml: document.as_ref().map(yaml_of), document };
+            Ok(ValidationWithWarnings { validation, warnings })
         })
         .await;
     validation.map(Json)
@@ -164,8 +182,10 @@ pub async fn document(
     Service(service): Service<Arc<TaskService>>,
     Path(id): Path<String>,
 ) -> Result<Json<DocumentView>, ApiError> {
-    let document = serde_json::from_slice(&service.document(task_id(&id)?)?).map_err(|error| {
+    let id = task_id(&id)?;
+    let mut document: TaskDocument = serde_json::from_slice(&service.document(id)?).map_err(|error| {
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
+    document.restore_task_variable(id);
     Ok(Json(DocumentView { yaml: yaml_of(&document), document }))
 }

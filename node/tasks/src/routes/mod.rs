@@ -9,6 +9,7 @@ mod logs;
 mod merged_logs;
 mod purchase;
 mod quotas;
+mod storage;
 mod tasks;
 
 use node_http::state::AppState;
@@ -38,6 +39,9 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(logs::logs))
         .routes(routes!(logs::log_sizes))
         .routes(routes!(merged_logs::merged_logs))
+        .routes(routes!(storage::storage))
+        .routes(routes!(storage::largest))
+        .routes(routes!(storage::delete_results))
         .routes(routes!(quotas::list))
         .routes(routes!(quotas::get_project, quotas::change_project, quotas::remove_project))
         .routes(routes!(quotas::get_partner, quotas::change_partner, quotas::remove_partner))

@@ -1,6 +1,6 @@
 //! `/v1/tasks`, `/v1/plans`: submit, plan, read, explain, cancel, results.
 
-use super::documents::DocumentBody;
+use super::documents::{DocumentBody, warnings_of};
 use crate::admission::Slot;
 use crate::service::inputs::{InputArtifact, named_inputs};
 use crate::service::{TaskError, TaskService};
@@ -56,12 +56,22 @@ enum RepeatedOrValid {
     },
 }
 
+/// A task that was just accepted.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+struct TaskWithWarnings {
+    #[serde(flatten)]
+    task: TaskView,
+    /// What is valid but probably unintended in its document, such as an unknown variable in `outputs[0].path`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
 /// Submits a task. The response is sent once the task is on disk.
 #[utoipa::path(post, path = "/v1/tasks", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
     params(SubmitQuery, ("Idempotency-Key" = Option<String>, Header, description = "Repeating a submission with the same key at the same node returns the same task. A key of the form `origin:MEMBER:TEXT` is refused by all other members"),
         ("X-Ticket" = Option<bool>, Header, description = "With `true`, the response includes a ticket for the task's custodians")),
     responses(
-        (status = 201, description = "Accepted", body = TaskView),
+        (status = 201, description = "Accepted", body = TaskWithWarnings),
         (status = 200, description = "The task created earlier with this key, or the result of a dry run", body = RepeatedOrValid)))]
 pub async fn submit(
     State(state): State<AppState>,
@@ -94,6 +104,7 @@ pub async fn submit(
     if !spec.job.folders.is_empty() {
         check_readable(&state, &creator.caller, service.clone()?.0.folder_parts(&spec)?).await?;
     }
+    let warnings = warnings_of(&spec);
     let began = std::time::Instant::now();
     let Submitted { mut task, created } = match service {
         Ok(Service(service)) => service.submit_admitted(&owner, key, spec, plan, slot).await?,
@@ -111,7 +122,7 @@ pub async fn submit(
     }
     let location = HeaderValue::from_str(&format!("/v1/tasks/{}", task.id));
     let mut response = if created {
-        (StatusCode::CREATED, Json(task)).into_response()
+        (StatusCode::CREATED, Json(TaskWithWarnings { task, warnings })).into_response()
     } else {
         Json(RepeatedOrValid::Repeated(Box::new(task))).into_response()
     };
@@ -270,10 +281,12 @@ pub async fn artifacts(
     let mut task = state.services().tasks()?.get(id).await?;
     if task.array.is_some() {
         task.artifacts = service?.0.array_artifacts(id, query.wait).await?;
-    } else if service.is_ok_and(|service| matches!(service.0.check_retention(id), Err(TaskError::Expired { .. }))) {
-        let store = state.services().artifacts()?;
+    } else if let Ok(Service(service)) = service {
+        let is_old = matches!(service.check_retention(id), Err(TaskError::Expired { .. }));
+        let store = &service.parts.store;
         for output in &mut task.artifacts {
-            output.expired = output.digest.parse().is_ok_and(|digest| store.size(&digest).is_none());
+            let is_gone = |digest| store.is_discarded(id, &digest) || (is_old && store.size(&digest).is_none());
+            output.expired = output.digest.parse().is_ok_and(is_gone);
         }
     }
     if query.wait {

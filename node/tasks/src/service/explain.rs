@@ -118,6 +118,9 @@ fn summary(task: &TaskView, decisions: &[Decision], members: &KnownMembers) -> S
             None => format!("It is placed in {place}{chosen}; its command has not started yet."),
         },
         "running" => format!("It runs in {place}{chosen}."),
+        "finishing" if super::storage::waits_for_space(task) => {
+            format!("It ended in {place}. {}", why.unwrap_or_default())
+        }
         "finishing" => format!("It ended in {place}; its results are being transferred to this node."),
         "succeeded" => format!("It ran in {place}{chosen}, and its results are here."),
         "cancelled" => "It was cancelled.".to_owned(),

@@ -26,6 +26,7 @@ pub(crate) mod render;
 mod repeats;
 mod results;
 pub mod retention;
+pub mod storage;
 
 use crate::admission::Slot;
 use crate::negotiation::{HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
@@ -41,8 +42,9 @@ use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::TaskDocument;
+use cpi::task::job::{PathVariables, TaskDocument};
 use cpi::task::{Objective, TaskSpec, validate_task};
+use deferred::expanded;
 use ed25519_dalek::SigningKey;
 use error::KEY_BYTES_MAX;
 pub use error::TaskError;
@@ -264,7 +266,12 @@ impl TaskService {
             if let Some(before) = self.read_model().records().repeated(&row)?
                 && now_ms().saturating_sub(before.at.0) < self.parts.idempotency_ttl_ms
             {
-                if !is_same_document(&spec, before.document)? && !self.repeats(before.task, &spec) {
+                let mut stored = spec.clone();
+                stored.expand_paths(&PathVariables::of(&spec).with_task(before.task));
+                let is_repeat = |form: &TaskDocument| {
+                    is_same_document(form, before.document).map(|is_same| is_same || self.repeats(before.task, form))
+                };
+                if !is_repeat(&spec)? && !is_repeat(&stored)? {
                     return Err(TaskError::KeyReused { task: before.task });
                 }
                 if !self.deferred().contains(before.task) && self.read_model().task(before.task)?.is_none() {
@@ -300,6 +307,7 @@ impl TaskService {
             }
         }
         let need = self.with_shares(project, &spec, need, &wishes).await?;
+        let document = expanded(document, task)?;
         let inputs = self.keep_inputs(task, &spec).await?;
         // Check again: an unpinned input may have been garbage-collected since the first check.
         if let Err(error) = self.find_inputs(&spec) {
@@ -413,6 +421,7 @@ impl TaskService {
         {
             task.reason = Some((&reason).into());
         }
+        self.clear_ended_wait(id, &mut task);
         if task.state == "staging" && task.reason.is_none() {
             task.reason = self.latest_report(id).as_deref().and_then(explain::platform_wait);
         }

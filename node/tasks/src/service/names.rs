@@ -96,13 +96,13 @@ impl Search<'_> {
     fn element(&self, array: TaskId, index: u32) -> Result<TaskId, TaskError> {
         let found = self.read_model.deferred().read(array, |task| {
             let indices = &task.array.as_ref()?.indices;
-            Some(match task.indices.binary_search(&index) {
-                Ok(at) if task.schedule.snapshot().elements[at].is_created => Ok(task.element_id(at as u32)),
-                Ok(at) if task.schedule.snapshot().elements[at].state.is_ended() => {
+            Some(match task.indices.position(index) {
+                Some(at) if task.schedule.element(at).is_created => Ok(task.element_id(at)),
+                Some(at) if task.schedule.element(at).state.is_ended() => {
                     Err(format!("array {array} ended before it began element {index}"))
                 }
-                Ok(_) => Err(format!("array {array} has not begun element {index} yet")),
-                Err(_) => Err(format!("array {array} has no index {index}; its indices are {indices:.200}")),
+                Some(_) => Err(format!("array {array} has not begun element {index} yet")),
+                None => Err(format!("array {array} has no index {index}; its indices are {indices:.200}")),
             })
         });
         found.flatten().unwrap_or_else(|| Err(format!("task {array} is not an array"))).map_err(TaskError::Unnamed)

@@ -1,10 +1,11 @@
 //! Makes plans, and obtains the default amounts of tasks with chips from the negotiator.
 
+use super::deferred::expanded;
 use super::plans::plan_view;
 use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
 use consensus_core::negotiation::{Need, PlanRequest, PlanResult, Preferences, Scores};
-use cpi::ids::{ContentDigest, PlanId};
+use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::tasks::PlanView;
@@ -62,10 +63,15 @@ impl TaskService {
                 (project.to_owned(), ceiling.clone(), request.clone());
             request.need = negotiation.inspect(move |it| it.available_need(&name, &document, (&need, &wishes))).await?;
         }
-        let mut result = negotiation.plan_in(project, request.clone()).await?;
+        // A plan's id becomes the task's.
+        let with_paths = |request: &PlanRequest| {
+            expanded(request.document.clone(), TaskId(request.plan.0))
+                .map(|document| PlanRequest { document, ..request.clone() })
+        };
+        let mut result = negotiation.plan_in(project, with_paths(&request)?).await?;
         while let Some(need) = result.smaller_need(&ceiling, &request.need, &request.wishes) {
             (request.plan, request.need) = (PlanId(new_id(self.parts.mesh.me())), need);
-            result = negotiation.plan_in(project, request.clone()).await?;
+            result = negotiation.plan_in(project, with_paths(&request)?).await?;
         }
         let Some(choice) = &result.choice else {
             let mut purchase = unplaced(spec, &ceiling, 0);

@@ -91,6 +91,9 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
 /// `queued`.
 fn shown_reason(state: TaskState, recorded: Option<&Reason>) -> Option<ReasonView> {
     match (recorded, state) {
+        (Some(reason), TaskState::Finishing) if reason.code == ReasonCode::DiskFull => {
+            Some(super::storage::wait_view(reason))
+        }
         (Some(reason), _) => Some(reason.into()),
         (None, TaskState::Pending) => Some((&Reason::from(ReasonCode::Queued)).into()),
         (None, _) => None,
@@ -167,7 +170,10 @@ pub fn event_view(index: Option<u64>, event: &TaskEvent, members: &KnownMembers)
         actor_region: acted_at.map(|member| members.region(member)),
         kind,
         state: event.state.as_str().to_owned(),
-        reason: event.reason.as_ref().map(Into::into),
+        reason: match (event.kind, event.state) {
+            (EventKind::Waiting, TaskState::Finishing) => shown_reason(event.state, event.reason.as_ref()),
+            _ => event.reason.as_ref().map(Into::into),
+        },
         fence: event.fence.map(|fence| fence.to_string()),
         region: event
             .member

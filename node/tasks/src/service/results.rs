@@ -13,7 +13,10 @@ use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::FolderInput;
 use node_api::tasks::{LogPiece, LogSizes};
-use node_artifacts::{ArtifactFetcher, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
+use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
+
+/// Before a file of this size is fetched, the earlier ones are pinned, as they could expire during its transfer.
+const LONG_TRANSFER_BYTES: u64 = 64 << 20;
 
 /// The logs of an ended run.
 pub(super) struct StoredLogs {
@@ -50,7 +53,7 @@ impl TaskService {
     /// have expired.
     async fn ensure_fetched(&self, custody: &CustodyRecord, files: &[FileRef]) -> Result<(), TaskError> {
         let Some(end) = custody.end.as_ref().filter(|_| custody.closed) else { return Ok(()) };
-        if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms {
+        if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms || self.parts.store.is_deleted(custody.task) {
             return Ok(());
         }
         let mut sources: Vec<MemberId> = custody.seats().filter(|member| *member != self.parts.mesh.me()).collect();
@@ -107,6 +110,9 @@ impl TaskService {
     /// Finds the logs of an ended run. Returns `None` if the run is active or has not begun.
     pub(super) fn stored_logs(&self, task: &TaskEntry, run: Option<u32>) -> Result<Option<StoredLogs>, TaskError> {
         let is_ended = task.summary.state.is_ended();
+        if is_ended {
+            self.check_not_deleted(task.record.task)?;
+        }
         if let Some(run) = run {
             let runs = task.custody.runs;
             if run == 0 || run > runs {
@@ -186,27 +192,33 @@ impl ResultFetcher for ArtifactFetcher {
         self.store().has(content) && self.store().names(task, content)
     }
 
-    async fn fetch_results(&self, task: TaskId, from: MemberId, files: Vec<FileRef>) -> Result<Transfer, Reason> {
-        let mut all = Transfer::default();
-        for file in &files {
-            let one = self
-                .fetch(from, task, file.digest, file.size_bytes)
-                .await
-                .map_err(|error| why_not_fetched(&error, &file.path))?;
-            // Small transfers measure latency, not bandwidth, so exclude them however many there are.
-            if one.bytes >= TIMED_BYTES_MIN {
-                all.bytes += one.bytes;
-                all.took += one.took;
+    async fn fetch_results(&self, task: TaskId, from: MemberId, mut files: Vec<FileRef>) -> Result<Transfer, Reason> {
+        // Smallest first, so that a file that does not fit holds back neither the log nor other outputs.
+        files.sort_by_key(|file| file.size_bytes);
+        let (mut all, mut arrived, mut failure) = (Transfer::default(), Vec::new(), None);
+        for file in files.iter().filter(|file| !self.store().is_discarded(task, &file.digest)) {
+            if file.size_bytes >= LONG_TRANSFER_BYTES {
+                pin_results(self.store(), task, std::mem::take(&mut arrived)).await?;
+            }
+            match self.fetch_result(from, task, file.digest, file.size_bytes).await {
+                Ok(one) => {
+                    arrived.push(file.digest);
+                    // Small transfers measure latency, not bandwidth, so exclude them however many there are.
+                    if one.bytes >= TIMED_BYTES_MIN {
+                        all.bytes += one.bytes;
+                        all.took += one.took;
+                    }
+                }
+                Err(error) => {
+                    failure = Some(why_not_fetched(&error, &file.path));
+                    if !matches!(error, FetchError::Store(_)) {
+                        break;
+                    }
+                }
             }
         }
-        let store = self.store().clone();
-        let digests: Vec<ContentDigest> = files.iter().map(|f| f.digest).collect();
-        let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), digests, []));
-        match pinned.await {
-            Ok(Ok(())) => Ok(all),
-            Ok(Err(error)) => Err(Reason::new(ReasonCode::DiskFull, error.to_string())),
-            Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
-        }
+        pin_results(self.store(), task, arrived).await?;
+        failure.map_or(Ok(all), Err)
     }
 
     async fn folder_parts(&self, folder: FolderInput) -> Result<Vec<FileRef>, Reason> {
@@ -224,6 +236,25 @@ impl ResultFetcher for ArtifactFetcher {
     }
 }
 
+async fn pin_results(store: &ArtifactStore, task: TaskId, digests: Vec<ContentDigest>) -> Result<(), Reason> {
+    if digests.is_empty() {
+        return Ok(());
+    }
+    let store = store.clone();
+    let pinned = tokio::task::spawn_blocking(move || {
+        let pinned = store.pin(PinOwner::Task(task), digests.iter().copied(), []);
+        pinned.map(|()| digests.iter().all(|digest| store.has(digest)))
+    });
+    match pinned.await {
+        Ok(Ok(true)) => Ok(()),
+        Ok(Ok(false)) => {
+            Err(Reason::new(ReasonCode::Busy, "a result was deleted with another task that had the same content"))
+        }
+        Ok(Err(error)) => Err(Reason::new(ReasonCode::DiskFull, error.to_string())),
+        Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
+    }
+}
+
 fn why_not_fetched(error: &FetchError, path: &str) -> Reason {
     let code = match error {
         // The provider no longer has the result; only a new run can reproduce it.
@@ -235,5 +266,8 @@ fn why_not_fetched(error: &FetchError, path: &str) -> Reason {
         }
         FetchError::Store(_) => ReasonCode::Internal,
     };
-    Reason::new(code, format!("{path}: {error}"))
+    match error {
+        FetchError::Store(cause) => Reason::new(code, format!("{path}: {cause}")),
+        _ => Reason::new(code, format!("{path}: {error}")),
+    }
 }

@@ -85,8 +85,8 @@ pub fn sweep(
     let mut swept = Swept::default();
     let results_before = now_ms.saturating_sub(retention.results_ms);
     // The results of an array's elements are kept as long as if they had ended with it.
-    let needed = read_model.deferred().needed(results_before);
-    for id in store.tasks_pinned_before(results_before).into_iter().filter(|id| !needed.contains(*id)) {
+    let recent = read_model.deferred().needed(results_before);
+    for id in store.tasks_pinned_before(results_before).into_iter().filter(|id| !recent.contains(*id)) {
         let over = match read_model.task(id)? {
             // The task was refused after its inputs were pinned, or has been removed.
             None => true,
@@ -120,6 +120,11 @@ pub fn sweep(
                 continue;
             }
             let Some(task) = read_model.task(id)? else { continue };
+            let outcome = task.custody.end.as_ref().and_then(|end| end.outcome.as_ref());
+            // Without this, a long or large array would lose the outputs of its first elements as soon as it ends.
+            if recent.contains(id) && outcome.is_some_and(|run| !run.outputs.is_empty()) && !store.is_deleted(id) {
+                continue;
+            }
             // Expiry follows the end time, so a long-running task may stay while a later one is removed.
             let old = task.summary.ended.is_some_and(|at| at.0 <= tasks_before);
             // Keep unclosed tasks: other members may still consider them open and ask about them.

@@ -63,6 +63,8 @@ impl Origin {
                 self.rearm(id);
             }
             Phase::Collecting(..) | Phase::Ending(..) => {
+                // If the results wait for space, show that reason again.
+                task.shown = None;
                 out.persist(task.take_records());
             }
         }

@@ -26,6 +26,9 @@ const EVICTIONS_MAX: u32 = 20;
 /// Maximum number of activity reports in a task's history, and the minimum interval between them.
 const ACTIVITIES_MAX: u32 = 500;
 const ACTIVITY_EVERY_MS: u64 = 500;
+/// The detail of the event with which a task begins to wait for space.
+const FULL_STORE_DETAIL: &str = "the artifact store is full; the task ends by itself once there is space, and \
+    `causeway result list` shows what to delete";
 
 impl Origin {
     /// A quorum has stored the binding, so the provider may start.
@@ -298,6 +301,7 @@ impl Origin {
         let detail = describe_outcome(&outcome);
         let reason = outcome.reason.clone();
         let kind = EventKind::RunEnded;
+        task.shown = None;
         task.record_event(now, Actor::Provider(from), kind, TaskState::Finishing, reason, Some(from), target, detail);
         if outcome.has_files() {
             out.persist(task.take_records());
@@ -348,9 +352,26 @@ impl Origin {
                 );
                 self.conclude(now, attempt.task, out);
             }
-            Err(why) if why.code == ReasonCode::DiskFull && task.custody.cancel.is_none() => {
-                // The local disk is full, so another run would not help. Retry while the provider keeps the result.
-                bound.repeat_at = now.mono.plus_ms(10 * self.config.resend_every_ms);
+            Err(why) if why.code == ReasonCode::DiskFull => {
+                // The local store is full, so another run would not help. The provider keeps the result while its lease
+                // is renewed. A cancellation has nothing left to stop, and discards nothing.
+                bound.repeat_at = now.mono.plus_ms(2 * self.config.resend_every_ms);
+                if task.shown.replace(why.code) != Some(why.code) {
+                    let (actor, detail) = (Actor::Origin(self.me), FULL_STORE_DETAIL.to_owned());
+                    task.record_event(
+                        now,
+                        actor,
+                        EventKind::Waiting,
+                        TaskState::Finishing,
+                        Some(why),
+                        None,
+                        None,
+                        detail,
+                    );
+                    out.persist(task.take_records());
+                }
+                // The wait may be long, and the run holds no capacity any more.
+                self.charge(attempt.task, None);
                 self.rearm(attempt.task);
             }
             Err(why) => {

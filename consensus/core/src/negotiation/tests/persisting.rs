@@ -326,7 +326,7 @@ fn provider_learns_of_custodians_changed_after_the_ask() {
 }
 
 #[test]
-fn full_disk_at_the_origin_does_not_lose_a_finished_run() {
+fn full_disk_at_the_origin_does_not_lose_a_finished_run_even_if_it_is_cancelled() {
     let (mut net, attempt) = running();
     let origin = net.nodes[0].machine.as_mut().unwrap();
     let log = FileRef { path: "stdout".to_owned(), digest: ContentDigest([7; 32]), size_bytes: 1 };
@@ -334,6 +334,7 @@ fn full_disk_at_the_origin_does_not_lose_a_finished_run() {
     let ended = Ended { task: attempt.task, fence: attempt.fence, origin: MemberId(1), outcome };
     let at = |ms| Now { mono: Monotonic(ms), wall: Timestamp(ms) };
     origin.handle(at(1_000), Input::Message { from: MemberId(2), message: Message::Ended(Box::new(ended)) });
+    origin.handle(at(2_000), Input::Cancel { task: attempt.task, principal: "ann".to_owned() });
     for minute in 1..=12 {
         origin.handle(at(minute * 60_000), Input::Fetched { attempt, result: Err(ReasonCode::DiskFull.into()) });
         origin.handle_timeout(at(minute * 60_000 + 30_000));

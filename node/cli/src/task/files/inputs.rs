@@ -76,6 +76,7 @@ pub(crate) fn read_inputs(
     links: LinkArgs,
     output: &Output,
 ) -> Result<Inputs, CliError> {
+    spec.expand_local_sources().map_err(CliError::usage)?;
     let is_stored = Path::new(document).is_file() && !is_descriptor(document);
     let base = Path::new(document).parent().filter(|_| is_stored).unwrap_or(Path::new("")).to_owned();
     let bar = progress(output, None, "reading");

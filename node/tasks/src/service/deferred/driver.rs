@@ -3,11 +3,12 @@
 
 use crate::negotiation::{SubmitError, TaskEntry};
 use crate::service::{TaskError, TaskService, document_of};
-use consensus_core::negotiation::{Scores, Submission, TaskState, read_document};
+use consensus_core::negotiation::{EventKind, Scores, Submission, TaskEvent, TaskState, read_document};
 use consensus_core::schedule::{Action, Failure};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
+use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 use node_api::access::Owner;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Interval for repeating refused actions, and for finding ends that came without an event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const INDEX_VARIABLE: &str = "CAUSEWAY_ARRAY_INDEX";
-const ID_VARIABLE: &str = "CAUSEWAY_ARRAY_ID";
 
 /// Runs until `stop` is cancelled.
 pub(crate) async fn run(service: Arc<TaskService>, stop: CancellationToken) {
@@ -43,7 +42,7 @@ async fn follow(service: &Arc<TaskService>) {
         tokio::select! {
             () = service.deferred().has_work.notified() => {}
             event = events.recv() => match event {
-                Ok((_, event)) => service.observe(event.task),
+                Ok((_, event)) => service.observe_event(&event),
                 // The read model owns the sender, so the channel stays open.
                 Err(RecvError::Lagged(_) | RecvError::Closed) => timer.reset_immediately(),
             },
@@ -74,18 +73,6 @@ fn failure_of(error: TaskError) -> Failure {
     }
 }
 
-/// Gives an element's document its index: in the environment, and in the URLs of inputs and outputs.
-fn set_index(spec: &mut TaskDocument, array: TaskId, index: u32) {
-    let variables = [(INDEX_VARIABLE, index.to_string()), (ID_VARIABLE, array.to_string())];
-    let downloads = spec.job.downloads.iter_mut().map(|download| &mut download.from);
-    for url in downloads.chain(spec.job.uploads.iter_mut().map(|upload| &mut upload.to)) {
-        for (name, value) in &variables {
-            *url = url.replace(&format!("${{{name}}}"), value).replace(&format!("${name}"), value);
-        }
-    }
-    spec.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
-}
-
 /// Parses a stored document.
 pub(super) fn stored_document(json: &[u8]) -> Result<TaskDocument, TaskError> {
     read_document(json).map_err(|error| {
@@ -110,11 +97,21 @@ impl TaskService {
         }
     }
 
+    fn observe_event(&self, event: &TaskEvent) {
+        self.observe(event.task);
+        if (event.kind, event.state) == (EventKind::Waiting, TaskState::Finishing)
+            && event.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::DiskFull)
+            && let Some(array) = self.deferred().read_parent(event.task, |array, _| array.row.id)
+        {
+            self.deferred().update(self.read_model(), array, |array| array.record_space_wait(event));
+        }
+    }
+
     /// Reports the state of task `id` to the schedule that has it as an element, and to those that wait for it.
     fn observe(&self, id: TaskId) {
-        let current = self.deferred().read_parent(id, |task, position| {
-            (task.row.id, position, task.schedule.snapshot().elements[position as usize].state)
-        });
+        let current = self
+            .deferred()
+            .read_parent(id, |task, position| (task.row.id, position, task.schedule.element(position).state));
         if let Some((parent, position, known)) = current
             && let Ok(Some(state)) = self.read_model().state(id)
             && state != known
@@ -146,8 +143,9 @@ impl TaskService {
                 Ok(Some(_)) | Err(_) => return,
             };
         for waiter in self.deferred().take_waiters(id) {
-            self.deferred()
-                .update(self.read_model(), waiter, |task| task.schedule.dependency_ended(id, failure.clone()));
+            self.deferred().update(self.read_model(), waiter, |task| {
+                task.schedule.dependency_ended(id, failure.clone().filter(|_| !task.after_any.contains(&id)));
+            });
         }
     }
 
@@ -163,7 +161,7 @@ impl TaskService {
     async fn create(&self, id: TaskId, position: u32) {
         let found = self.deferred().read(id, |task| {
             let document = task.row.prepared.as_ref().unwrap_or(&task.row.document).clone();
-            let index = task.indices.get(position as usize).copied();
+            let index = task.indices.get(position);
             (task.element_id(position), task.row.principal.clone(), document, index)
         });
         let Some((element, principal, document, index)) = found else { return };
@@ -190,12 +188,12 @@ impl TaskService {
         let slot = self.parts.negotiation.admission().admit_element(project).await;
         self.parts.store.check_space()?;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
-        let mut spec = stored_document(document)?;
-        (spec.job.array, spec.job.after) = (None, Vec::new());
+        let mut spec = self.element_document(task, document, place).await?;
         // Validate first: a document may not set the variables itself.
         let (_, need, wishes) = self.read(&spec, true, &[])?;
         if let Some((array, index)) = place {
-            set_index(&mut spec, array, index);
+            spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
+            spec.env.insert(ARRAY_ID_VARIABLE.to_owned(), array.to_string());
         }
         let document = document_of(&spec)?;
         let need = self.with_shares(project, &spec, need, &wishes).await?;
@@ -219,12 +217,36 @@ impl TaskService {
         })
     }
 
+    /// The document of the ordinary task `task`: with its own inputs and paths, and without the fields that only its
+    /// origin knows.
+    async fn element_document(
+        &self,
+        task: TaskId,
+        document: &[u8],
+        place: Option<(TaskId, u32)>,
+    ) -> Result<TaskDocument, TaskError> {
+        let mut spec = stored_document(document)?;
+        let mut variables = PathVariables::of(&spec).with_task(task);
+        if let Some((array, index)) = place {
+            variables = variables.with_array(array).with_index(index);
+            spec.select_element_inputs(index);
+            self.take_element_inputs(&mut spec, index).await?;
+        }
+        spec.expand_paths(&variables);
+        (spec.job.array, spec.job.max_failures) = (None, None);
+        (spec.job.after, spec.job.after_any) = (Vec::new(), Vec::new());
+        Ok(spec)
+    }
+
     async fn cancel_element(&self, id: TaskId, position: u32) {
         // A single task is its own element.
         let element = self.deferred().read(id, |task| task.element_id(position)).unwrap_or(id);
-        let principal = self.deferred().read_parent(element, |task, _| task.row.cancelled_by.clone()).flatten();
+        let principal = self.deferred().read_parent(element, |task, _| {
+            let by_limit = || task.schedule.has_too_many_failures().then(|| task.row.principal.clone());
+            task.row.cancelled_by.clone().or_else(by_limit)
+        });
         let is_requested = |task: TaskEntry| task.custody.cancel.is_some();
-        if let Some(principal) = principal.filter(|_| !self.find(element).is_ok_and(is_requested))
+        if let Some(principal) = principal.flatten().filter(|_| !self.find(element).is_ok_and(is_requested))
             && let Err(error) = self.parts.negotiation.cancel(element, principal).await
         {
             tracing::debug!(task_id = %element, %error, "failed to cancel an element; will retry");

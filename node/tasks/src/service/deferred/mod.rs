@@ -3,17 +3,19 @@
 
 pub(crate) mod driver;
 pub(crate) mod gather;
-mod inputs;
+pub(crate) mod inputs;
 mod view;
 
 use super::{TaskError, TaskService, document_of, new_id, now_ms};
 use crate::deferred::{DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
+use bytes::Bytes;
 use consensus_core::negotiation::Need;
 use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::PathVariables;
 use cpi::task::{FieldError, TaskDocument};
 use node_api::access::Owner;
 use node_api::tasks::TaskView;
@@ -26,7 +28,20 @@ const DEPENDENCIES_MAX: usize = 200;
 
 /// Whether a document is an array or has dependencies.
 pub(super) fn is_deferred(spec: &TaskDocument) -> bool {
-    spec.job.array.is_some() || !spec.job.after.is_empty() || !spec.job.task_inputs.is_empty()
+    spec.job.array.is_some()
+        || !spec.job.after.is_empty()
+        || !spec.job.after_any.is_empty()
+        || !spec.job.task_inputs.is_empty()
+}
+
+/// Replaces the variables in the paths and URLs of a single task's document.
+pub(super) fn expanded(document: Bytes, task: TaskId) -> Result<Bytes, TaskError> {
+    if !document.contains(&b'$') {
+        return Ok(document);
+    }
+    let mut spec = driver::stored_document(&document)?;
+    spec.expand_paths(&PathVariables::of(&spec).with_task(task));
+    document_of(&spec)
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> TaskError {
@@ -89,8 +104,7 @@ impl TaskService {
             cancelled_by: None,
             events: Vec::new(),
         };
-        let written =
-            self.deferred().insert(self.read_model().records(), DeferredTask::new(row, spec.job.array), batch);
+        let written = self.deferred().insert(self.read_model().records(), DeferredTask::new(row, spec.job), batch);
         after.into_iter().for_each(|dependency| self.check_dependency(dependency));
         written.wait().await?;
         Ok(id)
@@ -111,11 +125,18 @@ impl TaskService {
 
     /// Replaces the names of tasks in `spec` with ids, and returns those.
     async fn resolve_dependencies(&self, project: &str, spec: &mut TaskDocument) -> Result<Vec<TaskId>, TaskError> {
+        let (variables, is_array) = (PathVariables::of(spec), spec.job.array.is_some());
+        for input in &mut spec.job.task_inputs {
+            (input.task, input.output) = (variables.expand(&input.task), variables.expand_path(&input.output));
+        }
         let after = spec.job.after.iter_mut().map(|text| ("after", text));
+        let after = after.chain(spec.job.after_any.iter_mut().map(|text| ("after_any", text)));
         let inputs = spec.job.task_inputs.iter_mut().map(|input| ("inputs", &mut input.task));
         let references: Vec<(&str, &mut String)> = after.chain(inputs).collect();
         let mut resolved: BTreeMap<String, TaskId> = BTreeMap::new();
         for (field, text) in references {
+            let name = inputs::paired_array(text).filter(|_| is_array && field == "inputs").unwrap_or(text);
+            let own_index = text.split_off(name.len());
             if !resolved.contains_key(text) {
                 if resolved.len() == DEPENDENCIES_MAX {
                     return Err(invalid(field, format!("a task may depend on at most {DEPENDENCIES_MAX} others")));
@@ -127,9 +148,13 @@ impl TaskService {
                 })?;
                 resolved.insert(text.clone(), id);
             }
-            *text = resolved[text].to_string();
+            *text = format!("{}{own_index}", resolved[text]);
         }
-        spec.job.task_inputs.iter().try_for_each(|input| self.check_declared(input))?;
+        let indices = spec.job.array.as_ref().and_then(|array| array.indices().ok()).unwrap_or_default();
+        for input in &spec.job.task_inputs {
+            tokio::task::yield_now().await;
+            self.check_declared(input, &indices)?;
+        }
         Ok(resolved.into_values().collect::<BTreeSet<_>>().into_iter().collect())
     }
 

@@ -6,6 +6,7 @@ use crate::service::explain::explain_view;
 use crate::service::list::ALL as STATES;
 use crate::service::names::short_id;
 use crate::service::render::history;
+use crate::service::storage::wait_view;
 use crate::service::{TaskError, TaskService};
 use bytes::Bytes;
 use consensus_core::negotiation::TaskState;
@@ -13,7 +14,7 @@ use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::tasks::array::{ArrayElementView, ArrayView};
-use node_api::tasks::{ArtifactView, EventView, ExplainView, TaskView};
+use node_api::tasks::{ArtifactView, EventView, ExplainView, ReasonView, TaskView};
 use node_api::time::rfc3339;
 
 /// Ranges shown in `failed_indices`.
@@ -36,8 +37,8 @@ fn ranges(indices: impl Iterator<Item = u32>) -> String {
 fn array_view(task: &DeferredTask) -> Option<Box<ArrayView>> {
     let (array, schedule) = (task.array.as_ref()?, &task.schedule);
     let counts = STATES.iter().map(|state| (state.as_str().to_owned(), schedule.count(*state)));
-    let elements = schedule.snapshot().elements.iter().zip(&task.indices);
-    let failed = elements.filter(|(element, _)| element.state == TaskState::Failed).map(|(_, index)| *index);
+    let elements = schedule.elements().zip(task.indices.iter());
+    let failed = elements.filter(|(element, _)| element.state == TaskState::Failed).map(|(_, index)| index);
     Some(Box::new(ArrayView {
         indices: array.indices.clone(),
         concurrency: schedule.snapshot().concurrency,
@@ -61,12 +62,19 @@ impl TaskService {
                 first.and_then(|first| first.summary.reason).unwrap_or(Reason::from(ReasonCode::Queued))
             };
             let reason = task.reason().or_else(|| (state == TaskState::Pending).then(of_element));
+            let mut reason = reason.as_ref().map(ReasonView::from).or_else(|| task.space_wait.as_ref().map(wait_view));
+            if let Some(reason) = reason.as_mut().filter(|reason| reason.code == ReasonCode::WaitingForTasks.code())
+                && !task.after_any.is_empty()
+            {
+                reason.sentence = "The task waits for other tasks to end.".to_owned();
+                reason.next_step = "No action needed: those in `after_any` need not succeed.".to_owned();
+            }
             TaskView {
                 id: id.to_string(),
                 short_id: short_id(id),
                 name: row.name.clone(),
                 state: state.as_str().to_owned(),
-                reason: reason.as_ref().map(Into::into),
+                reason,
                 principal: owner.user.to_owned(),
                 project: owner.project.to_owned(),
                 origin: region.clone(),
@@ -100,7 +108,7 @@ impl TaskService {
     /// The array and index of task `id`, if it is an element.
     pub(crate) fn element_view(&self, id: TaskId) -> Option<ArrayElementView> {
         self.deferred().read_parent(id, |task, position| {
-            Some(ArrayElementView { array: task.row.id.to_string(), index: *task.indices.get(position as usize)? })
+            Some(ArrayElementView { array: task.row.id.to_string(), index: task.indices.get(position)? })
         })?
     }
 
@@ -134,7 +142,7 @@ impl TaskService {
 
     /// For a single deferred task, whose log is empty, whether it has ended. An array has no log.
     pub(crate) fn deferred_log_end(&self, id: TaskId) -> Result<Option<bool>, TaskError> {
-        match self.deferred().read(id, |task| (task.indices.first().copied(), task.row.ended.is_some())) {
+        match self.deferred().read(id, |task| (task.indices.get(0), task.row.ended.is_some())) {
             Some((Some(index), _)) => Err(TaskError::Ambiguous(format!(
                 "task {id} is an array, and each element has its own log: name one, as in {}.{index}",
                 short_id(id)
@@ -160,7 +168,9 @@ impl TaskService {
                 path: below(&file.path),
                 archive_of: file.archive_of.as_deref().map(below),
                 unpack_into: file.unpack_into.as_deref().map(below),
-                expired: file.digest.parse().is_ok_and(|digest| self.parts.store.size(&digest).is_none()),
+                expired: file.digest.parse().is_ok_and(|digest| {
+                    self.parts.store.is_discarded(element, &digest) || self.parts.store.size(&digest).is_none()
+                }),
                 ..file
             }));
         }

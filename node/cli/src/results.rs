@@ -1,0 +1,122 @@
+//! `result`: lists the space that tasks take at a node, and deletes their results.
+
+use crate::client::{Client, Extra, encode};
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Kind, bytes, column, wide};
+use crate::{Context, Reply, confirm};
+use clap::{Args, Subcommand};
+use node_api::storage::{DeletedResults, StorageView};
+use reqwest::Method;
+use serde_json::json;
+
+const STORED: &[Column] = &[
+    wide("ID", "id", Kind::Text),
+    column("SHORT ID", "short_id", Kind::Text),
+    column("NAME", "name", Kind::Text),
+    column("PROJECT", "project", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("STORED", "stored_bytes", Kind::Bytes),
+];
+
+const DELETED: &[Column] = &[
+    column("TASK", "task", Kind::Text),
+    column("FREED", "freed_bytes", Kind::Bytes),
+    column("KEPT FOR OTHER TASKS", "shared_bytes", Kind::Bytes),
+    column("INPUTS KEPT", "input_bytes", Kind::Bytes),
+];
+
+/// The `result` subcommands.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum ResultCommand {
+    /// Lists the tasks and arrays that store the most at this node.
+    #[command(after_help = "Example:\n  causeway result list --limit 10")]
+    #[non_exhaustive]
+    List {
+        /// The number of tasks, at most 1000. Default 50.
+        #[arg(long, value_name = "N")]
+        limit: Option<u32>,
+    },
+    /// Deletes the outputs, logs and checkpoints of ended tasks or arrays. Their history and receipts stay.
+    #[command(
+        after_help = "Examples:\n  causeway result delete ID --dry-run\n  causeway result delete sweep --inputs --yes"
+    )]
+    Delete(DeleteArgs),
+}
+
+/// Arguments of `result delete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// The tasks' ids, short ids or names.
+    #[arg(required = true, value_name = "TASK")]
+    tasks: Vec<String>,
+    /// Also delete the uploaded inputs, which a retry would need.
+    #[arg(long)]
+    inputs: bool,
+    /// Instead, give up the results that wait for space, so that the task ends with the others.
+    #[arg(long, conflicts_with = "inputs")]
+    waiting: bool,
+    /// Show what would be freed; nothing is deleted.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Runs a subcommand.
+pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliError> {
+    let (client, output) = (context.client()?, &context.output);
+    match command {
+        ResultCommand::List { limit } => {
+            let query = vec![("limit", limit.map(|limit| limit.to_string())), ("project", context.project())];
+            output.list(&client.get("/v1/storage/tasks", query).await?, STORED, "id")?;
+            let store = client.get_as::<StorageView>("/v1/storage", Vec::new()).await?;
+            output.say(format!("the node's store: {}", describe(&store)));
+            output.next("causeway result delete TASK");
+        }
+        ResultCommand::Delete(arguments) => {
+            // The dry run resolves names, and refuses before anything is deleted.
+            let mut results = arguments.request(&client, &arguments.tasks, true).await?;
+            if arguments.dry_run {
+                output.say("dry run: nothing was deleted");
+            } else {
+                let ids: Vec<String> = results.iter().map(|result| result.task.clone()).collect();
+                let what = if arguments.waiting { "waiting results" } else { "outputs, logs and checkpoints" };
+                confirm(&format!("delete the {what} of {}", ids.join(", ")), arguments.yes)?;
+                results = arguments.request(&client, &ids, false).await?;
+            }
+            let items: Vec<_> = results.iter().map(|result| &result.json).collect();
+            output.list(&json!({ "items": items }), DELETED, "task")?;
+            if results.iter().any(|result| result.input_bytes > 0) {
+                output.say("--inputs also deletes the uploaded inputs");
+            }
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+impl DeleteArgs {
+    async fn request(
+        &self,
+        client: &Client,
+        tasks: &[String],
+        dry_run: bool,
+    ) -> Result<Vec<Reply<DeletedResults>>, CliError> {
+        let flags = [("inputs", self.inputs), ("waiting", self.waiting), ("dry_run", dry_run)];
+        let mut results = Vec::new();
+        for task in tasks {
+            let query = flags.map(|(name, is_set)| (name, is_set.then(|| "true".to_owned()))).into();
+            let path = format!("/v1/tasks/{}/results", encode(task));
+            results.push(client.call_as(Method::DELETE, &path, Extra { query, ..Extra::default() }).await?);
+        }
+        Ok(results)
+    }
+}
+
+/// The state of a store in one line.
+pub(crate) fn describe(store: &StorageView) -> String {
+    let left = store.limit_bytes.saturating_sub(store.used_bytes).min(store.free_bytes);
+    let full = store.full.as_ref().map(|cause| format!("; it is full: {cause}")).unwrap_or_default();
+    format!("{} used, {} left{full}", bytes(store.used_bytes), bytes(left))
+}

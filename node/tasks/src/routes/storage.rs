@@ -1,0 +1,89 @@
+//! `/v1/storage` and `/v1/tasks/{id}/results`: what takes space in the artifact store, and deleting it.
+
+use super::tasks::task_id;
+use crate::service::TaskService;
+use node_api::page::{Page, PageRequest};
+use node_api::problem::{ApiError, Code};
+use node_api::storage::{DeletedResults, StorageView, StoredTaskView};
+use node_artifacts::Deletion;
+use node_http::audited;
+use node_http::caller::Caller;
+use node_http::extract::{Json, Path, Query, Service};
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+
+type Tasks = Result<Service<Arc<TaskService>>, ApiError>;
+
+/// Returns the size of this node's artifact store, and whether it is full.
+#[utoipa::path(get, path = "/v1/storage", tag = "artifacts",
+    responses((status = 200, description = "The store", body = StorageView)))]
+pub async fn storage(service: Tasks) -> Result<Json<StorageView>, ApiError> {
+    service?.0.read_blocking(|service| Ok(service.parts.store.status())).await.map(Json)
+}
+
+/// Options for listing tasks by size.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct LargestQuery {
+    /// The number of tasks, 1 to 1000. Default 50.
+    limit: Option<usize>,
+    /// Only tasks of this project.
+    project: Option<String>,
+}
+
+/// Lists the tasks and arrays that store the most at this node, largest first.
+#[utoipa::path(get, path = "/v1/storage/tasks", tag = "artifacts", params(LargestQuery),
+    responses((status = 200, description = "The tasks", body = Page<StoredTaskView>)))]
+pub async fn largest(
+    service: Tasks,
+    caller: Caller,
+    Query(query): Query<LargestQuery>,
+) -> Result<Json<Page<StoredTaskView>>, ApiError> {
+    let limit = PageRequest::new(query.limit, None, "storage")?.limit;
+    let list = move |service: &TaskService| Ok(service.largest(caller.rights(), query.project.as_deref(), limit));
+    Ok(Json(Page { items: service?.0.read_blocking(list).await?, next_page_token: None, total: None }))
+}
+
+/// Options for deleting results.
+#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteQuery {
+    /// Also delete its uploaded inputs.
+    #[serde(default)]
+    inputs: bool,
+    /// Instead, give up the results that wait for space, so that the task ends with the others.
+    #[serde(default)]
+    waiting: bool,
+    /// Only report what would be freed.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Deletes the outputs, logs and checkpoints of an ended task or array. Content that other tasks have stays for them.
+#[utoipa::path(delete, path = "/v1/tasks/{id}/results", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id"), DeleteQuery),
+    responses((status = 200, description = "What was freed", body = DeletedResults)))]
+pub async fn delete_results(
+    service: Tasks,
+    Path(id): Path<String>,
+    Query(query): Query<DeleteQuery>,
+) -> Result<Json<DeletedResults>, ApiError> {
+    let (id, Service(service)) = (task_id(&id)?, service?);
+    let task = service.get(id)?;
+    audited::note_project(&task.project);
+    let mut deletion = Deletion::default();
+    (deletion.with_inputs, deletion.is_dry_run) = (query.inputs, query.dry_run);
+    let deleted = tokio::task::spawn_blocking(move || match query.waiting {
+        true => service.abandon_results(&task, id, query.dry_run).map(|()| DeletedResults::default()),
+        false => service.delete_results(&task, id, deletion),
+    });
+    let mut deleted = deleted.await.map_err(|_| ApiError::new(Code::Internal, "failed to delete the results"))??;
+    deleted.task = id.to_string();
+    audited::note("freed_bytes", deleted.freed_bytes);
+    audited::note("inputs", query.inputs);
+    audited::note("waiting", query.waiting);
+    Ok(Json(deleted))
+}

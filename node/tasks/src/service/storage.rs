@@ -1,0 +1,161 @@
+//! The space that tasks take in the artifact store: lists it, deletes results, and explains a wait for space.
+
+use super::{TaskError, TaskService};
+use crate::negotiation::TaskReadModel;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use node_api::access::{Owner, Permission, Rights};
+use node_api::problem::{ApiError, Code};
+use node_api::storage::{DeletedResults, FULL_STORE_ADVICE, StoredTaskView};
+use node_api::tasks::{ReasonView, TaskView};
+use node_artifacts::projects::ProjectArtifacts;
+use node_artifacts::{ArtifactFetcher, ArtifactStore, Deletion};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Whether a task's results wait for space.
+pub(super) fn waits_for_space(task: &TaskView) -> bool {
+    task.state == "finishing" && task.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::DiskFull.code())
+}
+
+/// Renders the reason of a task whose results wait for space.
+pub(super) fn wait_view(reason: &Reason) -> ReasonView {
+    ReasonView {
+        sentence: "The artifact store is full, so the results wait in the region that ran the task.".to_owned(),
+        next_step: format!("{FULL_STORE_ADVICE} The task then ends by itself, and the wait is free of charge."),
+        ..reason.into()
+    }
+}
+
+/// Deletes this node's copies of the files of another region's task, if `member` is entitled to ask. Blocking.
+pub fn delete_copies(read_model: &TaskReadModel, store: &ArtifactStore, member: MemberId, id: TaskId) -> bool {
+    let is_entitled = match read_model.task(id) {
+        Ok(Some(task)) => task.custody.origin == member && task.custody.end.is_some(),
+        // A provider that is not a custodian has no record of the task.
+        Ok(None) => !read_model.deferred().contains(id) && store.keeps_for(member, id),
+        Err(_) => false,
+    };
+    let mut deletion = Deletion::default();
+    deletion.tasks.insert(id);
+    is_entitled && uploads(read_model, store).delete(&deletion, None, |_| false).is_ok()
+}
+
+fn uploads(read_model: &TaskReadModel, store: &ArtifactStore) -> ProjectArtifacts {
+    ProjectArtifacts::new(store.clone(), read_model.records().records().clone())
+}
+
+fn conflict(detail: String, hint: &str) -> ApiError {
+    ApiError::new(Code::Conflict, detail).hint(hint)
+}
+
+impl TaskService {
+    /// Fails if a user has deleted the task's results.
+    pub(crate) fn check_not_deleted(&self, id: TaskId) -> Result<(), TaskError> {
+        match self.parts.store.is_deleted(id) {
+            true => Err(TaskError::Unnamed(format!("the outputs, logs and checkpoints of task {id} were deleted"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Removes the recorded reason of a task that waited for space, once its results are being transferred.
+    pub(super) fn clear_ended_wait(&self, id: TaskId, task: &mut TaskView) {
+        if waits_for_space(task)
+            && task.holder == self.parts.members.region(self.parts.mesh.me())
+            && self.parts.store.waiting_results(id).is_empty()
+        {
+            task.reason = None;
+        }
+    }
+
+    /// The project of a task that was submitted to this node.
+    fn project_of(&self, id: TaskId) -> Option<String> {
+        let ordinary = || Some(self.find(id).ok().filter(|_| !self.read_model().is_kept(id))?.record.principal.clone());
+        let principal = self.deferred().read(id, |task| task.row.principal.clone()).or_else(ordinary)?;
+        Some(Owner::parse(&principal).project.to_owned())
+    }
+
+    /// The `limit` tasks and arrays with the most stored bytes, among those that `viewer` may view. Blocking.
+    pub(crate) fn largest(&self, viewer: &Rights, project: Option<&str>, limit: usize) -> Vec<StoredTaskView> {
+        let (store, mut artifacts) = (&self.parts.store, BTreeMap::<TaskId, BTreeSet<_>>::new());
+        for id in store.tasks_pinned_before(u64::MAX) {
+            let listed = self.deferred().read_parent(id, |array, _| array.row.id).unwrap_or(id);
+            artifacts.entry(listed).or_default().extend(store.artifacts_of(id));
+        }
+        let size = |digests: BTreeSet<_>| digests.iter().filter_map(|digest| store.size(digest)).sum::<u64>();
+        let sizes: BTreeSet<_> = artifacts.into_iter().map(|(id, digests)| (size(digests), id)).collect();
+        let view = |(stored_bytes, id)| {
+            let task = self.get(id).ok().filter(|task| project.is_none_or(|project| project == task.project))?;
+            let mut view = StoredTaskView::default();
+            (view.id, view.short_id, view.name) = (task.id, task.short_id, task.name);
+            (view.project, view.state, view.stored_bytes) = (task.project, task.state, stored_bytes);
+            viewer.in_project(&view.project).has(Permission::View).then_some(view)
+        };
+        sizes.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).filter_map(view).take(limit).collect()
+    }
+
+    /// Gives up the results for which a task waits for space, so that it ends with the others. Blocking.
+    pub(crate) fn abandon_results(&self, task: &TaskView, id: TaskId, is_dry_run: bool) -> Result<(), ApiError> {
+        if task.state != "finishing" || self.parts.store.waiting_results(id).is_empty() {
+            return Err(conflict(
+                format!("no result of task {id} waits for space at this node"),
+                "See `causeway task explain`.",
+            ));
+        }
+        if !is_dry_run {
+            self.parts.store.abandon_waiting(id).map_err(TaskError::Disk)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the results of an ended task or array. `deletion` has the options. Blocking.
+    pub(crate) fn delete_results(
+        &self,
+        task: &TaskView,
+        id: TaskId,
+        mut deletion: Deletion,
+    ) -> Result<DeletedResults, ApiError> {
+        if task.ended_at.is_none() {
+            let hint = match waits_for_space(task) {
+                true => "Delete the results of other tasks, or give up those that do not fit with `--waiting`.",
+                false => "Wait for its end, or cancel it.",
+            };
+            return Err(conflict(format!("task {id} has not ended: it is {}", task.state), hint));
+        }
+        if let Some((reader, name)) = self.deferred().reader_of(id) {
+            let detail = format!("task {name:?} ({reader}) still needs the outputs of task {id}");
+            return Err(conflict(detail, "Wait for that task, or cancel it."));
+        }
+        let elements = self.deferred().read(id, |task| task.ended_tasks());
+        deletion.deferred = elements.is_some().then_some(id);
+        deletion.tasks.extend(elements.unwrap_or_else(|| vec![id]));
+        let project = self.project_of(id);
+        let is_own = |other| self.project_of(other) == project;
+        let deleted = uploads(self.read_model(), &self.parts.store).delete(&deletion, project.as_deref(), is_own)?;
+        if project.is_some() && !deletion.is_dry_run {
+            self.announce_deletion(&deletion.tasks);
+        }
+        Ok(deleted)
+    }
+
+    /// Asks the custodians and providers of `tasks` to delete their copies. At one that does not respond, they expire.
+    fn announce_deletion(&self, tasks: &BTreeSet<TaskId>) {
+        let (me, mut copies) = (self.parts.mesh.me(), BTreeMap::<MemberId, BTreeSet<TaskId>>::new());
+        for task in tasks.iter().filter_map(|id| self.find(*id).ok()) {
+            let providers = task.ended_runs().into_iter().map(|run| run.provider);
+            for member in task.custody.seats().chain(providers).filter(|member| *member != me) {
+                copies.entry(member).or_default().insert(task.record.task);
+            }
+        }
+        for (member, tasks) in copies {
+            let peers = ArtifactFetcher::new(me, self.parts.store.clone(), Arc::new(self.parts.mesh.clone()));
+            tokio::spawn(async move {
+                for task in tasks {
+                    if !peers.send_deletion(member, task).await {
+                        tracing::info!(%member, task_id = %task, "deletion not confirmed; the member's copies will expire");
+                        return;
+                    }
+                }
+            });
+        }
+    }
+}

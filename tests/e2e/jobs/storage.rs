@@ -1,0 +1,68 @@
+//! A full artifact store, and deleting results.
+
+use super::arrays::{get, start, task};
+use crate::ownership::text;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, output, until};
+use serde_json::json;
+
+/// Runs a command at the first node, expects `code`, and returns both streams.
+#[track_caller]
+fn cli(ring: &Ring, code: i32, command: &str) -> String {
+    let done = causeway(&ring.nodes[0].data_dir, &command.split(' ').collect::<Vec<_>>()).unwrap();
+    let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    assert_eq!(done.status.code(), Some(code), "{command}: {printed}");
+    printed
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_wait_in_a_full_store_until_others_are_deleted() {
+    let each = vec!["[artifacts]\ntotal_bytes_max = 1000000".to_owned(), String::new(), String::new()];
+    let ring = Ring::start(RingOptions { nodes: 3, each, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+    let data = input(&client, "data", b"input").await.unwrap();
+    let job = |name: &str, bytes: u32| {
+        let fields = json!({ "inputs": [data], "outputs": ["large", "small"], "placement": { "regions": ["r1"] } });
+        task(name, &format!("echo log; printf s > small; head -c {bytes} /dev/zero > large"), fields)
+    };
+    let waits = async |name: &str| get(&client, name).await["reason"]["code"] == "disk_full";
+    let mut twins = job("twins", 600_000);
+    twins["array"] = json!("0-1");
+    let first = start(&client, &job("first", 600_000)).await;
+    let first = ended(&client, &first, WAIT_TIMEOUT).await.unwrap();
+    ended(&client, &start(&client, &twins).await, WAIT_TIMEOUT).await.unwrap();
+    let (second, huge) = (start(&client, &job("second", 600_001)).await, start(&client, &job("huge", 2_000_000)).await);
+    until(WAIT_TIMEOUT, || async { waits("second").await && waits("huge").await }).await.unwrap();
+    for command in ["task status second", "task explain second", "task events second"] {
+        let printed = cli(&ring, 0, command);
+        assert!(printed.contains("store is full") && printed.contains("causeway result list"), "{printed}");
+    }
+    assert!(cli(&ring, 1, "doctor").contains("results wait for space"));
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "alert list").contains("store_full") }).await.unwrap();
+    assert_eq!(cli(&ring, 0, "task logs second -q"), "log\n");
+    cli(&ring, 0, "task cancel second --yes");
+    assert!(cli(&ring, 5, "result delete second --yes").contains("has not ended"));
+
+    start(&client, &task("reader", "true", json!({ "after": "huge", "inputs": ["task:twins/small"] }))).await;
+    assert!(cli(&ring, 5, "result delete twins.1 --yes").contains("still needs"));
+    cli(&ring, 0, "task cancel reader --yes");
+    assert!(cli(&ring, 0, "result list").contains("twins"));
+    assert!(cli(&ring, 0, "result delete twins --inputs --yes -o json").contains(r#""freed_bytes": 0"#));
+    assert_eq!(output(&client, &first, "large").await.unwrap().len(), 600_000);
+    cli(&ring, 0, "result delete first --yes");
+    assert!(cli(&ring, 3, "task logs first").contains("were deleted"));
+    assert_eq!(get(&client, "first/artifacts").await["items"][1]["expired"], true);
+    assert!(cli(&ring, 0, "audit list -o json").contains("freed_bytes"));
+    let (custodian, path) = (ring.client(2).unwrap(), format!("{}/artifacts", text(&first["id"])));
+    until(WAIT_TIMEOUT, || async { get(&custodian, &path).await["items"][0]["expired"] == true }).await.unwrap();
+
+    cli(&ring, 0, "result delete huge --waiting --yes");
+    for (id, name, bytes) in [(&second, "large", 600_001), (&huge, "small", 1)] {
+        let done = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
+        assert_eq!((&done["runs"], output(&client, &done, name).await.unwrap().len()), (&json!(1), bytes));
+        assert_eq!(cli(&ring, 0, &format!("task logs {id} -q")), "log\n");
+    }
+    cli(&ring, 0, "result delete first second huge --inputs --yes");
+    let store = client.get("/v1/storage", vec![]).await.unwrap();
+    let quota = client.get("/v1/quotas/projects/default", vec![]).await.unwrap();
+    assert_eq!(json!([store["used_bytes"], store["full"], quota["stored_bytes"]["used"]]), json!([0, null, 0]));
+}
