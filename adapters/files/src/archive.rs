@@ -23,6 +23,9 @@ use std::path::{Path, PathBuf};
 /// The default limit on the entries of one archive.
 pub const ENTRIES_MAX: u64 = 1_000_000;
 
+/// Where a run in a sandbox or an image sees its folder. An absolute link below this path stays inside that folder.
+pub const SANDBOX_FOLDER: &str = "/run/causeway/run";
+
 /// Bounds on one archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {

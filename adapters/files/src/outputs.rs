@@ -1,10 +1,14 @@
 //! Collects a run's outputs: files, folders and patterns. Links are followed only inside the run's folder, since the run
 //! could link to a file that it may not read.
 
+mod ending;
+mod left_behind;
 mod names;
+pub mod report;
 #[cfg(test)]
 mod tests;
 
+pub use ending::Ending;
 pub use names::{archive_folder, archive_name, archived_output, executable_marker, executable_outputs, is_result_of};
 
 use crate::archive::tree::{Folder, Resolved, kind};
@@ -13,6 +17,7 @@ use crate::folder::{Pattern, Position, digest_of, is_pattern, split_pattern};
 use adapter_contract::contract::{OutputFound, RunOutput};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
+use report::{NoteKind, Report};
 use rustix::fs::FileType;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -30,7 +35,7 @@ const HEADER_BYTES_MAX: u64 = 2 << 30;
 pub struct Collected {
     /// At most one for each declared output. An archive's `path` is [`archive_name`]; a file's `source` has its mode.
     pub found: Vec<OutputFound>,
-    /// Why the run fails, unless it has failed already: a required output is missing or has a link that leaves the run's
+    /// Why the run fails, unless it has failed already: a required output is missing or is a link that leaves the run's
     /// folder, or the outputs are too large.
     pub failure: Option<Reason>,
     /// One line for everything that exists and is not returned. The caller appends them to the run's standard error.
@@ -50,6 +55,16 @@ impl Collected {
 /// The total length of the files, including holes, is limited to `bytes_max`. An output that would exceed it is left
 /// out and fails the run, optional or not.
 pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
+    collect_with_report(work, wanted, archives, bytes_max, &mut Report::default())
+}
+
+fn collect_with_report(
+    work: &Path,
+    wanted: &[RunOutput],
+    archives: &Path,
+    bytes_max: u64,
+    report: &mut Report,
+) -> Collected {
     let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
     let mut collector = Collector { work, archives, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() };
     let mut all = Collected::default();
@@ -59,9 +74,10 @@ pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u6
             Ok(collected) => collected,
             Err(error) if error.is_not_found() => (None, Vec::new()),
             Err(ArchiveError::TooLarge(_)) => {
-                let why = format!("{path}: with it the outputs are longer than {bytes_max} bytes");
-                all.warnings.push(format!("output {why}"));
-                missing.push(why);
+                let why = format!("with it the outputs are longer than {bytes_max} bytes; raise `resources.storage`");
+                report.note(path, NoteKind::NotReturned, &why);
+                all.warnings.push(format!("output {path}: {why}"));
+                missing.push(format!("{path}: {why}"));
                 continue;
             }
             Err(error) => {
@@ -70,12 +86,12 @@ pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u6
             }
         };
         all.warnings.extend(skipped.iter().map(|entry| format!("output {path}: not returned: {}", entry.message)));
-        if !optional {
+        let kind = if found.is_some() { NoteKind::EntrySkipped } else { NoteKind::NotReturned };
+        skipped.iter().for_each(|entry| report.note(path, kind, &entry.message));
+        if !optional && found.is_none() {
             escaping.extend(skipped.iter().filter(|entry| entry.is_unsafe).map(|entry| entry.message.clone()));
-            if found.is_none() {
-                let absent = if is_pattern(path) { "nothing matches" } else { "no such file or folder" };
-                missing.push(skipped.first().map_or_else(|| format!("{path}: {absent}"), |why| why.message.clone()));
-            }
+            let absent = if is_pattern(path) { "nothing matches" } else { "no such file or folder" };
+            missing.push(skipped.first().map_or_else(|| format!("{path}: {absent}"), |why| why.message.clone()));
         }
         // `a` and `a/` are the same archive.
         let is_new = |found: &OutputFound| all.found.iter().all(|earlier| earlier.path != found.path);
@@ -117,6 +133,7 @@ impl Collector<'_> {
         let limits = Limits::bytes(self.bytes_left);
         let (packed, digest, size_bytes) = to_file(&source, |out| {
             let mut packer = Packer::new(Bounded { out, bytes_left: self.disk_left }, limits);
+            packer.skips_broken_links = true;
             let rest = split_pattern(declared).1;
             match literal {
                 Some(folder) if !is_pattern(declared) => packer.add_contents(&folder)?,

@@ -8,7 +8,7 @@ use crate::setting::Hint;
 use crate::unit::Unit;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunRequest, RunState, RunStatus};
 use adapter_contract::job::RunOptions;
-use adapter_protocol::wire::{WireError, proto};
+use adapter_protocol::wire::{WireError, proto, sending_ms};
 use adapter_runner::RunnerGateway;
 use adapter_runner::gateway::GatewayView;
 use cpi::reason::ReasonCode;
@@ -89,6 +89,7 @@ impl PluginAdapter {
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
         };
         let extra_ms = options.grace_ms.unwrap_or(0).saturating_add(gateway.finishing_ms(&options));
+        let extra_ms = extra_ms.saturating_add(sending_ms(request.need.storage_bytes));
         by_runner::accept(&gateway, &self.unit.spec().name, &request, options).await?;
         let (_, view) =
             self.gateway_view(&key).ok_or_else(|| AdapterError::passing(ReasonCode::Fenced, "the run was removed"))?;
@@ -197,7 +198,7 @@ impl PluginAdapter {
         // The runner stops the command and reports the result. Fall back to the platform if it does not.
         let (this, gateway) = (self.clone(), Arc::clone(gateway));
         tokio::spawn(async move {
-            let finishing_ms = gateway.options(&key).map_or(0, |options| gateway.finishing_ms(&options));
+            let finishing_ms = gateway.cancelling_ms(&key);
             let within =
                 Duration::from_millis(grace_ms.saturating_add(finishing_ms)).saturating_add(RUNNER_ENDS_WITHIN);
             by_runner::until_ended(&gateway, &this.unit.spec().name, &key, within).await;

@@ -5,7 +5,8 @@ use crate::record::GatewayRecord;
 use adapter_contract::contract::{AdapterError, RunKey, RunRequest};
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
-use adapter_protocol::wire::features_of;
+use adapter_files::outputs::report::REPORT_OUTPUT;
+use adapter_protocol::wire::{features_of, sending_ms};
 use cpi::reason::ReasonCode;
 use cpi::task::job::JobFeatures;
 
@@ -16,10 +17,16 @@ pub(crate) const RUNNER_FEATURES: JobFeatures = JobFeatures::FOLDERS
     .with(JobFeatures::CHECKPOINTS)
     .with(JobFeatures::GRACE_PERIOD);
 
-/// Uploads get the rest of the run's time limit, but at least this long.
-pub(crate) const UPLOAD_MS_MIN: u64 = 15 * 60_000;
+/// The time for uploads that is added to the platform's limit.
+const UPLOAD_MS_MIN: u64 = 15 * 60_000;
 
 impl GatewayRecord {
+    /// The paths that a runner may return, by index: the outputs, then the uploads, in case they did not arrive.
+    pub(crate) fn returnable(&self) -> impl Iterator<Item = &String> {
+        let uploads = self.options.uploads.iter().map(|upload| &upload.path);
+        self.request.outputs.iter().map(|output| &output.path).chain(uploads)
+    }
+
     /// The features that the run's runner must have.
     pub(crate) fn features(&self) -> JobFeatures {
         let is_many = |path: &str| path.ends_with('/') || adapter_files::folder::is_pattern(path);
@@ -85,6 +92,14 @@ impl RunnerGateway {
     pub fn finishing_ms(&self, options: &RunOptions) -> u64 {
         let uploading_ms = if options.uploads.is_empty() { 0 } else { UPLOAD_MS_MIN };
         if options.is_empty() { 0 } else { self.inner.config.linger_ms.saturating_add(uploading_ms) }
+    }
+
+    /// How long the runner of a cancelled run may need after its grace period to send its results, in ms. Blocks on the disk.
+    pub fn cancelling_ms(&self, key: &RunKey) -> u64 {
+        let Ok(GatewayRecord { request, options, .. }) = self.inner.folder(key).record() else { return 0 };
+        let has_files = request.outputs.iter().any(|output| output.path != REPORT_OUTPUT);
+        let fixed_ms = self.finishing_ms(&options).max(if has_files { self.inner.config.linger_ms } else { 0 });
+        fixed_ms.saturating_add(sending_ms(request.need.storage_bytes))
     }
 
     /// Reads the options with which a run was accepted, without its secrets. Blocks on the disk.

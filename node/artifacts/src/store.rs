@@ -56,6 +56,8 @@ pub(super) struct Inner {
     /// Size limits for one result file and for the whole store. Unlimited until `bounded` is called.
     pub(super) object_bytes_max: AtomicU64,
     pub(super) total_bytes_max: AtomicU64,
+    /// How long results are kept, in ms.
+    results_ms: AtomicU64,
     pub(super) project_bytes: ProjectBytes,
     pub(super) refusals: Refusals,
 }
@@ -92,6 +94,7 @@ impl ArtifactStore {
             drafts: 0.into(),
             count: count.into(),
             bytes: bytes.into(),
+            results_ms: (crate::Retention::default().results.as_secs() * 1000).into(),
             object_bytes_max: u64::MAX.into(),
             total_bytes_max: u64::MAX.into(),
             project_bytes: ProjectBytes::default(),
@@ -113,6 +116,16 @@ impl ArtifactStore {
     #[must_use]
     pub fn for_results(&self) -> Self {
         Self { inner: Arc::clone(&self.inner), free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN) }
+    }
+
+    /// Sets [`Self::results_ms`].
+    pub fn set_results_ms(&self, ms: u64) {
+        self.inner.results_ms.store(ms, Ordering::Relaxed);
+    }
+
+    /// How long this node keeps the pin of an ended task, for reports to other regions.
+    pub fn results_ms(&self) -> u64 {
+        self.inner.results_ms.load(Ordering::Relaxed)
     }
 
     pub(super) fn root(&self) -> &Path {

@@ -59,6 +59,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/tasks/{id}/events", Task(View)),
     ("GET", "/v1/tasks/{id}/explain", Task(View)),
     ("GET", "/v1/tasks/{id}/purchase", Task(View)),
+    ("GET", "/v1/tasks/{id}/reports", Task(Outputs)),
     ("GET", "/v1/tasks/{id}/places", Task(View)),
     ("GET", "/v1/tasks/{id}/artifacts", Task(View)),
     ("GET", "/v1/tasks/{id}/logs", Task(Logs)),

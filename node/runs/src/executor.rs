@@ -6,9 +6,10 @@ use crate::backends::Backends;
 use crate::channel::{RunCommand, RunLease, RunReport, RunReportState};
 use crate::custodians::{BoundInputs, Custodians, Saver};
 use crate::events::{BackendEvent, listen_to_all};
+use crate::finish::Finisher;
 use crate::job::{Done, Job, Phase, keep_named, never_ran, outcome_of};
+use crate::stage;
 use crate::table::{RunSnapshot, RunTable};
-use crate::{finish, stage};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, Usage};
 use consensus_core::negotiation::{is_start_failure, start_failure};
 use cpi::ids::MemberId;
@@ -291,6 +292,7 @@ impl RunExecutor {
             Ok(request) => request,
             Err(reason) => return self.fail(key, reason),
         };
+        crate::report::ask(&mut request, &job.spec, job.adapter.job_features());
         let mut options = stage::options(&job.spec);
         if let Err(reason) =
             crate::folders::add(&job.spec.job.folders, self.fetcher.store(), &mut request, &mut options)
@@ -466,6 +468,7 @@ impl RunExecutor {
                 Err(error) => self.lose(key, &error.to_string()),
             },
             Done::Activity(key, observation) => self.note_activity(key, observation),
+            Done::NoSpace(key, text) => self.report(key, RunReportState::Activity(text)),
             Done::Finished(key, outcome) => self.over(key, RunReportState::Ended(outcome)),
         }
     }
@@ -514,11 +517,23 @@ impl RunExecutor {
         job.phase = Phase::Ending;
         let saver = job.saver.take();
         if job.cancel {
-            // The results of a cancelled run are not worth waiting for space.
+            // A cancellation must not wait for space.
             job.stop.cancel();
         }
-        let (readers, adapter, stop) = (job.lease.readers(), Arc::clone(&job.adapter), job.stop.clone());
-        let (store, done, log_bytes_max) = (self.fetcher.store().clone(), self.done.clone(), self.log_bytes_max);
+        if job.release {
+            // The run was superseded, so nobody will ask for its files.
+            end.outputs.clear();
+        }
+        let (done, waits) = (self.done.clone(), self.done.clone());
+        let finisher = Finisher {
+            key,
+            readers: job.lease.readers(),
+            adapter: Arc::clone(&job.adapter),
+            store: self.fetcher.store().clone(),
+            log_bytes_max: self.log_bytes_max,
+            stop: job.stop.clone(),
+            on_wait: Box::new(move |text| drop(waits.send(Done::NoSpace(key, text)))),
+        };
         if started {
             // The run ended before it was ever observed running.
             self.report(key, RunReportState::Started);
@@ -528,7 +543,7 @@ impl RunExecutor {
             if let Some(saver) = saver {
                 saver.finish().await;
             }
-            let outcome = finish::finish(key, readers, end, adapter.as_ref(), &store, log_bytes_max, &stop).await;
+            let outcome = finisher.finish(end).await;
             let _ = done.send(Done::Finished(key, Box::new(outcome)));
         });
     }

@@ -1,119 +1,170 @@
-//! Stores an ended run's outputs and logs in the artifact store. They stay pinned until the origin has them, and
-//! custodians may fetch them too.
+//! Stores an ended run's logs, outputs and report in the artifact store. They stay pinned until the origin has them, and
+//! custodians may fetch them too. Each is stored on its own, so that one failure does not cost the others.
 
 use crate::job::figures_of;
 use crate::logs::store::put_logs;
-use adapter_contract::contract::{Adapter, RunEnd, RunKey};
+use crate::report;
+use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey};
 use adapter_files::outputs::executable_marker;
+use adapter_files::outputs::report::NoteKind;
+use bytes::Bytes;
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
+use futures::StreamExt as _;
 use node_artifacts::{ArtifactStore, PinOwner, PutError, Stored};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum outputs kept per run; below the limit for a `RunOutcome`.
 const OUTPUTS_MAX: usize = 1000;
-/// Attempts to store the results before the run is reported as failed. A lack of space uses up none.
+/// Attempts to store a file. A lack of space uses up none.
 const TRIES: u32 = 5;
 const BACK_OFF: Duration = Duration::from_millis(500);
 /// Interval between attempts while there is no space.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// Stores a run's results and returns its outcome. `readers` starts with the origin.
-///
-/// While there is no space, the results stay in the run's backend and this waits, until `stop` is cancelled. If storing
-/// keeps failing for another reason, the outcome is a failure; results are never dropped silently.
-pub(super) async fn finish(
-    key: RunKey,
-    readers: Vec<MemberId>,
-    end: RunEnd,
-    adapter: &dyn Adapter,
-    store: &ArtifactStore,
-    log_bytes_max: u64,
-    stop: &CancellationToken,
-) -> RunOutcome {
-    let store = store.for_results();
-    let (mut attempt, mut has_waited) = (0, false);
-    let error = loop {
-        let error = match store_output(key, &readers, &end, adapter, &store, log_bytes_max).await {
-            Ok(outcome) => return outcome,
-            Err(error) => error,
-        };
-        if needs_space(&error) {
-            if !std::mem::replace(&mut has_waited, true) {
-                tracing::error!(task_id = %key.task, fence = %key.fence, %error, "no space for run results; keeping them until there is");
-            }
-            if stop.run_until_cancelled(tokio::time::sleep(SPACE_POLL_INTERVAL)).await.is_none() {
-                break error;
-            }
-            continue;
-        }
-        attempt += 1;
-        tracing::warn!(task_id = %key.task, fence = %key.fence, attempt, %error, "failed to store run results");
-        if attempt == TRIES {
-            break error;
-        }
-        tokio::time::sleep(BACK_OFF * (1 << (attempt - 1))).await;
-    };
-    let code = match error {
-        PutError::DiskFull { .. } | PutError::StoreFull { .. } | PutError::Disk(_) => ReasonCode::DiskFull,
-        PutError::TooLarge { .. } => ReasonCode::OutputMissing,
-        _ => ReasonCode::Internal,
-    };
-    let reason = Reason::new(code, format!("failed to store the run's results: {error}"));
-    RunOutcome { reason: Some(reason), ..figures_of(&end) }
+/// Stores the results of one run.
+pub(super) struct Finisher {
+    pub key: RunKey,
+    /// Starts with the origin.
+    pub readers: Vec<MemberId>,
+    pub adapter: Arc<dyn Adapter>,
+    pub store: ArtifactStore,
+    pub log_bytes_max: u64,
+    /// Ends the wait for space, during which the results stay in the run's backend.
+    pub stop: CancellationToken,
+    /// Receives a line for the task's history when that wait begins.
+    pub on_wait: Box<dyn Fn(String) + Send + Sync>,
 }
 
-/// Whether freeing space would let the write succeed.
-fn needs_space(error: &PutError) -> bool {
-    match error {
-        PutError::DiskFull { .. } => true,
-        PutError::StoreFull { bytes, bytes_max } => bytes <= bytes_max,
-        _ => false,
+impl Finisher {
+    /// Returns the run's outcome. An output that cannot be stored is named, and fails the run without a retry.
+    pub async fn finish(&self, mut end: RunEnd) -> RunOutcome {
+        let (store, mut outcome) = (self.store.for_results(), figures_of(&end));
+        let (mut report, left_behind) = report::take(&mut end).await;
+        let mut is_executable = Vec::new();
+        for output in end.outputs.iter().take(OUTPUTS_MAX) {
+            let is_last = left_behind.is_none() && end.outputs.last() == Some(output);
+            match self.retry(|| self.put_output(&store, output, is_last)).await {
+                Ok(Stored { digest, size_bytes }) => {
+                    outcome.outputs.push(FileRef { path: output.path.clone(), digest, size_bytes });
+                    is_executable
+                        .push(output.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0));
+                }
+                Err(error) => {
+                    let why = format!("the provider failed to store it: {error}");
+                    report.note(&output.path, NoteKind::NotReturned, &why);
+                    outcome
+                        .reason
+                        .get_or_insert(Reason::new(ReasonCode::OutputMissing, format!("{}: {why}", output.path)));
+                }
+            }
+        }
+        match self.retry(|| put_logs(self.key, self.adapter.as_ref(), &store, self.log_bytes_max)).await {
+            Ok(logs) => outcome.logs = logs,
+            Err(error) => report.note("stdout and stderr", NoteKind::NotReturned, &error.to_string()),
+        }
+        // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
+        let smallest = outcome.outputs.iter().min_by_key(|file| file.size_bytes);
+        if let Some((path, file)) = executable_marker(&is_executable).zip(smallest) {
+            outcome.logs.push(FileRef { path, ..file.clone() });
+        }
+        report::keep_left_behind(&mut report, left_behind, self.key.task, &self.readers, &self.store).await;
+        if !report.is_empty() {
+            outcome.logs.extend(self.retry(|| report::put(&report, &store)).await.ok());
+        }
+        match self.retry(|| self.pin(&outcome)).await {
+            Ok(()) => outcome,
+            Err(error) => {
+                let reason = Reason::new(ReasonCode::DiskFull, format!("failed to store the run's results: {error}"));
+                RunOutcome { reason: Some(reason), ..figures_of(&end) }
+            }
+        }
     }
-}
 
-async fn store_output(
-    key: RunKey,
-    readers: &[MemberId],
-    end: &RunEnd,
-    adapter: &dyn Adapter,
-    store: &ArtifactStore,
-    log_bytes_max: u64,
-) -> Result<RunOutcome, PutError> {
-    let mut outcome = figures_of(end);
-    for output in end.outputs.iter().take(OUTPUTS_MAX) {
+    /// Repeats a write: a few times after an error, and without limit while it lacks space.
+    async fn retry<T, F: Future<Output = Result<T, PutError>>>(&self, write: impl Fn() -> F) -> Result<T, PutError> {
+        let (RunKey { task, fence }, mut attempt, mut has_waited) = (self.key, 0, false);
+        loop {
+            let error = match write().await {
+                Ok(written) => return Ok(written),
+                Err(error) => error,
+            };
+            if matches!(error, PutError::DiskFull { .. } | PutError::StoreFull { .. }) {
+                if self.stop.is_cancelled() && has_waited {
+                    return Err(error);
+                }
+                if !std::mem::replace(&mut has_waited, true) {
+                    tracing::error!(task_id = %task, %fence, %error, "no space for run results; keeping them until there is");
+                    (self.on_wait)(format!("the results are kept until the provider's operator frees space: {error}"));
+                }
+                self.stop.run_until_cancelled(tokio::time::sleep(SPACE_POLL_INTERVAL)).await;
+                continue;
+            }
+            attempt += 1;
+            tracing::warn!(task_id = %task, %fence, attempt, %error, "failed to store run results");
+            if attempt == TRIES {
+                return Err(error);
+            }
+            tokio::time::sleep(BACK_OFF * (1 << (attempt - 1))).await;
+        }
+    }
+
+    async fn put_output(&self, store: &ArtifactStore, output: &OutputFound, is_last: bool) -> Result<Stored, PutError> {
         let (from, here, digest) = (output.source.clone(), store.clone(), output.digest);
-        let stored = tokio::task::spawn_blocking(move || here.put_file(&from, digest)).await;
-        let stored = stored.map_err(|error| PutError::Disk(io::Error::other(error)))??;
-        outcome.outputs.push(file_ref(&output.path, stored));
+        let stored = match blocking(move || here.put_file(&from, digest)).await {
+            // Waiting would not help, or would hold up a cancellation. The store exceeds its limit instead.
+            Err(PutError::StoreFull { bytes, bytes_max }) if bytes > bytes_max || self.stop.is_cancelled() => {
+                put_beyond_limit(store, output).await
+            }
+            // The limit on one object is for uploads: this one has been paid for.
+            Err(PutError::TooLarge { .. }) => put_beyond_limit(store, output).await,
+            stored => stored,
+        };
+        // The next output may wait for space, and this one must not be collected meanwhile.
+        let (stored, here, key) = (stored?, store.clone(), self.key);
+        if !is_last {
+            blocking(move || here.pin(PinOwner::Run(key), [digest], []).map_err(PutError::disk)).await?;
+        }
+        Ok(stored)
     }
-    outcome.logs = put_logs(key, adapter, store, log_bytes_max).await?;
-    let is_executable = |path| std::fs::metadata(path).is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0);
-    let flags: Vec<bool> = end.outputs.iter().take(OUTPUTS_MAX).map(|output| is_executable(&output.source)).collect();
-    // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
-    if let Some((path, file)) = executable_marker(&flags).zip(outcome.outputs.iter().min_by_key(|file| file.size_bytes))
-    {
-        outcome.logs.push(FileRef { path, ..file.clone() });
-    }
-    let digests: Vec<_> = outcome.outputs.iter().chain(&outcome.logs).map(|file| file.digest).collect();
-    if !digests.is_empty() {
-        let (here, readers, outputs) = (store.clone(), readers.to_vec(), outcome.outputs.len());
-        let pinned = tokio::task::spawn_blocking(move || {
+
+    async fn pin(&self, outcome: &RunOutcome) -> Result<(), PutError> {
+        let digests: Vec<_> = outcome.outputs.iter().chain(&outcome.logs).map(|file| file.digest).collect();
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let (store, key, readers, outputs) =
+            (self.store.clone(), self.key, self.readers.clone(), outcome.outputs.len());
+        blocking(move || {
             // The origin's next task may use these outputs as its inputs.
             if let Some(origin) = readers.first() {
-                digests.iter().take(outputs).for_each(|digest| here.add_holder(*origin, digest));
+                digests.iter().take(outputs).for_each(|digest| store.add_holder(*origin, digest));
             }
-            here.pin(PinOwner::Run(key), digests, readers)
-        });
-        pinned.await.map_err(|error| PutError::Disk(io::Error::other(error)))?.map_err(PutError::disk)?;
+            store.pin(PinOwner::Run(key), digests, readers).map_err(PutError::disk)
+        })
+        .await
     }
-    Ok(outcome)
 }
 
-fn file_ref(path: &str, stored: Stored) -> FileRef {
-    FileRef { path: path.to_owned(), digest: stored.digest, size_bytes: stored.size_bytes }
+/// Stores an output as a stream, which only the disk bounds.
+async fn put_beyond_limit(store: &ArtifactStore, output: &OutputFound) -> Result<Stored, PutError> {
+    let file = tokio::fs::File::open(&output.source).await.map_err(PutError::Source)?;
+    let chunks = futures::stream::try_unfold(file, |mut file| async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        Ok::<_, io::Error>((file.read_buf(&mut chunk).await? > 0).then(|| (Bytes::from(chunk), file)))
+    });
+    store.put(chunks.boxed(), Some(output.digest), output.size_bytes).await
+}
+
+async fn blocking<T: Send + 'static>(
+    write: impl FnOnce() -> Result<T, PutError> + Send + 'static,
+) -> Result<T, PutError> {
+    tokio::task::spawn_blocking(write).await.map_err(|error| PutError::Disk(io::Error::other(error)))?
 }

@@ -5,9 +5,9 @@ use crate::custodians::{BoundInputs, Saver};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
 use adapter_files::limits::SAVING_GRACE_MS;
 use adapter_files::outputs::is_result_of;
+use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use consensus_core::negotiation::RunOutcome;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::TaskSpec;
 use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,6 +83,8 @@ pub(super) enum Done {
     Found(RunKey, Result<Option<RunState>, AdapterError>),
     /// `Adapter::progress` and `Adapter::waiting`.
     Activity(RunKey, crate::activity::Observation),
+    /// The results wait for space in the store.
+    NoSpace(RunKey, String),
     /// Outputs and logs were stored.
     Finished(RunKey, Box<RunOutcome>),
 }
@@ -111,10 +113,12 @@ pub(super) fn figures_of(end: &RunEnd) -> RunOutcome {
     }
 }
 
-/// Keeps only the outputs that the task declared, once each. An out-of-bounds path would make the origin reject the
-/// whole outcome on every resend.
-pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskSpec) {
-    let mut named: BTreeSet<&str> = spec.outputs.iter().map(|output| output.path.as_str()).collect();
+/// Keeps only the task's outputs and uploads and the reserved outputs, once each. An out-of-bounds path would make the
+/// origin reject the whole outcome on every resend.
+pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskDocument) {
+    let mut named = BTreeSet::from([REPORT_OUTPUT, LEFT_BEHIND_OUTPUT]);
+    named.extend(spec.outputs.iter().map(|output| output.path.as_str()));
+    named.extend(spec.job.uploads.iter().map(|upload| upload.path.as_str()));
     let mut kept = BTreeSet::new();
     end.outputs.retain(|found| {
         let archived = || named.iter().copied().find(|declared| is_result_of(declared, &found.path));

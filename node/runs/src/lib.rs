@@ -25,6 +25,7 @@ mod folders;
 mod housekeeping;
 mod job;
 pub mod logs;
+mod report;
 mod resupply;
 mod stage;
 mod table;

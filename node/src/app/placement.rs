@@ -195,6 +195,7 @@ impl Placement {
                 .bounded(config.artifacts.object_bytes_max, config.artifacts.total_bytes_max);
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
+        store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
         let table = RunTable::default();
         let egress = observer.clone();
         let note_egress = move |run, bytes| egress.iter().for_each(|observer| observer.sent(run, bytes));

@@ -159,9 +159,7 @@ fn links_that_leave_are_refused(ring: &Ring) {
     let user = User::new(ring, "links", "mkdir src; echo key > secret; ln -s ../secret src/key");
     user.run("true", json!({ "inputs": [{ "path": "src", "from": "src" }] }), "").expect(2, "src/key");
     let script = "mkdir d; echo kept > d/a; ln -s ../../request.json d/up";
-    let failed = user.run(script, json!({ "outputs": [{ "path": "d/" }] }), "");
-    failed.expect(7, "d/up");
-    assert!(failed.stdout.contains("unsafe_path"), "{}", failed.stdout);
+    user.run(script, json!({ "outputs": [{ "path": "d/" }] }), "").expect(0, "d/up");
     assert_eq!(files_below(&user.result("")), [user.result("d/a")]);
 }
 

@@ -11,6 +11,7 @@ mod logs;
 mod machines;
 mod object_storage;
 mod python;
+mod results;
 mod secrets;
 mod sizing;
 mod storage;

@@ -107,12 +107,14 @@ pub(crate) struct Packer<W: Write> {
     packed: Packed,
     /// The folders that are being packed whole, innermost last. Links into the last one are kept as links.
     scopes: Vec<Folder>,
+    /// Whether a link without a target is left out even if it points into the archive.
+    pub skips_broken_links: bool,
 }
 
 impl<W: Write> Packer<W> {
     pub fn new(out: W, limits: Limits) -> Self {
         let tar = tar::Builder::new(BufWriter::with_capacity(256 << 10, out));
-        Self { tar, limits, packed: Packed::default(), scopes: Vec::new() }
+        Self { tar, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false }
     }
 
     pub fn finish(self) -> Result<Packed, ArchiveError> {
@@ -198,7 +200,7 @@ impl<W: Write> Packer<W> {
         let depth = folder.depth() - scope.depth();
         let target = match folder.resolve(Path::new(name)) {
             Err(error @ ArchiveError::Unsafe { .. }) => return Err(error),
-            _ if is_safe_link(&target, depth) => target,
+            found if is_safe_link(&target, depth) && (found.is_ok() || !self.skips_broken_links) => target,
             Err(_) => {
                 let why = io::Error::other(format!("a broken link to {target:?}"));
                 return Err(ArchiveError::io(&folder.path().join(name), why));

@@ -3,7 +3,7 @@
 //! Links are read and interpreted here, never by the kernel, and `..` returns to a descriptor that is already open. A
 //! program that changes the tree meanwhile can therefore make a call fail, but cannot lead it outside the root.
 
-use super::ArchiveError;
+use super::{ArchiveError, SANDBOX_FOLDER};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -135,7 +135,7 @@ impl Folder {
         let (mut at, mut rest, mut links) = (self.clone(), path.to_owned(), 0);
         loop {
             if rest.is_absolute() {
-                rest = rest.strip_prefix(&*self.0.root).map_err(|_| ArchiveError::leaves(&shown))?.to_owned();
+                rest = self.below_root(&rest).ok_or_else(|| ArchiveError::leaves(&shown))?.to_owned();
                 while let Some(parent) = at.0.parent.clone() {
                     at = parent;
                 }
@@ -159,6 +159,13 @@ impl Folder {
             }
             rest = after;
         }
+    }
+
+    /// Makes an absolute path relative to the root, by whichever name the run knew the root.
+    fn below_root<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        let below = |root: &Path| path.strip_prefix(root).ok();
+        let root = &self.0.root;
+        below(root).or_else(|| below(Path::new(SANDBOX_FOLDER))).or_else(|| below(&root.canonicalize().ok()?))
     }
 
     /// Like [`Self::resolve`], for a path that must be a folder.

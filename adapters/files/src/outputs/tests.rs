@@ -1,6 +1,10 @@
 //! Tests of what is collected, and of what is reported instead.
 
+use super::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use super::*;
+use crate::remote::{UploadEvent, UploadOutcome};
+use adapter_contract::job::{RunCheckpoint, RunOptions};
+use cpi::task::job::Upload;
 use std::process::Command;
 
 /// Collects `wanted` after `script` has run in a new folder. Returns each output's name with its archive's entries too.
@@ -52,9 +56,9 @@ fn what_exists_and_is_not_returned_is_reported() {
     assert_eq!(found, ["d: a"]);
     assert_eq!((optional.failure, optional.warnings.len()), (None, 6), "{:?}", optional.warnings);
     let failure = |wanted| after(script, wanted, false, u64::MAX).0.failure.unwrap();
-    assert_eq!(failure(&wanted[5..]).code, ReasonCode::UnsafePath);
+    assert_eq!(failure(&wanted[..1]).code, ReasonCode::UnsafePath);
     let missing = Reason::new(ReasonCode::OutputMissing, "none: no such file or folder; *.none: nothing matches");
-    assert_eq!(failure(&wanted[6..]), missing);
+    assert_eq!(failure(&wanted[5..]), missing);
 }
 
 #[test]
@@ -71,4 +75,76 @@ fn the_marker_of_executable_outputs_round_trips() {
     assert_eq!(executable_marker(&[false]), None);
     assert_eq!(executable_outputs(&executable_marker(&[false, true, true]).unwrap()), [1, 2]);
     assert!(executable_outputs("stdout1").is_empty());
+}
+
+#[test]
+fn links_as_the_run_saw_them_are_followed_and_bad_ones_in_a_folder_fail_nothing() {
+    let script = "mkdir out .cache; echo w | tee 3.pt > .cache/log; ln -s /run/causeway/run/3.pt best
+        ln -s /run/causeway/run/.cache/log out/log; ln -s /usr out/outside; ln -s gone out/dangling";
+    let (collected, found) = after(script, &["best", "out/"], false, u64::MAX);
+    assert_eq!((found, collected.failure), (vec!["best".to_owned(), "out: log".to_owned()], None));
+    assert!(collected.warnings[0].contains("out/dangling") && collected.warnings[1].contains("out/outside"));
+}
+
+/// Runs `script` among some inputs, with the output `*.json`, two uploads and a checkpoint folder. Returns the run's
+/// reason, the names of what it returns, and its report.
+fn ending(script: &str, adjust: impl FnOnce(&mut Ending)) -> (Option<ReasonCode>, Vec<String>, Report) {
+    let (work, archives) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let shell =
+        |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&work).status().unwrap().success());
+    let wanted =
+        ["*.json", REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].map(|path| RunOutput { path: path.into(), optional: true });
+    let mut options = RunOptions::default();
+    options.uploads =
+        ["one", "two"].map(|path| Upload { path: path.into(), to: "s3://b/".into(), optional: true }).into();
+    options.checkpoint = Some(RunCheckpoint { path: "saved".into(), every_ms: 1 });
+    let mut ending = Ending::new(work.path().into(), archives.path().into(), wanted.into(), &options);
+    shell("echo input | tee train.py > notes");
+    ending.record_inputs();
+    shell(script);
+    adjust(&mut ending);
+    let collected = ending.collect();
+    let report = collected.found.iter().find(|found| found.path == REPORT_OUTPUT);
+    let report = report.map(|found| serde_json::from_slice(&std::fs::read(&found.source).unwrap()).unwrap());
+    let names = collected.found.into_iter().map(|found| found.path).collect();
+    (collected.failure.map(|reason| reason.code), names, report.unwrap_or_default())
+}
+
+fn kept_names(report: Report) -> Vec<String> {
+    report.left_behind.unwrap().largest.into_iter().filter(|file| file.kept).map(|file| file.path).collect()
+}
+
+#[test]
+fn new_and_changed_files_are_kept_without_inputs_outputs_and_caches() {
+    assert_eq!(ending("mv notes moved", |_| ()), (None, Vec::new(), Report::default()));
+    let script = "mkdir -p .cache src/__pycache__ env saved; echo more >> notes; seq 99 > src/model.pt
+        touch .cache/a .netrc src/__pycache__/a env/pyvenv.cfg env/a score.json saved/last";
+    assert_eq!(kept_names(ending(script, |_| ()).2), ["src/model.pt", "notes", "saved/last"]);
+    let failed = ending(script, |run| run.failure = Some(ReasonCode::Oom.into()));
+    assert_eq!(kept_names(failed.2), ["src/model.pt", "notes"]);
+}
+
+#[test]
+fn the_latest_files_that_fit_are_kept_and_all_are_counted() {
+    let script = "truncate -s 1M a b; truncate -s 1T hole; touch -d yesterday a";
+    let (reason, _, report) = ending(script, |run| run.file_bytes_max = 3 << 19);
+    assert_eq!((reason, report.left_behind.as_ref().map(|left| (left.files, left.kept_files))), (None, Some((3, 1))));
+    assert_eq!(kept_names(report), ["b"]);
+}
+
+#[test]
+fn an_upload_that_did_not_arrive_is_returned_and_the_command_is_not_repeated() {
+    let (reason, names, report) = ending("touch one two", |run| {
+        run.upload_events = vec![UploadEvent { index: 0, outcome: UploadOutcome::Sent }];
+        run.upload_failure = Some(ReasonCode::TransferFailed.into());
+    });
+    assert_eq!(names, ["two", REPORT_OUTPUT]);
+    assert_eq!((reason, report.outputs[0].kind), (Some(ReasonCode::OutputMissing), NoteKind::NotUploaded));
+}
+
+#[test]
+fn an_output_over_the_gateways_limit_does_not_cost_the_others() {
+    let (reason, names, report) = ending("truncate -s 2M one; echo > two", |run| run.sent_bytes_max = 1 << 20);
+    assert_eq!(names, ["two", REPORT_OUTPUT]);
+    assert_eq!((reason, report.outputs[0].kind), (Some(ReasonCode::OutputMissing), NoteKind::NotReturned));
 }

@@ -147,7 +147,7 @@ impl From<reqwest::Error> for Failure {
 pub(super) struct Http {
     pub client: Client,
     /// [`Self::retry`] goes on for at least this long after a first failure, however many attempts that takes.
-    pub retry_for: Duration,
+    pub retry_for: Cell<Duration>,
     has_responded: Cell<bool>,
 }
 
@@ -192,7 +192,7 @@ impl Http {
         let client = client.or_else(|_| builder().tls_certs_only(certificates).build());
         let client =
             client.map_err(|_| invalid("a certificate in SSL_CERT_FILE or AWS_CA_BUNDLE is invalid".into()))?;
-        Ok(Self { client, retry_for: Duration::ZERO, has_responded: Cell::new(false) })
+        Ok(Self { client, retry_for: Cell::default(), has_responded: Cell::new(false) })
     }
 
     /// Sends a request and waits for the response's headers. `sent` grows while its body is being sent.
@@ -215,7 +215,7 @@ impl Http {
             match attempt().await {
                 Ok(value) => return Ok(value),
                 Err(Failure::Transient { retry_after, .. })
-                    if first_failure.get_or_insert_with(Instant::now).elapsed() < scaled(self.retry_for) =>
+                    if first_failure.get_or_insert_with(Instant::now).elapsed() < scaled(self.retry_for.get()) =>
                 {
                     failures += 1;
                     pause(failures, retry_after).await;

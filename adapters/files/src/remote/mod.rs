@@ -16,6 +16,7 @@ mod walk;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};
 use cpi::units::ByteSize;
+use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,8 +28,27 @@ use std::time::{Duration, Instant};
 const FILES_AT_ONCE: usize = 8;
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a failing request of an upload is repeated. Giving up discards the result of a finished command.
+/// How long a failing request of an upload is repeated. The run keeps its resources meanwhile.
 const UPLOAD_RETRY_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// The rates at which [`upload_time`] expects a slow store to take data.
+const SLOW_BYTES_PER_SECOND: u64 = 4 << 20;
+const SLOW_FILES_PER_SECOND: u64 = 10;
+
+/// News of one output from [`upload_each`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadEvent {
+    pub(crate) index: usize,
+    pub(crate) outcome: UploadOutcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum UploadOutcome {
+    /// An entry without content of the run's own was left out. One of the other outcomes follows.
+    Skipped(String),
+    Sent,
+    Failed(Reason),
+}
 
 /// A transfer's settings. Credentials are never read from this process's environment, `~/.aws` or a metadata service.
 #[derive(Clone, Default)]
@@ -83,7 +103,38 @@ pub fn upload(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
-    with_uploader(root, uploads, settings, progress, UPLOAD_RETRY_FOR, async |uploader| uploader.all(uploads).await)
+    upload_each(root, uploads, settings, progress, &|_| ())
+}
+
+/// Like [`upload`], and reports each output as it ends, so that the caller knows which arrived even if this is killed.
+pub fn upload_each(
+    root: &Path,
+    uploads: &[Upload],
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+    report: &dyn Fn(UploadEvent),
+) -> Result<(), Reason> {
+    with_uploader(root, uploads, settings, progress, UPLOAD_RETRY_FOR, async |uploader| {
+        uploader.all(uploads, report).await
+    })
+}
+
+/// The time to allow for `uploads`: enough to outlast one outage and then send them, up to `bytes_max`, to a slow store.
+/// Blocks while it measures them.
+pub fn upload_time(root: &Path, uploads: &[Upload], bytes_max: u64) -> Duration {
+    let (mut files, mut bytes) = (0, 0_u64);
+    let mut count = |file: std::fs::File| {
+        files += 1;
+        bytes = bytes.saturating_add(file.metadata().map_or(0, |meta| meta.len()));
+    };
+    for output in uploads.iter().filter_map(|upload| walk::open(root, &upload.path).ok()) {
+        match output {
+            walk::Output::File(file) => count(file),
+            walk::Output::Files(walk) => walk.flatten().for_each(|(_, file)| count(file)),
+        }
+    }
+    let sending = bytes.min(bytes_max) / SLOW_BYTES_PER_SECOND + files / SLOW_FILES_PER_SECOND;
+    UPLOAD_RETRY_FOR + Duration::from_secs(60 + sending)
 }
 
 /// Runs `work` unless there are no uploads, then aborts the multipart uploads that it left open.
@@ -98,8 +149,8 @@ fn with_uploader(
     if uploads.is_empty() {
         return Ok(());
     }
-    let mut session = Session::new(root, settings)?;
-    session.http.retry_for = retry_for;
+    let session = Session::new(root, settings)?;
+    session.http.retry_for.set(retry_for);
     let uploader = upload::Uploader::new(&session);
     block_on(async {
         let result = session.watch(work(&uploader), progress).await;

@@ -1,11 +1,14 @@
 //! Transfers against a scripted HTTP server. The end-to-end tests use a real S3 server.
 
+mod strict;
+
 use super::*;
 use cpi::ids::ContentDigest;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::Mutex;
+use strict::StrictBucket;
 
 /// Serves one request on each connection, and records the requests' heads in lower case.
 struct Server {
@@ -16,6 +19,16 @@ struct Server {
 impl Server {
     /// `respond` receives the request's number, from 0, and its head.
     fn start(respond: impl Fn(usize, &str) -> String + Send + 'static) -> Self {
+        Self::serve(move |number, head, _| respond(number, &head.to_lowercase()))
+    }
+
+    /// A [`StrictBucket`], except for the requests to which `intercept` responds.
+    fn bucket(intercept: impl Fn(usize, &str) -> Option<String> + Send + 'static) -> Self {
+        let mut bucket = StrictBucket::default();
+        Self::serve(move |number, head, body| intercept(number, head).unwrap_or_else(|| bucket.respond(head, body)))
+    }
+
+    fn serve(mut respond: impl FnMut(usize, &str, &[u8]) -> String + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Self { url: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };
         let requests = Arc::clone(&server.requests);
@@ -23,11 +36,12 @@ impl Server {
             for (number, connection) in listener.incoming().enumerate() {
                 let mut reader = BufReader::new(connection.unwrap());
                 let lines = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-                let head = lines.collect::<Vec<_>>().join("\n").to_lowercase();
+                let head = lines.collect::<Vec<_>>().join("\n");
                 let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-                let _ = std::io::copy(&mut reader.by_ref().take(length.unwrap_or(0)), &mut std::io::sink());
-                requests.lock().unwrap().push(head.clone());
-                let _ = reader.get_mut().write_all(respond(number, &head).as_bytes());
+                let mut body = Vec::new();
+                let _ = reader.by_ref().take(length.unwrap_or(0)).read_to_end(&mut body);
+                requests.lock().unwrap().push(head.to_lowercase());
+                let _ = reader.get_mut().write_all(respond(number, &head, &body).as_bytes());
             }
         });
         server
@@ -200,7 +214,7 @@ fn the_bucket_is_addressed_as_the_endpoint_needs() {
 }
 
 #[test]
-fn outputs_become_keys_and_what_cannot_be_sent_fails_the_run_afterwards() {
+fn outputs_become_keys_without_the_links_that_leave() {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir_all(root.path().join("out/deep")).unwrap();
     for name in ["out/a.json", "out/deep/b.json", "out/c.txt"] {
@@ -210,7 +224,7 @@ fn outputs_become_keys_and_what_cannot_be_sent_fails_the_run_afterwards() {
         std::os::unix::fs::symlink(target, root.path().join(link)).unwrap();
     }
     let send = |path: &str, to: &str, optional| {
-        let server = Server::start(|_, _| response(200, "etag: \"e\"\r\n", ""));
+        let server = Server::bucket(|_, _| None);
         let output = Upload { path: path.into(), to: format!("s3://b/{to}"), optional };
         let result = upload(root.path(), &[output], &server.settings(), &mut |_| ());
         let key = |head: &String| head.split_once('?').unwrap().0.replace("put /b/", "");
@@ -221,7 +235,8 @@ fn outputs_become_keys_and_what_cannot_be_sent_fails_the_run_afterwards() {
     assert_eq!(send("out/c.txt", "name", false), ("name".into(), None));
     assert_eq!(send("out/c.txt", "p/", false), ("p/c.txt".into(), None));
     assert_eq!(send("out/**/*.json", "p", false), ("p/a.json p/deep/b.json".into(), None));
-    assert_eq!(send("out/", "", false), ("a.json c.txt deep/b.json last".into(), Some(ReasonCode::UnsafePath)));
+    assert_eq!(send("out/", "", false), ("a.json c.txt deep/b.json last".into(), None));
+    assert_eq!(send("out/escape", "", false), (String::new(), Some(ReasonCode::UnsafePath)));
     assert_eq!(send("*.pt", "p/", false), (String::new(), Some(ReasonCode::OutputMissing)));
     assert_eq!(send("absent", "p/", true), (String::new(), None));
 }
@@ -251,7 +266,10 @@ fn upload_folder(sizes: &[u64], server: &Server) -> Result<(), Reason> {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir(root.path().join("out")).unwrap();
     for (number, size) in sizes.iter().enumerate() {
-        fs::File::create(root.path().join(format!("out/{number}"))).unwrap().set_len(*size).unwrap();
+        fs::File::create(root.path().join(format!("out/{number} 章+&=%?#;[x]*'(~)!@$,:^|")))
+            .unwrap()
+            .set_len(*size)
+            .unwrap();
     }
     let output = Upload { path: "out/".into(), to: "s3://b/run/".into(), optional: false };
     upload(root.path(), &[output], &server.settings(), &mut |_| ())
@@ -262,35 +280,45 @@ fn check_destination(server: &Server) -> Result<(), Reason> {
     check_uploads(tempfile::tempdir().unwrap().path(), &[output], &server.settings(), &mut |_| ())
 }
 
-/// Accepts any step of an upload, unless it has a header that AWS requires to be signed and that is not.
-fn accept_upload(head: &str) -> String {
-    let signed = head.split_once("x-amz-signedheaders=").unwrap().1.split(['&', ' ']).next().unwrap();
-    let names = head.lines().skip(1).map(|line| line.split_once(':').unwrap().0);
-    let mut must_be_signed = names.filter(|name| *name == "content-md5" || name.starts_with("x-amz-"));
-    if must_be_signed.any(|name| !signed.split("%3b").any(|signed| signed == name)) {
-        return response(403, "", "<Error><Code>AccessDenied</Code></Error>");
-    }
-    let body = match head.starts_with("post") {
-        true if head.contains("uploadid=") => "<CompleteMultipartUploadResult></CompleteMultipartUploadResult>",
-        true => "<InitiateMultipartUploadResult><UploadId>u1</UploadId></InitiateMultipartUploadResult>",
-        false => "",
-    };
-    response(200, "etag: \"e\"\r\n", body)
+#[test]
+fn a_wrong_secret_is_refused() {
+    let mut settings = Server::bucket(|_, _| None).settings();
+    assert!(fetch("s3://b/k", None, &settings).unwrap_err().detail.contains("404"));
+    settings.env.insert("AWS_SECRET_ACCESS_KEY".into(), "other".into());
+    assert!(fetch("s3://b/k", None, &settings).unwrap_err().detail.contains("SignatureDoesNotMatch"));
+}
+
+#[test]
+fn an_upload_is_complete_although_the_response_to_its_completion_was_lost() {
+    let mut bucket = StrictBucket::default();
+    let server = Server::serve(move |_, head, body| {
+        Some(bucket.respond(head, body)).filter(|response| !response.contains("<Complete")).unwrap_or_default()
+    });
+    assert_eq!(upload_folder(&[(16 << 20) + 1], &server), Ok(()));
+    assert!(server.requests().last().unwrap().starts_with("head"));
+}
+
+#[test]
+fn a_terabyte_gets_three_days() {
+    let root = tempfile::tempdir().unwrap();
+    fs::File::create(root.path().join("model")).unwrap().set_len(1 << 40).unwrap();
+    let output = Upload { path: "m*".into(), to: "s3://b/".into(), optional: false };
+    assert_eq!(upload_time(root.path(), &[output], u64::MAX).as_secs() / 86_400, 3);
 }
 
 #[test]
 fn the_checksum_of_an_object_or_a_part_is_signed() {
-    let server = Server::start(|_, head| accept_upload(head));
-    assert_eq!(upload_folder(&[3, (16 << 20) + 1], &server), Ok(()));
+    let server = Server::bucket(|_, _| None);
+    assert_eq!(upload_folder(&[0, (16 << 20) + 1], &server), Ok(()));
     assert_eq!(server.requests().iter().filter(|head| head.contains("\ncontent-md5: ")).count(), 3);
 }
 
 #[test]
 fn concurrent_requests_follow_the_region_in_a_header_or_a_body() {
     for (header, element) in [("x-amz-bucket-region: eu-west-1\r\n", ""), ("", "<Region>eu-west-1</Region>")] {
-        let server = Server::start(move |_, head| match head.contains("eu-west-1") {
-            true => accept_upload(head),
-            false => response(400, header, &format!("<Code>AuthorizationQueryParametersError</Code>{element}")),
+        let server = Server::bucket(move |_, head| {
+            let body = format!("<Code>AuthorizationQueryParametersError</Code>{element}");
+            (!head.contains("eu-west-1")).then(|| response(400, header, &body))
         });
         assert_eq!(upload_folder(&[1; 8], &server), Ok(()));
         assert_eq!(check_destination(&server), Ok(()));
@@ -308,8 +336,7 @@ fn the_check_of_a_destination_excuses_only_a_server_without_multipart_uploads() 
 
 #[test]
 fn an_upload_outlasts_an_outage_that_fails_a_check() {
-    let throttled =
-        || Server::start(|number, head| if number < 9 { response(503, "", "") } else { accept_upload(head) });
+    let throttled = || Server::bucket(|number, _| (number < 9).then(|| response(503, "", "")));
     assert_eq!(upload_folder(&[1], &throttled()), Ok(()));
     assert_eq!(check_destination(&throttled()).unwrap_err().code, ReasonCode::TransferFailed);
 }

@@ -3,7 +3,7 @@
 use super::http::{self, Failure, disk_failure, error_code, header};
 use super::s3::{SIGNED_FOR, Store, not_s3, with_namespace};
 use super::walk::{self, Output};
-use super::{FILES_AT_ONCE, Session, about};
+use super::{FILES_AT_ONCE, Session, UploadEvent, UploadOutcome, about};
 use crate::archive::ArchiveError;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Upload;
@@ -20,7 +20,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Larger files are sent in parts of this size, or of a 10,000th of the file.
 const PART_BYTES: u64 = 16 << 20;
@@ -29,6 +29,8 @@ const PARTS_MAX: u64 = 10_000;
 const PARTS_AT_ONCE: usize = 4;
 /// A part is read twice in pieces of this size, to hash it and to send it, and is never in memory as a whole.
 const PIECE_BYTES: u64 = 64 << 10;
+/// Skipped entries of one output that are named.
+const SKIPPED_MAX: usize = 20;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Uploader<'a> {
@@ -50,11 +52,20 @@ impl<'a> Uploader<'a> {
     }
 
     /// Sends as many of the outputs as possible, and returns the first failure.
-    pub async fn all(&self, uploads: &[Upload]) -> Result<(), Reason> {
+    pub async fn all(&self, uploads: &[Upload], report: &dyn Fn(UploadEvent)) -> Result<(), Reason> {
         let mut result = Ok(());
-        for upload in uploads {
+        for (index, upload) in uploads.iter().enumerate() {
             self.session.activity.replace(format!("uploading {}", upload.path));
-            result = result.and(self.output(upload).await);
+            let (began, mut skipped) = (Instant::now(), Vec::new());
+            let sent = self.output(upload, &mut skipped).await;
+            if sent.is_err() {
+                // Do not wait out the same outage once for each output.
+                self.session.http.retry_for.update(|time| time.saturating_sub(began.elapsed()));
+            }
+            let last = sent.clone().map_or_else(UploadOutcome::Failed, |()| UploadOutcome::Sent);
+            let outcomes = skipped.into_iter().map(UploadOutcome::Skipped).chain([last]);
+            outcomes.for_each(|outcome| report(UploadEvent { index, outcome }));
+            result = result.and(sent);
         }
         result
     }
@@ -116,7 +127,7 @@ impl<'a> Uploader<'a> {
         let _ = tokio::time::timeout(ABORT_TIMEOUT, futures::future::join_all(aborts)).await;
     }
 
-    async fn output(&self, upload: &Upload) -> Result<(), Reason> {
+    async fn output(&self, upload: &Upload, skipped: &mut Vec<String>) -> Result<(), Reason> {
         let (store, to) = Store::open(&upload.to, self.session.settings).map_err(|why| about(&upload.to, why))?;
         let prefix = if to.is_empty() || to.ends_with('/') { to.to_owned() } else { format!("{to}/") };
         let missing = || match upload.optional {
@@ -137,14 +148,20 @@ impl<'a> Uploader<'a> {
             Some(path) => Ok((format!("{prefix}{path}"), file)),
             None => Err(Reason::new(ReasonCode::OutputMissing, format!("{path:?}: a key must be UTF-8"))),
         };
-        let mut skipped = None;
-        let files = walk.by_ref().filter_map(|found| {
-            let found = found.map_err(|error| not_sent(&error)).and_then(keyed);
-            found.map_err(|reason| _ = skipped.get_or_insert(reason)).ok()
+        let mut failure = None;
+        let files = walk.by_ref().filter_map(|found| match found {
+            Err(error) if error.is_not_found() || matches!(error, ArchiveError::Unsafe { .. }) => {
+                skipped.extend((skipped.len() < SKIPPED_MAX).then(|| not_sent(&error).detail));
+                None
+            }
+            found => {
+                let found = found.map_err(|error| not_sent(&error)).and_then(keyed);
+                found.map_err(|reason| _ = failure.get_or_insert(reason)).ok()
+            }
         });
         let sent = stream::iter(files).map(|(key, file)| self.file(&store, key, file));
         sent.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
-        match skipped {
+        match failure {
             Some(reason) => Err(reason),
             None if walk.has_matched => Ok(()),
             None => missing(),
@@ -192,9 +209,25 @@ impl<'a> Uploader<'a> {
             }
             Err(Failure::transient(format!("the parts were not joined: {}", error_code(&text).unwrap_or("no result"))))
         };
-        http.retry(complete).await?;
+        // If the response to a completion is lost, MinIO refuses the next attempt although the object exists.
+        if let Err(reason) = http.retry(complete).await
+            && !(reason.code == ReasonCode::ObjectMissing && self.is_joined(store, key, &etags).await)
+        {
+            return Err(reason);
+        }
         self.unfinished.borrow_mut().retain(|upload| upload.id != id);
         Ok(())
+    }
+
+    /// Whether the object consists of the parts with these ETags: its own is then the MD5 of theirs, and their number.
+    async fn is_joined(&self, store: &Store<'_>, key: &str, etags: &[String]) -> bool {
+        let (http, hex) = (&self.session.http, &data_encoding::HEXLOWER_PERMISSIVE);
+        let sums = etags.iter().flat_map(|etag| hex.decode(etag.trim_matches('"').as_bytes()).unwrap_or_default());
+        let expected = format!("\"{}-{}\"", hex.encode(&Md5::digest(sums.collect::<Vec<u8>>())), etags.len());
+        let url = store.bucket().head_object(store.credentials.as_ref(), key).sign(SIGNED_FOR);
+        let response = http.send(http.client.head(url), &AtomicU64::new(0)).await;
+        response
+            .is_ok_and(|response| header(&response, "etag").is_some_and(|etag| etag.eq_ignore_ascii_case(&expected)))
     }
 
     async fn post(&self, store: &Store<'_>, url: Url, body: String) -> Result<String, Failure> {

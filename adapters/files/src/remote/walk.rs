@@ -82,9 +82,9 @@ impl Walk {
             Ok(Resolved::Leaf(at, name)) if at.stat(&name).is_ok_and(|stat| kind(&stat) == FileType::RegularFile) => {
                 Ok(Some((path, at.open(&name).map_err(failed)?.0)))
             }
-            // Sockets, FIFOs and dangling links have no content.
-            Ok(Resolved::Leaf(..)) => Ok(None),
-            Err(error) if error.is_not_found() => Ok(None),
+            Ok(Resolved::Leaf(..)) => {
+                Err(ArchiveError::Unsafe { path: folder.path().join(name), why: "is not a regular file" })
+            }
             Err(error) => Err(error),
         }
     }

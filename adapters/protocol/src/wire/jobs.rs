@@ -23,6 +23,12 @@ pub fn features_of(options: &RunOptions) -> JobFeatures {
     .fold(JobFeatures::NONE, |all, (_, feature)| all.with(feature))
 }
 
+/// The time for sending a run's results that the node adds to its job's limit, besides the fixed margins: an hour for
+/// each full 256 GiB of its storage.
+pub fn sending_ms(storage_bytes: u64) -> u64 {
+    storage_bytes / (256 << 30) * 3_600_000
+}
+
 fn exposed(secrets: &BTreeMap<String, Secret>) -> HashMap<String, Vec<u8>> {
     secrets.iter().map(|(name, secret)| (name.clone(), secret.expose().to_vec())).collect()
 }

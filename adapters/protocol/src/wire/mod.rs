@@ -10,7 +10,7 @@ mod tasks;
 mod tether;
 
 pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
-pub use jobs::features_of;
+pub use jobs::{features_of, sending_ms};
 pub use machines::resource_of;
 pub(crate) use tasks::digest;
 pub use tether::{Tether, TetherEnd};

@@ -96,7 +96,7 @@ impl Connection {
             record.options.secrets = secrets;
         }
         let folder = self.storage.folder();
-        let outputs_kept = (0..record.request.outputs.len()).map(|index| length(&folder.output(index))).collect();
+        let outputs_kept = (0..record.returnable().count()).map(|index| length(&folder.output(index))).collect();
         let [stdout_kept, stderr_kept, index_kept] = Part::ALL.map(|part| log::length(&folder.log(part)).unwrap_or(0));
         self.send(ToRunner::Welcome(proto::Welcome {
             order: Some(order::build(&record, &self.gateway.config)),

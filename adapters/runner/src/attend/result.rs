@@ -20,7 +20,7 @@ pub(super) fn verify(mut end: proto::End, record: &GatewayRecord, folder: &Gatew
     let mut outputs = Vec::with_capacity(end.outputs.len());
     for reported in &end.outputs {
         let wrong = || Status::invalid_argument("end.outputs: expected outputs of the order, with 32 bytes of digest");
-        let output = record.request.outputs.get(reported.index as usize).ok_or_else(wrong)?;
+        let path = record.returnable().nth(reported.index as usize).ok_or_else(wrong)?;
         let digest = ContentDigest(reported.digest.as_slice().try_into().map_err(|_| wrong())?);
         let source = folder.output(reported.index as usize);
         if reported.size_bytes == 0 {
@@ -31,13 +31,13 @@ pub(super) fn verify(mut end: proto::End, record: &GatewayRecord, folder: &Gatew
         if found != digest || size_bytes != reported.size_bytes {
             // The runner resends the output from offset 0.
             let _ = std::fs::remove_file(&source);
-            return Err(Status::data_loss(format!("output {}: received unexpected digest {found}", output.path)));
+            return Err(Status::data_loss(format!("output {path}: received unexpected digest {found}")));
         }
         if reported.executable {
             let mode = std::fs::Permissions::from_mode(0o700);
             std::fs::set_permissions(&source, mode).map_err(|error| disk_failure(&record.request.key, &error))?;
         }
-        let path = if reported.archive { archive_name(&output.path) } else { output.path.clone() };
+        let path = if reported.archive { archive_name(path) } else { path.clone() };
         outputs.push(OutputFound { path, source, digest, size_bytes });
     }
     checked_end(&end, record, outputs)

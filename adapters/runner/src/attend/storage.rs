@@ -65,11 +65,11 @@ impl RankStorage {
 
     pub fn keep_output(&self, record: &GatewayRecord, piece: &proto::OutputPiece) -> Result<(), Status> {
         let index = piece.index as usize;
-        if index >= record.request.outputs.len() {
+        if index >= record.returnable().count() {
             return Err(Status::invalid_argument("output.index: expected one of the order's outputs"));
         }
         let folder = self.folder();
-        let others: u64 = (0..record.request.outputs.len())
+        let others: u64 = (0..record.returnable().count())
             .filter(|other| *other != index)
             .map(|other| length(&folder.output(other)))
             .sum();

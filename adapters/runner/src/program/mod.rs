@@ -32,6 +32,8 @@ const RETRY_MAX: Duration = Duration::from_secs(20);
 const CONTACT_WITHIN: Duration = Duration::from_secs(60);
 /// How long a runner that has reached the gateway keeps trying to obtain its order.
 const ORDER_WITHIN: Duration = Duration::from_secs(600);
+/// How long after the command has ended a runner whose connections keep breaking gives up.
+const REPORT_WITHIN: Duration = Duration::from_secs(24 * 3600);
 
 /// The ticket was refused or the gateway never responded (`EX_TEMPFAIL`), or the environment is invalid (`EX_USAGE`).
 const EXIT_UNREPORTED: u8 = 75;
@@ -138,6 +140,7 @@ async fn run(setting: &Setting) -> u8 {
     let mut waits = waits();
     let (mut job, mut preparation): (Option<Job>, _) = (None, None);
     let mut order_by = Instant::now() + CONTACT_WITHIN;
+    let mut connected_at = Instant::now();
     loop {
         match link::attend(setting, &mut preparation, &mut job).await {
             Ok(link::SessionEnd::Reported) => return job.map_or(0, |job| job.exit_code()),
@@ -152,12 +155,16 @@ async fn run(setting: &Setting) -> u8 {
             Err(link::Lost { why, spoke }) => {
                 eprintln!("causeway-runner: {why}");
                 if spoke {
+                    connected_at = Instant::now();
                     (waits, order_by) = (self::waits(), Instant::now() + ORDER_WITHIN);
                 }
             }
         }
         let out_of_time = match &job {
-            Some(job) => job.ended_for().is_some_and(|since| since > job.linger()),
+            // Sending large outputs may take much longer than `linger`, so that counts from the last connection.
+            Some(job) => job
+                .ended_for()
+                .is_some_and(|since| since.min(connected_at.elapsed()) > job.linger() || since > REPORT_WITHIN),
             None => Instant::now() >= order_by,
         };
         if out_of_time {

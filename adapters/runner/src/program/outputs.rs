@@ -1,38 +1,48 @@
-//! Collects the command's outputs.
+//! Collects what the run returns to the gateway.
 
 use crate::proto;
 use adapter_contract::contract::RunOutput;
-use adapter_files::outputs::{self, Collected, is_result_of};
+use adapter_contract::job::RunOptions;
+use adapter_files::outputs::{Collected, Ending, is_result_of};
+use cpi::reason::{Reason, ReasonCode};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Each output for the gateway, with the file that holds it.
 pub(super) type Outputs = Vec<(proto::OutputFound, PathBuf)>;
 
-/// Finds the outputs in the subfolder `work` of `folder`, and packs folders and patterns.
-pub(super) async fn collect(folder: &Path, order: &proto::Order) -> (Outputs, Collected) {
+/// Describes the run in the subfolder `work` of `folder`.
+pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) -> Ending {
     let output = |output: &proto::Output| RunOutput { path: output.path.clone(), optional: output.optional };
-    let wanted: Vec<RunOutput> = order.outputs.iter().map(output).collect();
-    if wanted.is_empty() {
-        // Avoid spawning a blocking thread.
-        return Default::default();
+    let wanted = order.outputs.iter().map(output).collect();
+    let mut ending = Ending::new(folder.join("work"), folder.join("outputs"), wanted, options);
+    ending.volumes = order.volumes.iter().map(|volume| volume.path.clone()).collect();
+    // The gateway of release 0.1.0 states no limit.
+    if order.output_bytes_max > 0 {
+        ending.sent_bytes_max = order.output_bytes_max;
     }
-    let (folder, accepts_archives) = (folder.to_owned(), order.options.is_some());
-    let collect = move || {
-        let mut collected = outputs::collect(&folder.join("work"), &wanted, &folder.join("outputs"), u64::MAX);
-        let found = std::mem::take(&mut collected.found).into_iter().filter_map(|found| {
-            let as_file = wanted.iter().position(|output| output.path == found.path);
-            let as_archive = || wanted.iter().position(|output| is_result_of(&output.path, &found.path));
-            let output = proto::OutputFound {
-                index: as_file.or_else(|| as_archive().filter(|_| accepts_archives))? as u32,
-                digest: found.digest.0.to_vec(),
-                size_bytes: found.size_bytes,
-                archive: as_file.is_none(),
-                executable: found.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0),
-            };
-            Some((output, found.source))
-        });
-        (found.collect::<Outputs>(), collected)
-    };
-    tokio::task::spawn_blocking(collect).await.unwrap_or_default()
+    ending
+}
+
+/// Finds the outputs, and packs folders and patterns. Uploads that are returned are numbered after the order's outputs.
+pub(super) async fn collect(ending: Ending, order: &proto::Order) -> (Outputs, Collected) {
+    let mut collected = tokio::task::spawn_blocking(|| ending.collect()).await.unwrap_or_else(|error| Collected {
+        failure: Some(Reason::new(ReasonCode::Internal, error.to_string())),
+        ..Collected::default()
+    });
+    let uploads = order.options.iter().flat_map(|options| &options.uploads).map(|upload| &upload.path);
+    let paths: Vec<&String> = order.outputs.iter().map(|output| &output.path).chain(uploads).collect();
+    let found = std::mem::take(&mut collected.found).into_iter().filter_map(|found| {
+        let as_file = paths.iter().position(|path| **path == found.path);
+        let as_archive = || paths.iter().position(|path| is_result_of(path, &found.path));
+        let output = proto::OutputFound {
+            index: as_file.or_else(|| as_archive().filter(|_| order.options.is_some()))? as u32,
+            digest: found.digest.0.to_vec(),
+            size_bytes: found.size_bytes,
+            archive: as_file.is_none(),
+            executable: found.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0),
+        };
+        Some((output, found.source))
+    });
+    (found.collect(), collected)
 }

@@ -8,7 +8,7 @@ use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::PROXY_VARIABLE;
 use adapter_files::archive::{self, Limits, UnpackOptions};
 use adapter_files::folder::is_pattern;
-use adapter_files::remote::{self, Settings};
+use adapter_files::remote::{self, Settings, UploadEvent};
 use cpi::reason::{Reason, ReasonCode};
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -50,21 +50,24 @@ impl Transfer {
         Self::start(order, options, limit, progress, move |settings, progress| {
             unpack(&folder, &wanted, &needed)?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
-            remote::download(&folder.join("work"), &needed.downloads, settings, progress)
+            remote::download(&folder.join("work"), &needed.downloads, settings, progress)?;
+            super::outputs::ending(&folder, &wanted, &needed).record_inputs();
+            Ok(())
         })
     }
 
-    /// Sends the uploads.
+    /// Sends the uploads, and reports each to `events`.
     pub fn upload(
         work: &Path,
         order: &proto::Order,
         options: &RunOptions,
         limit: Duration,
         progress: Progress,
+        events: std::sync::mpsc::Sender<UploadEvent>,
     ) -> Self {
         let (work, uploads) = (work.to_owned(), options.uploads.clone());
         Self::start(order, options, Some(limit), progress, move |settings, progress| {
-            remote::upload(&work, &uploads, settings, progress)
+            remote::upload_each(&work, &uploads, settings, progress, &|event| drop(events.send(event)))
         })
     }
 

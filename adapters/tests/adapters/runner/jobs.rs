@@ -2,12 +2,12 @@
 
 use super::{OWNER, code, end, is, log, open_gateway, request, start};
 use adapter_contract::job::{RunCheckpoint, RunOptions};
-use adapters::contract::{LogStream, RunState};
+use adapters::contract::{LogStream, RunOutput, RunState};
 use adapters::runner::proto::{self, desk_says, runner_says};
 use adapters::runner::{GatewayConfig, RunnerGateway};
 use adapters::vault::Secret;
 use cpi::reason::ReasonCode;
-use cpi::task::job::{Download, JobFeatures};
+use cpi::task::job::{Download, JobFeatures, Upload};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 fn with_secret() -> RunOptions {
@@ -31,6 +31,33 @@ async fn secrets_stay_off_the_disk_and_are_supplied_again_after_a_restart() {
     assert_eq!(log(&gateway, &asked.key, LogStream::Stdout), "*** 11\n");
     let found = std::process::Command::new("grep").args(["-rl", "open-sesame"]).arg(dir.path().join("desk")).output();
     assert_eq!(found.unwrap().status.code(), Some(1));
+}
+
+#[tokio::test]
+async fn a_refused_upload_and_new_files_come_back_with_a_report() {
+    let store = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut asked = request(&["sh", "-c", "touch model; echo w > forgotten"]);
+    asked.env.insert("AWS_ENDPOINT_URL".to_owned(), format!("http://{}", store.local_addr().unwrap()));
+    let reserved = [".causeway-left-behind.tar", ".causeway-report.json"];
+    asked.outputs = reserved.map(|path| RunOutput { path: path.to_owned(), optional: true }).into();
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), RunOptions::default());
+    options.uploads = vec![Upload { path: "model".to_owned(), to: "s3://b/".to_owned(), optional: false }];
+    let gateway = open_gateway(dir.path()).await;
+    gateway.accept_job(OWNER, &asked, &options).unwrap();
+    let _runner = start(&gateway, &asked.key, dir.path());
+    // The check of the destination, then the upload.
+    for status in [200, 400] {
+        let (mut stream, mut head) = (store.accept().await.unwrap().0, Vec::new());
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n").as_bytes()).await.unwrap();
+    }
+    let end = end(&gateway, &asked.key).await;
+    assert_eq!(code(&end), Some(ReasonCode::OutputMissing));
+    assert_eq!(end.outputs.iter().map(|found| &found.path).collect::<Vec<_>>(), ["model", reserved[0], reserved[1]]);
+    let report = std::fs::read_to_string(&end.outputs[2].source).unwrap();
+    assert!(report.contains("not_uploaded") && report.contains("forgotten"), "{report}");
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ pub mod places;
 mod plan;
 pub mod purchase;
 pub mod regions;
+pub mod report;
 pub mod ticket;
 
 use consensus_core::negotiation::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};

@@ -15,6 +15,7 @@ pub(crate) mod logs;
 mod overview;
 pub(crate) mod places;
 mod purchase;
+mod report;
 pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;
@@ -310,6 +311,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let mut task = wait_for_end(&client, context.limit(), false).await?;
             overview::complete(&client, &mut task).await;
             show_status(&output.refreshed(), &task)?;
+            report::show(&client, &task).await;
             return verdict(&task);
         }
         TaskCommand::Retry { id, wait } => return arrays::retry(context, &id, wait).await,
@@ -318,6 +320,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let mut task = client.status().await?;
             overview::complete(&client, &mut task).await;
             show_status(output, &task)?;
+            report::show(&client, &task).await;
             next_for(output, &task);
         }
         TaskCommand::Events { id, follow } => {
@@ -365,11 +368,16 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
                         output.say("these outputs have expired, and can no longer be downloaded");
                     }
                 }
+                Some(folder) if report::fetch(&task, name.as_deref(), &folder).await? => return Ok(Exit::Ok),
                 Some(folder) => {
                     task.call(async |client| fetch_outputs(client, output, &id, name.as_deref(), &folder).await).await?
                 }
             }
-            warn_of_missing(output, &*task.status().await?);
+            let status = task.status().await?;
+            warn_of_missing(output, &status);
+            if name.is_none() {
+                report::show(&task, &status).await;
+            }
         }
     }
     Ok(Exit::Ok)

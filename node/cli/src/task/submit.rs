@@ -130,6 +130,7 @@ pub(super) async fn submit(
         }
     }
     warn_of_missing(output, &task);
+    super::report::show(&client, &task).await;
     let output = output.refreshed();
     match output.format {
         _ if arguments.output.as_deref().is_some_and(is_stdout) => {}

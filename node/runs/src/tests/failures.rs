@@ -113,11 +113,13 @@ async fn results_wait_for_space_unless_the_run_is_cancelled() {
         region.send(start(lease.key)).await;
     }
     tokio::time::sleep(Duration::from_secs(600)).await;
-    while let Ok(report) = region.reports.try_recv() {
-        assert!(matches!(report.state, RunReportState::Staged | RunReportState::Started), "{report:?}");
-    }
+    let states: Vec<_> = std::iter::from_fn(|| region.reports.try_recv().ok()).map(|report| report.state).collect();
+    assert!(!states.iter().any(|state| matches!(state, RunReportState::Ended(_))), "{states:?}");
+    let names_limit =
+        |state: &RunReportState| matches!(state, RunReportState::Activity(text) if text.contains("total_bytes_max"));
+    assert!(states.iter().any(names_limit), "{states:?}");
     region.send(RunCommand::Cancel(cancelled.key)).await;
-    assert_eq!(region.ended().await.reason.map(|reason| reason.code), Some(ReasonCode::DiskFull));
+    assert_eq!(region.ended().await.outputs.len(), 1, "a cancellation loses nothing");
     let store = store.bounded(100, 100);
     let outcome = region.ended().await;
     assert!(outcome.is_success() && store.has_for(ORIGIN, &outcome.outputs[0].digest), "{outcome:?}");

@@ -9,6 +9,7 @@ mod logs;
 mod merged_logs;
 mod purchase;
 mod quotas;
+mod reports;
 mod storage;
 mod tasks;
 
@@ -36,6 +37,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::artifacts))
         .routes(routes!(checkpoint::checkpoint))
         .routes(routes!(events::events))
+        .routes(routes!(reports::run_reports))
         .routes(routes!(logs::logs))
         .routes(routes!(logs::log_sizes))
         .routes(routes!(merged_logs::merged_logs))

@@ -24,6 +24,7 @@ pub mod plans;
 mod purchase;
 pub(crate) mod render;
 mod repeats;
+mod reports;
 mod results;
 pub mod retention;
 pub mod storage;

@@ -3,6 +3,7 @@
 use adapter_files::outputs::{archive_folder, archived_output, executable_outputs, is_result_of};
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::task::OutputFile;
+use cpi::task::job::Upload;
 use node_api::tasks::{ArtifactView, MissingOutputView};
 
 pub(crate) fn file_view(file: &FileRef) -> ArtifactView {
@@ -17,10 +18,12 @@ pub(crate) fn file_view(file: &FileRef) -> ArtifactView {
     }
 }
 
-pub(crate) fn outputs_view(declared: &[OutputFile], outcome: &RunOutcome) -> Vec<ArtifactView> {
+/// An upload that did not arrive is returned like any other output.
+pub(crate) fn outputs_view(declared: &[OutputFile], uploads: &[Upload], outcome: &RunOutcome) -> Vec<ArtifactView> {
+    let paths = declared.iter().map(|output| &output.path).chain(uploads.iter().map(|upload| &upload.path));
     let executable: Vec<usize> = outcome.logs.iter().flat_map(|log| executable_outputs(&log.path)).collect();
     let view = |(index, file): (usize, &FileRef)| {
-        let archive_of = archived_output(declared.iter().map(|output| output.path.as_str()), &file.path);
+        let archive_of = archived_output(paths.clone().map(String::as_str), &file.path);
         ArtifactView {
             archive_of: archive_of.map(str::to_owned),
             unpack_into: archive_of.map(|path| archive_folder(path).to_owned()),

@@ -15,8 +15,9 @@ use node_membership::known::KnownMembers;
 /// Renders a task as seen at member `me`, without its carbon footprint.
 pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> TaskView {
     let (record, custody, summary) = (&task.record, &task.custody, &task.summary);
-    let spec = read_document(&record.document).map(|document| document.spec);
-    let (name, declared) = spec.map(|spec| (spec.name, spec.outputs)).unwrap_or_default();
+    let document = read_document(&record.document);
+    let (name, declared, uploads) =
+        document.map(|it| (it.spec.name, it.spec.outputs, it.job.uploads)).unwrap_or_default();
     let place = custody.binding.as_ref().map(|binding| PlaceView {
         region: members.region(binding.provider),
         member: binding.provider.to_string(),
@@ -78,7 +79,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
             memory_peak_bytes: o.memory_peak_bytes,
         }),
         carbon: None,
-        artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, o)),
+        artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, &uploads, o)),
         missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(&declared, &o.outputs)),
         array: None,
         element: None,

@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
 /// The run's folder, as the run sees it.
-pub(super) const WORK: &str = "/run/causeway/run";
+pub(super) const WORK: &str = adapter_files::archive::SANDBOX_FOLDER;
 /// Temporary folders on disk, which count towards the run's storage.
 pub(super) const TMP: &str = "/tmp";
 pub(super) const VAR_TMP: &str = "/var/tmp";

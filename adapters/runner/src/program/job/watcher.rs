@@ -3,7 +3,6 @@
 use super::launch::Launched;
 use super::result::{Ended, end_of, reason_of};
 use super::{Channels, JobControl, JobState};
-use crate::jobs::UPLOAD_MS_MIN;
 use crate::program::checkpoints::Saver;
 use crate::program::memory::{MemoryMonitor, oom_kills};
 use crate::program::processes::{has_children, pids};
@@ -17,6 +16,7 @@ use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
 use adapter_files::checkpoint::Outcome;
 use adapter_files::limits::{Limit, LimitsHit, SAVING_GRACE_MS};
+use adapter_files::remote::{self, UploadEvent};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use std::path::PathBuf;
@@ -162,18 +162,14 @@ impl Watcher {
         }
         let _ = tokio::time::timeout(DRAIN_WITHIN, &mut self.pump).await;
         self.examine_limits(status.is_none_or(|status| !status.success()));
-        let (outputs, collected) = outputs::collect(&self.folder, &self.order).await;
-        collected.warnings.iter().for_each(|warning| self.logs.note(warning));
         // A shell reports an OOM-killed child only through its exit code, so check the cgroup's counter.
         let was_oom_killed = status.is_none_or(|status| !status.success()) && oom_kills() > self.kills_before;
         let failure = was_oom_killed.then(|| Reason::new(ReasonCode::Oom, "the platform's limit"));
         let failure =
             self.cause.clone().or(failure).or_else(|| reason_of(status)).map(|reason| self.limits.explain(reason));
-        let upload_failure = self.upload(limit).await.err();
-        if let (Some(_), Some(upload)) = (&failure, &upload_failure) {
-            self.logs.note(&upload.to_string());
-        }
-        let reason = failure.or(upload_failure).or(collected.failure);
+        // If the platform ends the job, the gateway takes no outputs, and the checkpoint is the most urgent.
+        let (outputs, reason) =
+            if self.by_platform { (Vec::new(), failure) } else { self.deliver(failure, limit).await };
         if let Some(saver) = self.saver.take().filter(|_| reason.is_some()) {
             for outcome in saver.save_final(was_oom_killed).await {
                 if let Ok(Outcome::Busy(path)) = &outcome {
@@ -182,23 +178,42 @@ impl Watcher {
                 self.note_checkpoint(outcome);
             }
         }
+        if self.by_platform
+            && let (_, Err(reason)) = self.upload(limit).await
+        {
+            self.logs.note(&reason.to_string());
+        }
         let (found, sources) = outputs.into_iter().unzip();
         let end = end_of(status, reason, self.started, found);
         self.channels.finish(Ended { end, at: Instant::now(), by_platform: self.by_platform, sources });
     }
 
+    /// Sends the uploads and collects the rest. Returns that, and the run's reason.
+    async fn deliver(&mut self, failure: Option<Reason>, limit: Option<Instant>) -> (outputs::Outputs, Option<Reason>) {
+        let (events, uploaded) = self.upload(limit).await;
+        let mut ending = outputs::ending(&self.folder, &self.order, &self.options);
+        (ending.failure, ending.limits) = (failure, self.limits.hits());
+        (ending.upload_failure, ending.upload_events) = (uploaded.err(), events);
+        let (outputs, collected) = outputs::collect(ending, &self.order).await;
+        collected.warnings.iter().for_each(|warning| self.logs.note(warning));
+        (outputs, collected.failure)
+    }
+
     /// Sends the uploads. A cancelled run sends none: the task may already be running elsewhere, and writing to the same
     /// URLs.
-    async fn upload(&mut self, limit: Option<Instant>) -> Result<(), Reason> {
-        if self.options.uploads.is_empty() || self.is_unwanted || self.by_platform {
-            return Ok(());
+    async fn upload(&mut self, limit: Option<Instant>) -> (Vec<UploadEvent>, Result<(), Reason>) {
+        if self.options.uploads.is_empty() || self.is_unwanted {
+            return (Vec::new(), Ok(()));
         }
         let left = limit.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
-        let (work, limit) = (self.folder.join("work"), left.max(Duration::from_millis(UPLOAD_MS_MIN)));
-        let mut upload = Transfer::upload(&work, &self.order, &self.options, limit, Arc::clone(&self.progress));
+        let (work, uploads) = (self.folder.join("work"), self.options.uploads.clone());
+        let needed = tokio::task::spawn_blocking(move || remote::upload_time(&work, &uploads, u64::MAX)).await;
+        let (work, limit) = (self.folder.join("work"), left.max(needed.unwrap_or_default()));
+        let (sender, events) = std::sync::mpsc::channel();
+        let mut upload = Transfer::upload(&work, &self.order, &self.options, limit, Arc::clone(&self.progress), sender);
         loop {
             tokio::select! {
-                done = upload.finished() => return done,
+                done = upload.finished() => return (events.try_iter().collect(), done),
                 Some(control) = self.channels.control_rx.recv() => if !matches!(control, JobControl::Renew(_)) {
                     upload.stop(Reason::new(ReasonCode::Cancelled, "by its owner"));
                 },

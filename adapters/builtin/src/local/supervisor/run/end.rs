@@ -6,7 +6,7 @@ use crate::local::group::RunGroup;
 use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
 use adapter_contract::contract::{RunEnd, Usage};
-use adapter_files::outputs::{self, Collected};
+use adapter_files::outputs::{Collected, Ending};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
@@ -39,24 +39,33 @@ impl Supervision<'_> {
         written
     }
 
+    pub(super) fn ending(&self) -> Ending {
+        let (request, [work, archives]) =
+            (&self.record.request, [folder::WORK, folder::OUTPUTS].map(|name| self.folder.path(name)));
+        let mut ending = Ending::new(work, archives, request.outputs.clone(), &self.record.options);
+        ending.volumes = request.volumes.iter().map(|volume| volume.path.clone()).collect();
+        // A run may have overrun its storage before it was stopped, and links and overlapping outputs count twice.
+        ending.file_bytes_max = self.scratch.bytes_max().saturating_mul(4);
+        ending
+    }
+
     fn end(&mut self, upload_failure: Option<Reason>) -> RunEnd {
         let (exit_code, signal) = match self.status {
             Some(WaitStatus::Exited(_, code)) => (Some(code), None),
             Some(WaitStatus::Signaled(_, signal, _)) => (None, Some(signal as i32)),
             _ => (None, None),
         };
+        let failure = self.cause.clone().or_else(|| self.command_failure());
         let collected = if self.status.is_some() {
-            let (work, archives) = (self.folder.path(folder::WORK), self.folder.path(folder::OUTPUTS));
-            outputs::collect(&work, &self.record.request.outputs, &archives, self.scratch.bytes_max())
+            let mut ending = self.ending();
+            (ending.failure, ending.limits) = (failure, self.limits.hits());
+            (ending.upload_failure, ending.upload_events) = (upload_failure, std::mem::take(&mut self.upload_events));
+            ending.collect()
         } else {
-            Collected::default()
+            Collected { failure, ..Collected::default() }
         };
         collected.warnings.iter().for_each(|warning| self.logs.note(warning));
-        let failure = self.cause.clone().or_else(|| self.command_failure());
-        if let (Some(_), Some(upload)) = (&failure, &upload_failure) {
-            self.logs.note(&upload.to_string());
-        }
-        let reason = failure.or(upload_failure).or(collected.failure).map(|reason| self.limits.explain(reason));
+        let reason = collected.failure.map(|reason| self.limits.explain(reason));
         let (cpu_ms, resident_peak) = children_usage();
         let memory_peak_bytes = self.group.as_ref().and_then(RunGroup::memory_peak).unwrap_or(resident_peak);
         let wall_ms = clock::boot_ms().saturating_sub(self.started_ms);

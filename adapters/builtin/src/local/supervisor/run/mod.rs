@@ -22,6 +22,7 @@ use crate::local::group::RunGroup;
 use crate::local::{clock, folder, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
+use adapter_files::remote::UploadEvent;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -71,6 +72,7 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
     };
     supervision.download()?;
     if supervision.cause.is_none() {
+        supervision.ending().record_inputs();
         supervision.run_command()?;
     }
     let upload_failure = supervision.upload()?;
@@ -130,6 +132,7 @@ struct Supervision<'a> {
     exited: Option<WaitStatus>,
     /// Messages from a transfer process.
     reports: Option<UnixDatagram>,
+    upload_events: Vec<UploadEvent>,
     /// How the command ended, if it ran.
     status: Option<WaitStatus>,
     /// Why the supervisor itself ended the run, or why a step before the command failed.
@@ -240,6 +243,7 @@ impl<'a> Supervision<'a> {
             child: None,
             exited: None,
             reports: None,
+            upload_events: Vec::new(),
             status: None,
             cause: None,
             cancelled: false,

@@ -3,11 +3,11 @@
 //! No other process of the run exists meanwhile, so none can read the storage credentials from that process.
 
 use super::{Step, Supervision};
-use crate::local::clock;
 use crate::local::supervisor::child::Child;
 use crate::local::supervisor::scratch::allowance;
 use crate::local::supervisor::sys;
-use adapter_files::remote::{self, Settings};
+use crate::local::{clock, folder};
+use adapter_files::remote::{self, Settings, UploadEvent};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitStatus;
@@ -18,14 +18,13 @@ use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Uploads get the rest of the run's time limit, but at least this long.
-const UPLOAD_MS_MIN: u64 = 15 * 60_000;
 const PROGRESS_CHARS_MAX: usize = 400;
 
 /// A message from the transfer process.
 #[derive(Serialize, Deserialize)]
 enum Report {
     Progress(String),
+    Upload(UploadEvent),
     Failed(Reason),
 }
 
@@ -39,7 +38,7 @@ impl Supervision<'_> {
     }
 
     /// Sends the uploads of a command that ran, and returns why that failed. A cancelled run sends none: the task may
-    /// already be running elsewhere, and writing to the same URLs.
+    /// already be running elsewhere, and writing to the same URLs. What is not sent is collected like any output.
     pub(super) fn upload(&mut self) -> io::Result<Option<Reason>> {
         if self.record.options.uploads.is_empty() || self.status.is_none() {
             return Ok(None);
@@ -49,7 +48,12 @@ impl Supervision<'_> {
             return Ok(None);
         }
         let of_command = self.cause.take();
-        self.time_limit_ms = self.time_limit_ms.max(clock::boot_ms() + UPLOAD_MS_MIN);
+        let needed = remote::upload_time(
+            &self.folder.path(folder::WORK),
+            &self.record.options.uploads,
+            self.scratch.bytes_max(),
+        );
+        self.time_limit_ms = self.time_limit_ms.max(clock::boot_ms() + needed.as_millis() as u64);
         self.transfer(Step::Upload)?;
         Ok(std::mem::replace(&mut self.cause, of_command))
     }
@@ -113,7 +117,8 @@ impl Supervision<'_> {
             remote::check_uploads(&inside.work, &options.uploads, &settings, &mut progress)?;
             remote::download(&inside.work, &options.downloads, &settings, &mut progress)
         } else {
-            remote::upload(&inside.work, &options.uploads, &settings, &mut progress)
+            let report = |event| send(reports, &Report::Upload(event));
+            remote::upload_each(&inside.work, &options.uploads, &settings, &mut progress, &report)
         }
     }
 
@@ -123,6 +128,7 @@ impl Supervision<'_> {
         while let Some(Ok(count)) = self.reports.as_ref().map(|reports| reports.recv(&mut buffer)) {
             match serde_json::from_slice(&buffer[..count]) {
                 Ok(Report::Progress(text)) => self.set_progress(Some(&text)),
+                Ok(Report::Upload(event)) => self.upload_events.push(event),
                 Ok(Report::Failed(reason)) if self.cause.is_none() => self.cause = Some(reason),
                 _ => {}
             }

@@ -1,0 +1,194 @@
+//! Gathers all that an ended run returns: its outputs, the uploads that did not arrive, the files that it left behind,
+//! and its report. The supervisor and the runner share this.
+
+use super::left_behind::{self, Covered};
+use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
+use super::{Collected, collect_with_report, is_result_of};
+use crate::limits::LimitHit;
+use crate::remote::{UploadEvent, UploadOutcome};
+use adapter_contract::contract::{OutputFound, RunOutput};
+use adapter_contract::job::RunOptions;
+use cpi::ids::ContentDigest;
+use cpi::reason::{Fault, Reason, ReasonCode};
+use cpi::task::job::Upload;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The part of [`Ending::sent_bytes_max`] that is set aside for the report.
+const REPORT_RESERVE_BYTES: u64 = 64 << 10;
+
+/// What is known of a run when its files are collected.
+#[derive(Debug)]
+pub struct Ending {
+    work: PathBuf,
+    archives: PathBuf,
+    wanted: Vec<RunOutput>,
+    uploads: Vec<Upload>,
+    checkpoint: Option<String>,
+    /// Why the command failed or was stopped.
+    pub failure: Option<Reason>,
+    /// What the upload step reported.
+    pub upload_events: Vec<UploadEvent>,
+    /// Why that step failed.
+    pub upload_failure: Option<Reason>,
+    /// The limits that the run hit.
+    pub limits: Vec<LimitHit>,
+    /// The paths of its scratch volumes.
+    pub volumes: Vec<String>,
+    /// Bounds the total length of the outputs' files, including holes, and separately that of the files left behind.
+    pub file_bytes_max: u64,
+    /// Bounds the total length of what is returned, as a runner's gateway does.
+    pub sent_bytes_max: u64,
+}
+
+impl Ending {
+    /// `work` is the run's folder. `archives` is created if necessary, and must not be writable by the run.
+    pub fn new(work: PathBuf, archives: PathBuf, wanted: Vec<RunOutput>, options: &RunOptions) -> Self {
+        Self {
+            work,
+            archives,
+            wanted,
+            uploads: options.uploads.clone(),
+            checkpoint: options.checkpoint.as_ref().map(|checkpoint| checkpoint.path.clone()),
+            failure: None,
+            upload_events: Vec::new(),
+            upload_failure: None,
+            limits: Vec::new(),
+            volumes: Vec::new(),
+            file_bytes_max: u64::MAX,
+            sent_bytes_max: u64::MAX,
+        }
+    }
+
+    /// Records which files are inputs. Call this just before the command starts. Blocking.
+    pub fn record_inputs(&self) {
+        if self.wants(LEFT_BEHIND_OUTPUT) {
+            // After a failure the inputs are kept too.
+            let _ = left_behind::write_baseline(&self.work, &self.archives);
+        }
+    }
+
+    /// Collects the files. The result's `failure` is the run's reason. Blocking.
+    pub fn collect(self) -> Collected {
+        let mut report = Report { limits: self.limits.clone(), ..Report::default() };
+        // A node that asks for no report does not accept uploads as outputs either.
+        let unsent = if self.wants(REPORT_OUTPUT) { self.unsent() } else { Vec::new() };
+        let is_declared = |output: &&RunOutput| ![REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].contains(&output.path.as_str());
+        let mut wanted: Vec<RunOutput> = self.wanted.iter().filter(is_declared).cloned().collect();
+        for (upload, _) in &unsent {
+            if wanted.iter().all(|output| output.path != upload.path) {
+                wanted.push(RunOutput { path: upload.path.clone(), optional: true });
+            }
+        }
+        let mut all = collect_with_report(&self.work, &wanted, &self.archives, self.file_bytes_max, &mut report);
+        let bytes_left = self.fit(&mut all, &mut report);
+        let is_returned = self.note_uploads(&unsent, &mut all, &mut report);
+        let upload_failure = self.upload_failure.clone().map(|reason| final_reason(reason, is_returned));
+        all.failure = self.failure.clone().or(upload_failure).or(all.failure);
+        if self.wants(LEFT_BEHIND_OUTPUT) {
+            let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
+            if let Some((summary, archive)) = left_behind::collect(&self.work, &self.archives, &covered, bytes_max) {
+                report.left_behind = Some(summary);
+                all.found.extend(archive);
+            }
+        }
+        if self.wants(REPORT_OUTPUT) && !report.is_empty() {
+            let sent = all.found.iter().map(|found| found.size_bytes).fold(0, u64::saturating_add);
+            match write_report(&report, &self.archives, self.sent_bytes_max.saturating_sub(sent)) {
+                Ok(found) => all.found.push(found),
+                Err(error) => all.warnings.push(format!("failed to write the run's report: {error}")),
+            }
+        }
+        all
+    }
+
+    fn wants(&self, path: &str) -> bool {
+        self.wanted.iter().any(|output| output.path == path)
+    }
+
+    /// The uploads that are not known to be complete, each with the cause.
+    fn unsent(&self) -> Vec<(&Upload, String)> {
+        let stopped = self.upload_failure.as_ref().map_or("the run was cancelled".to_owned(), Reason::to_string);
+        let cause =
+            |index| match self.upload_events.iter().rfind(|event| event.index == index).map(|last| &last.outcome) {
+                Some(UploadOutcome::Sent) => None,
+                Some(UploadOutcome::Failed(reason)) => Some(reason.detail.clone()),
+                _ => Some(stopped.clone()),
+            };
+        self.uploads.iter().enumerate().filter_map(|(index, upload)| Some((upload, cause(index)?))).collect()
+    }
+
+    /// Leaves out the outputs that exceed `sent_bytes_max`, and returns how much of it remains.
+    fn fit(&self, all: &mut Collected, report: &mut Report) -> u64 {
+        let reserved = if self.wants(REPORT_OUTPUT) { REPORT_RESERVE_BYTES } else { 0 };
+        let (limit, mut bytes_left) = (self.sent_bytes_max, self.sent_bytes_max.saturating_sub(reserved));
+        for found in std::mem::take(&mut all.found) {
+            if let Some(left) = bytes_left.checked_sub(found.size_bytes) {
+                bytes_left = left;
+                all.found.push(found);
+                continue;
+            }
+            let why = format!("with it the outputs have more than {limit} bytes (`adapters.desk.output_bytes_max`)");
+            report.note(&found.path, NoteKind::NotReturned, &why);
+            all.warnings.push(format!("output {}: {why}", found.path));
+            all.failure.get_or_insert(Reason::new(ReasonCode::OutputMissing, format!("{}: {why}", found.path)));
+        }
+        bytes_left
+    }
+
+    /// Reports what the uploads left out. Returns whether any of them goes to the origin instead.
+    fn note_uploads(&self, unsent: &[(&Upload, String)], all: &mut Collected, report: &mut Report) -> bool {
+        for event in &self.upload_events {
+            if let (UploadOutcome::Skipped(why), Some(upload)) = (&event.outcome, self.uploads.get(event.index)) {
+                report.note(&upload.path, NoteKind::EntrySkipped, why);
+                all.warnings.push(format!("output {}: not uploaded: {why}", upload.path));
+            }
+        }
+        let mut is_returned = false;
+        for (Upload { path, .. }, why) in unsent {
+            if all.found.iter().any(|found| is_result_of(path, &found.path)) {
+                is_returned = true;
+                report.note(path, NoteKind::NotUploaded, why);
+                all.warnings.push(format!("output {path}: not uploaded, and returned to the origin instead: {why}"));
+            }
+        }
+        if self.failure.is_some() && !is_returned {
+            all.warnings.extend(self.upload_failure.as_ref().map(Reason::to_string));
+        }
+        is_returned
+    }
+
+    /// What is not left behind. An output that was not returned is, so that as much of it as possible is kept.
+    fn covered(&self, wanted: &[RunOutput], all: &Collected) -> Covered {
+        let is_returned = |path: &&String| all.found.iter().any(|found| is_result_of(path, &found.path));
+        let returned = wanted.iter().map(|output| &output.path).filter(is_returned);
+        let sent = self.upload_events.iter().filter(|event| event.outcome == UploadOutcome::Sent);
+        let sent = sent.filter_map(|event| Some(&self.uploads.get(event.index)?.path));
+        // No checkpoint is saved after a success, when its folder often holds the final model.
+        let saved = self.checkpoint.iter().filter(|_| all.failure.is_some());
+        let mut covered = Covered::default();
+        returned.chain(sent).chain(saved).chain(&self.volumes).for_each(|path| covered.add(&self.work, path));
+        covered
+    }
+}
+
+/// The reason of a run whose command succeeded and whose upload failed. If the output is safe, the code must not be one
+/// for which the origin runs the command again.
+fn final_reason(reason: Reason, is_returned: bool) -> Reason {
+    if !is_returned || reason.code == ReasonCode::Cancelled {
+        return reason;
+    }
+    let code = if reason.code.fault() == Fault::Submitter { reason.code } else { ReasonCode::OutputMissing };
+    Reason::new(code, format!("an upload failed, so the output is in `task artifacts` instead: {}", reason.detail))
+}
+
+fn write_report(report: &Report, archives: &Path, bytes_max: u64) -> io::Result<OutputFound> {
+    let (json, source) = (serde_json::to_vec(report)?, archives.join(REPORT_OUTPUT));
+    let size_bytes = json.len() as u64;
+    if size_bytes > bytes_max {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    std::fs::create_dir_all(archives)?;
+    std::fs::write(&source, &json)?;
+    Ok(OutputFound { path: REPORT_OUTPUT.to_owned(), source, digest: ContentDigest::of(&json), size_bytes })
+}

@@ -1,0 +1,205 @@
+//! Finds and packs the files that a command created or changed and that no output covers.
+//!
+//! The files are compared with a list made before the command, not with a time: inputs keep their modification times,
+//! and a shared file system has its own clock.
+
+use super::report::{LEFT_BEHIND_OUTPUT, LeftBehind, LeftFile};
+use crate::archive::tree::{Folder, kind};
+use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, to_file};
+use crate::folder::{Pattern, is_pattern};
+use adapter_contract::contract::OutputFound;
+use rustix::fs::{FileType, Stat};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+/// The most that is kept of one run: the weights of a model with 130 billion parameters at 16 bits.
+const BYTES_MAX: u64 = 256 << 30;
+/// Of more files than this, the largest are kept.
+const FILES_MAX: usize = 100_000;
+const NAMED_MAX: usize = 20;
+/// Entries that one walk examines.
+const VISITS_MAX: u64 = 4 * ENTRIES_MAX;
+/// An upper bound on what tar adds to an entry besides its path, and to an archive.
+const HEADER_BYTES: u64 = 2048;
+/// The file, next to the archives, that lists what existed before the command.
+const BASELINE: &str = "baseline";
+
+/// What tools write into `HOME`, which is the run's folder: caches, packages, settings and credentials.
+const HOME_NAMES: &str = ".aws .bash_history .cargo .causeway .conda .config .cupy .docker .git-credentials .gradle \
+    .huggingface .ipython .kaggle .keras .local .m2 .netrc .npm .nv .python_history .rustup .ssh .triton .wget-hsts";
+/// Caches at any depth.
+const CACHE_NAMES: [&str; 4] = [".cache", ".git", "__pycache__", "node_modules"];
+/// Entries that mark their folder as a cache or as an installed environment.
+const CACHE_MARKERS: [&str; 3] = ["CACHEDIR.TAG", "pyvenv.cfg", "conda-meta"];
+
+/// The files and folders that are delivered or discarded on purpose.
+#[derive(Default)]
+pub(super) struct Covered {
+    paths: BTreeSet<PathBuf>,
+    patterns: Vec<Pattern>,
+}
+
+impl Covered {
+    /// Adds a path or a pattern. A link stands for its target.
+    pub fn add(&mut self, work: &Path, declared: &str) {
+        match Folder::root(work).and_then(|root| root.resolve(Path::new(declared))) {
+            Ok(target) => drop(self.paths.insert(target.path())),
+            Err(_) if is_pattern(declared) => self.patterns.push(Pattern::new(declared)),
+            Err(_) => {}
+        }
+    }
+
+    fn contains(&self, path: &Path, is_folder: bool) -> bool {
+        let matches = |pattern: &Pattern| {
+            let names = path.components().map(Component::as_os_str);
+            pattern.is_match(&names.fold(pattern.start(), |at, name| pattern.step(&at, name)), is_folder)
+        };
+        self.paths.contains(path) || self.patterns.iter().any(matches)
+    }
+}
+
+/// Visits each regular file that is neither covered nor in a cache, breadth first, so that a huge data set cannot hide a
+/// model at the top. Returns the first reason why a folder was not searched.
+fn walk(work: &Path, covered: &Covered, mut visit: impl FnMut(PathBuf, &Stat)) -> Option<ArchiveError> {
+    let mut folders = std::collections::VecDeque::from([PathBuf::new()]);
+    folders.retain(|top| !covered.paths.contains(top));
+    let (mut visits, mut problem) = (0, None);
+    while let Some(path) = folders.pop_front() {
+        let opened = Folder::root(work).and_then(|root| root.folder(&path));
+        let (names, folder) = match opened.and_then(|folder| Ok((folder.list(ENTRIES_MAX)?, folder))) {
+            Ok(listed) => listed,
+            Err(error) => {
+                problem.get_or_insert(error);
+                continue;
+            }
+        };
+        let is_top = folder.depth() == 0;
+        visits += names.len() as u64;
+        if visits > VISITS_MAX {
+            return Some(ArchiveError::TooManyEntries(VISITS_MAX));
+        }
+        if !is_top && names.iter().any(|name| CACHE_MARKERS.iter().any(|marker| name == marker)) {
+            continue;
+        }
+        for name in names {
+            let is_cache = CACHE_NAMES.iter().any(|cache| name == *cache)
+                || (is_top && HOME_NAMES.split(' ').any(|own| name == own));
+            let Some(stat) = folder.stat(&name).ok().filter(|_| !is_cache) else { continue };
+            let path = path.join(name);
+            match kind(&stat) {
+                FileType::Directory if !covered.contains(&path, true) => folders.push_back(path),
+                FileType::RegularFile if !covered.contains(&path, false) => visit(path, &stat),
+                _ => {}
+            }
+        }
+    }
+    problem
+}
+
+/// Identifies one version of a file. It does not change when the file is moved.
+fn fingerprint(stat: &Stat) -> [u8; 8] {
+    let version = (stat.st_ino, stat.st_size, stat.st_mtime, stat.st_mtime_nsec);
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(version).to_be_bytes()
+}
+
+pub(super) fn write_baseline(work: &Path, archives: &Path) -> io::Result<()> {
+    let mut versions = Vec::new();
+    walk(work, &Covered::default(), |_, stat| versions.push(fingerprint(stat)));
+    versions.sort_unstable();
+    std::fs::create_dir_all(archives)?;
+    std::fs::write(archives.join(BASELINE), versions.as_flattened())
+}
+
+struct NewFile {
+    path: PathBuf,
+    size_bytes: u64,
+    /// Seconds and nanoseconds.
+    modified: (i128, i128),
+    is_kept: bool,
+}
+
+/// Packs as many new files as fit in `bytes_max`, the latest first. Returns `None` if there is no new file.
+pub(super) fn collect(
+    work: &Path,
+    archives: &Path,
+    covered: &Covered,
+    bytes_max: u64,
+) -> Option<(LeftBehind, Option<OutputFound>)> {
+    let (mut summary, mut files) = find(work, archives, covered);
+    if files.is_empty() {
+        return None;
+    }
+    // The node's store may need as much again on the same disk.
+    let free = rustix::fs::statvfs(archives).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    summary.bytes_max = bytes_max.min(BYTES_MAX).min(free / 2);
+    let mut bytes_left = summary.bytes_max.saturating_sub(HEADER_BYTES);
+    files.sort_by_key(|file| Reverse(file.modified));
+    for file in &mut files {
+        if let Some(left) = bytes_left.checked_sub(file.size_bytes + HEADER_BYTES + file.path.as_os_str().len() as u64)
+        {
+            (bytes_left, file.is_kept) = (left, true);
+        }
+    }
+    keep_largest(&mut files);
+    let named = |file: &NewFile| LeftFile {
+        path: file.path.to_string_lossy().into_owned(),
+        size_bytes: file.size_bytes,
+        kept: file.is_kept,
+    };
+    summary.largest = files.iter().take(NAMED_MAX).map(named).collect();
+    files.retain(|file| file.is_kept);
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let archive = pack(work, archives, &files, &mut summary).map_err(|error| summary.lose(error.to_string()));
+    let archive = archive.ok().filter(|_| summary.kept_files > 0);
+    Some((summary, archive))
+}
+
+fn find(work: &Path, archives: &Path, covered: &Covered) -> (LeftBehind, Vec<NewFile>) {
+    // Without a baseline the inputs count as new, which loses nothing.
+    let baseline = std::fs::read(archives.join(BASELINE)).unwrap_or_default();
+    let (baseline, _) = baseline.as_chunks::<8>();
+    let (mut summary, mut files) = (LeftBehind::default(), Vec::new());
+    let problem = walk(work, covered, |path, stat| {
+        if baseline.binary_search(&fingerprint(stat)).is_ok() {
+            return;
+        }
+        let (size_bytes, modified) = (stat.st_size.unsigned_abs(), (stat.st_mtime.into(), stat.st_mtime_nsec.into()));
+        summary.files += 1;
+        summary.size_bytes = summary.size_bytes.saturating_add(size_bytes);
+        files.push(NewFile { path, size_bytes, modified, is_kept: false });
+        if files.len() == 2 * FILES_MAX {
+            keep_largest(&mut files);
+        }
+    });
+    keep_largest(&mut files);
+    let too_many = (summary.files > FILES_MAX as u64).then(|| format!("only the {FILES_MAX} largest files are kept"));
+    summary.problem = problem.map(|error| format!("not every folder was searched: {error}")).or(too_many);
+    (summary, files)
+}
+
+fn keep_largest(files: &mut Vec<NewFile>) {
+    files.sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes).then_with(|| a.path.cmp(&b.path)));
+    files.truncate(FILES_MAX);
+}
+
+fn pack(
+    work: &Path,
+    archives: &Path,
+    files: &[NewFile],
+    summary: &mut LeftBehind,
+) -> Result<OutputFound, ArchiveError> {
+    let (root, source) = (Folder::root(work)?, archives.join(LEFT_BEHIND_OUTPUT));
+    let (packed, digest, size_bytes) = to_file(&source, |out| {
+        let mut packer = Packer::new(out, Limits::bytes(summary.bytes_max));
+        files.iter().try_for_each(|file| packer.add_target(&root, file.path.as_os_str(), &file.path))?;
+        packer.finish()
+    })?;
+    (summary.kept_files, summary.kept_bytes) = (packed.entries, packed.bytes);
+    if let Some(skipped) = packed.skipped.into_iter().next() {
+        summary.problem.get_or_insert(skipped.message);
+    }
+    Ok(OutputFound { path: LEFT_BEHIND_OUTPUT.to_owned(), source, digest, size_bytes })
+}

@@ -1,0 +1,139 @@
+//! The run report: what a user must know about a run's end besides its exit status.
+//!
+//! The node asks a backend for it as the optional output [`REPORT_OUTPUT`], so it travels like any output, and a backend
+//! that writes none needs no change. The provider adds its own findings and stores the report among the run's logs as
+//! [`REPORT_LOG`], a name that older nodes ignore. A run with nothing to report has none.
+
+use crate::limits::LimitHit;
+use adapter_contract::contract::OutputFound;
+use cpi::ids::ContentDigest;
+use serde::{Deserialize, Serialize};
+
+/// The reserved output that holds the report.
+pub const REPORT_OUTPUT: &str = ".causeway-report.json";
+/// The reserved output that holds a tar archive of the files that the run left behind.
+pub const LEFT_BEHIND_OUTPUT: &str = ".causeway-left-behind.tar";
+/// The report's name among the logs of a result. Fields may be added; any other change needs a new version here.
+pub const REPORT_LOG: &str = "report.v1.json";
+/// A longer report is not read.
+pub const REPORT_BYTES_MAX: u64 = 4 << 20;
+
+/// Notes of each kind. The run's standard error has the rest.
+const NOTES_MAX: usize = 100;
+const DETAIL_CHARS_MAX: usize = 600;
+
+/// The report of one run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// Outputs that were not delivered as the task asked.
+    pub outputs: Vec<OutputNote>,
+    /// The limits that the run hit.
+    pub limits: Vec<LimitHit>,
+    /// New and changed files that are no declared output.
+    pub left_behind: Option<LeftBehind>,
+    /// The archive of those files.
+    pub kept: Option<KeptArchive>,
+}
+
+impl Report {
+    /// Whether there is nothing to report.
+    pub fn is_empty(&self) -> bool {
+        self.outputs.is_empty() && self.limits.is_empty() && self.left_behind.is_none()
+    }
+
+    /// Records that the provider has stored the archive of the files left behind.
+    pub fn keep(&mut self, archive: &OutputFound, for_ms: u64) {
+        self.kept = Some(KeptArchive { digest: archive.digest, size_bytes: archive.size_bytes, for_ms });
+    }
+
+    /// Adds a note about the output `path`, within the bounds of a report.
+    pub fn note(&mut self, path: &str, kind: NoteKind, detail: &str) {
+        if self.outputs.iter().filter(|note| note.kind == kind).count() < NOTES_MAX {
+            let detail = detail.chars().take(DETAIL_CHARS_MAX).collect();
+            self.outputs.push(OutputNote { path: path.to_owned(), kind, detail });
+        }
+    }
+}
+
+/// An output that was not delivered as asked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OutputNote {
+    /// The output.
+    pub path: String,
+    /// What happened to it.
+    pub kind: NoteKind,
+    /// The cause.
+    pub detail: String,
+}
+
+/// What happened to an output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NoteKind {
+    /// It was delivered without one of its entries.
+    EntrySkipped,
+    /// It went to the origin instead of its object store.
+    NotUploaded,
+    /// It exists and could not be collected.
+    NotReturned,
+    /// A kind of a later release.
+    #[serde(other)]
+    Other,
+}
+
+/// The files that a run left behind.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LeftBehind {
+    /// How many there were.
+    pub files: u64,
+    /// Their total length.
+    pub size_bytes: u64,
+    /// How many are in the archive.
+    pub kept_files: u64,
+    /// The total length of those.
+    pub kept_bytes: u64,
+    /// The most that could be kept of this run.
+    pub bytes_max: u64,
+    /// The largest files, in descending order.
+    pub largest: Vec<LeftFile>,
+    /// A failure that kept files out of the archive.
+    pub problem: Option<String>,
+}
+
+impl LeftBehind {
+    /// Records that there is no archive.
+    pub fn lose(&mut self, problem: String) {
+        (self.kept_files, self.kept_bytes, self.problem) = (0, 0, Some(problem));
+        self.largest.iter_mut().for_each(|file| file.kept = false);
+    }
+}
+
+/// A file that a run left behind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LeftFile {
+    /// Relative to the run's folder.
+    pub path: String,
+    /// Its length.
+    pub size_bytes: u64,
+    /// Whether it is in the archive.
+    pub kept: bool,
+}
+
+/// An archive in the provider's artifact store that the origin fetches on request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeptArchive {
+    /// SHA-256 of the content.
+    pub digest: ContentDigest,
+    /// Its length.
+    pub size_bytes: u64,
+    /// How long after the run's end the provider has it.
+    pub for_ms: u64,
+}

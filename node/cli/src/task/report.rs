@@ -1,0 +1,124 @@
+//! Prints the reports of a task's runs, and downloads the files that a run left behind.
+
+use super::failover::TaskClient;
+use super::files::fetch_results;
+use crate::client::Client;
+use crate::exit::CliError;
+use crate::output::bytes;
+use crate::terminal;
+use cpi::reason::ReasonCode;
+use node_api::page::Page;
+use node_api::tasks::TaskView;
+use node_api::tasks::report::{LEFT_BEHIND, LeftBehindView, OutputNoteView, RunReportView};
+use std::path::Path;
+use std::time::Duration;
+
+/// Files left behind that are shown by name.
+const NAMES_SHOWN: usize = 10;
+
+/// Prints the reports on standard error. Prints nothing if the node has none for this caller.
+pub(super) async fn show(client: &TaskClient<'_>, task: &TaskView) {
+    if task.ended_runs.is_empty() {
+        return;
+    }
+    let reports = client.call(async |node| list(node, client, None).await).await;
+    for line in reports.unwrap_or_default().iter().flat_map(|report| lines(report, task)) {
+        client.output.say(terminal::line(&line));
+    }
+}
+
+/// Downloads files left behind, if `name` is such an archive, a path below its name, or a file that its report names.
+/// Returns whether it was. An output of the same name takes precedence.
+pub(super) async fn fetch(client: &TaskClient<'_>, name: Option<&str>, target: &Path) -> Result<bool, CliError> {
+    let Some(name) = name else { return Ok(false) };
+    let task = client.status().await?;
+    let outputs = task.artifacts.iter().map(|output| output.archive_of.as_ref().unwrap_or(&output.path));
+    if outputs.into_iter().any(|output| Path::new(name).starts_with(output)) {
+        return Ok(false);
+    }
+    let reports = match client.call(async |node| list(node, client, None).await).await {
+        Err(_) if !name.starts_with(LEFT_BEHIND) => return Ok(false),
+        reports => reports?,
+    };
+    let (first, rest) = name.split_once('/').unwrap_or((name, ""));
+    let selected = reports.iter().find_map(|report| {
+        let (archive, left) = report.kept.first().zip(report.left_behind.as_ref())?;
+        if archive.path == first {
+            return Some((archive, Some(rest).filter(|rest| !rest.is_empty())));
+        }
+        (archive.path == LEFT_BEHIND && left.largest.iter().any(|file| file.path == name))
+            .then_some((archive, Some(name)))
+    });
+    let Some((archive, inside)) = selected else { return Ok(false) };
+    let download = async |node: &Client| {
+        let mut has_waited = false;
+        loop {
+            match list(node, client, Some(&archive.digest)).await {
+                Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
+                    if !std::mem::replace(&mut has_waited, true) {
+                        client.output.say(&problem.detail);
+                    }
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                Err(error) => return Err(error),
+                Ok(_) => break,
+            }
+        }
+        fetch_results(node, client.output, &task.id, std::slice::from_ref(archive), inside, target).await
+    };
+    client.call(download).await.map(|_| true)
+}
+
+async fn list(node: &Client, task: &TaskClient<'_>, fetch: Option<&str>) -> Result<Vec<RunReportView>, CliError> {
+    let query = vec![("fetch", fetch.map(str::to_owned))];
+    Ok(node.get_as::<Page<RunReportView>>(&task.path("/reports"), query).await?.items.clone())
+}
+
+fn lines(report: &RunReportView, task: &TaskView) -> Vec<String> {
+    let (id, is_last) = (&task.short_id, report.run == task.runs);
+    let note = |OutputNoteView { path, kind, detail, .. }: &OutputNoteView| match kind.as_str() {
+        "entry_skipped" => format!("output {path:?} lacks an entry: {detail}"),
+        "not_uploaded" => {
+            format!("output {path:?} was not uploaded ({detail}); get it with: causeway task artifacts {id} --output .")
+        }
+        _ => format!("output {path:?} is lost: {detail}"),
+    };
+    // Only the last run's outputs count, and its reason may have named a limit already.
+    let is_new = |message: &String| !task.reason.as_ref().is_some_and(|reason| reason.detail.contains(message));
+    let limits = report.limits.iter().map(|hit| hit.message.clone()).filter(is_new);
+    let warnings = report.outputs.iter().filter(|_| is_last).map(note).chain(limits);
+    let prefix = if task.runs > 1 { format!("run {}: ", report.run) } else { String::new() };
+    let mut lines: Vec<String> = warnings.map(|warning| format!("warning: {prefix}{warning}")).collect();
+    if let Some(left) = &report.left_behind {
+        lines.push(format!("{prefix}new files that are not outputs of the task ({}):", bytes(left.size_bytes)));
+        lines.extend(left_behind_lines(report, left, id));
+    }
+    lines
+}
+
+fn left_behind_lines(report: &RunReportView, left: &LeftBehindView, id: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for file in left.largest.iter().take(NAMES_SHOWN) {
+        lines.push(format!("  {}  {}{}", file.path, bytes(file.size_bytes), if file.kept { "" } else { "  not kept" }));
+    }
+    if left.files > lines.len() as u64 {
+        lines.push(format!("  and {} more", left.files - lines.len() as u64));
+    }
+    let (region, limit) = (&report.region, bytes(left.bytes_max));
+    if left.kept_files < left.files || left.problem.is_some() {
+        let why = left.problem.clone().unwrap_or_else(|| format!("the limit is {limit}"));
+        lines.push(format!("warning: {} of {} were kept: {why}", left.kept_files, left.files));
+    }
+    let until = report.kept_until.as_ref().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+    if let Some((archive, until)) = report.kept.first().zip(until) {
+        let until = until.strftime("%Y-%m-%d %H:%M UTC");
+        if archive.expired {
+            lines.push(format!("{region} kept them until {until}"));
+        } else {
+            lines.push(format!("{region} keeps them (up to {limit}) until {until}. To download them:"));
+            lines.push(format!("  causeway task artifacts {id} {} --output .", archive.path));
+        }
+    }
+    lines.push("to get files back at once, name them with --fetch or in `outputs`".to_owned());
+    lines
+}

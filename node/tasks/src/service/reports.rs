@@ -1,0 +1,80 @@
+//! Reads the reports of a task's ended runs, and fetches on request what a run left behind at its provider.
+
+use super::error::TaskError;
+use super::outputs::file_view;
+use super::{TaskService, now_ms};
+use adapter_files::limits::LimitHit;
+use adapter_files::outputs::report::{REPORT_BYTES_MAX, REPORT_LOG, Report};
+use consensus_core::negotiation::{EndedRun, FileRef};
+use consensus_core::time::Timestamp;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use node_api::tasks::ArtifactView;
+use node_api::tasks::report::{LEFT_BEHIND, RunReportView};
+use node_api::time::rfc3339;
+use serde_json::json;
+
+impl TaskService {
+    /// Returns the reports, oldest first. If `fetch` is the digest of a kept archive, this node gets that first.
+    pub(crate) async fn reports(
+        &self,
+        id: TaskId,
+        fetch: Option<ContentDigest>,
+    ) -> Result<Vec<RunReportView>, TaskError> {
+        if self.deferred().contains(id) {
+            return Ok(Vec::new());
+        }
+        let (task, mut views) = (self.find(id)?, Vec::new());
+        for run in task.ended_runs() {
+            let (logs, is_last) = (run.logs.as_deref().unwrap_or_default(), run.run == task.custody.runs);
+            let json = match self.read_stored(&task.custody, logs, REPORT_LOG, 0, REPORT_BYTES_MAX as usize).await {
+                // A custodian may lack the files of an earlier run.
+                Err(_) if !is_last => continue,
+                json => json?,
+            };
+            let Ok(report) = serde_json::from_slice::<Report>(&json) else { continue };
+            let Ok(mut view) = self.report_view(&run, &report) else { continue };
+            if let Some(kept) = &report.kept {
+                let path = if is_last { LEFT_BEHIND.to_owned() } else { format!("{LEFT_BEHIND}-{}", run.run) };
+                let file = FileRef { path, digest: kept.digest, size_bytes: kept.size_bytes };
+                if fetch == Some(file.digest) {
+                    self.fetch_kept(&run, &file).await.map_err(TaskError::Refused)?;
+                }
+                let until = run.at.0.saturating_add(kept.for_ms.min(self.parts.results_ms));
+                let expired = now_ms() >= until && !self.parts.store.names(id, &file.digest);
+                let top = Some(".".to_owned());
+                view.kept =
+                    vec![ArtifactView { archive_of: top.clone(), unpack_into: top, expired, ..file_view(&file) }];
+                view.kept_until = Some(rfc3339(Timestamp(until)));
+            }
+            views.push(view);
+        }
+        Ok(views)
+    }
+
+    /// The API has the field names of the stored report.
+    fn report_view(&self, run: &EndedRun, report: &Report) -> serde_json::Result<RunReportView> {
+        let limit = |hit: &LimitHit| json!({ "limit": hit.limit, "value": hit.value, "message": hit.to_string() });
+        serde_json::from_value(json!({
+            "run": run.run,
+            "region": self.parts.members.region(run.provider),
+            "outputs": report.outputs,
+            "limits": report.limits.iter().map(limit).collect::<Vec<_>>(),
+            "left_behind": report.left_behind,
+            "kept": [],
+        }))
+    }
+
+    async fn fetch_kept(&self, run: &EndedRun, file: &FileRef) -> Result<(), Reason> {
+        let region = self.parts.members.region(run.provider);
+        match self.parts.arrivals.ensure_fetched(run.task, vec![run.provider], std::slice::from_ref(file)).await {
+            Err(Reason { code: ReasonCode::Busy, .. }) => {
+                Err(Reason::new(ReasonCode::Busy, format!("the files are being fetched from {region}")))
+            }
+            Ok(()) if !self.parts.store.names(run.task, &file.digest) => {
+                Err(Reason::new(ReasonCode::InputLost, format!("{region} no longer keeps the files")))
+            }
+            fetched => fetched,
+        }
+    }
+}
