@@ -26,6 +26,7 @@ pub(crate) const TARGET: Target = Target {
             --gpus=|--gpus-per-task=|--cpus-per-gpu=|--mem-per-gpu=|--ntasks-per-node=|--signal=B:USR1@|--tmp=|\
             --constraint=|--container-image=|--no-requeue|hetjob|$SLURM_MEM_PER_CPU|$SLURM_ARRAY_TASK_STEP|\
             $SLURM_JOB_NAME|#!/usr/bin/env python|envFrom|fieldRef|workingDir|initContainers|imagePullSecrets|\
+            PyTorchJob|pytorchReplicaSpecs|Master|Worker|subdomain|shards-0.|--ntasks-per-gpu=|END_OF_JOB|\
             terminationGracePeriodSeconds|ephemeral-storage|$(|\u{feff}|\u{85}|\u{2028}|\u{a0}|\r\n",
     check: |input| match input {
         [b'f', file @ ..] => pools_as_saved(file),

@@ -12,6 +12,31 @@ const INDEX: &str = "JOB_COMPLETION_INDEX";
 /// Maximum length of a value after its `$(NAME)` references are expanded.
 const VALUE_BYTES_MAX: usize = cpi::task::ARGUMENT_BYTES_MAX;
 
+/// Shell words for this server's rank and the first server's address.
+pub(super) const RANK: &str = r#""${CAUSEWAY_RANK:-0}""#;
+pub(super) const ADDRESS: &str = r#""${CAUSEWAY_RANK0_ADDRESS:-localhost}""#;
+
+/// Text in a command or variable that depends on the cluster.
+#[rustfmt::skip]
+const DIFFERENCES: &[(&[&str], &str)] = &[
+    (&[".svc", "kubectl ", "KUBERNETES_", "_SERVICE_HOST", "/var/run/secrets"], "the cluster's services and API cannot be reached"),
+    (&["HOSTNAME", "hostname"], "the host name is not the pod's name, and has no index"),
+    (&["apt-get ", "apt ", "yum ", "dnf ", "apk ", "sudo "], "needs root: install the packages in the image"),
+    (&["_VISIBLE_DEVICES"], "the region assigns the devices; ask for them under resources"),
+    (&["sleep infinity", "tail -f /dev/null"], "the run is billed until max_runtime, and there is no `kubectl exec`"),
+];
+
+/// How the pods of a job know themselves and each other.
+#[derive(Default)]
+pub(super) struct Pods {
+    /// A shell word for the completion index.
+    pub index: Option<&'static str>,
+    /// The DNS name of the first pod, without its namespace.
+    pub first_host: Option<String>,
+    /// What an operator sets. The values are shell words.
+    pub variables: Vec<(&'static str, String)>,
+}
+
 /// Quotes text as one word of a shell command.
 pub(super) fn quote(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./=:,+@%".contains(c));
@@ -19,8 +44,8 @@ pub(super) fn quote(text: &str) -> String {
 }
 
 /// The variables whose values are known only when the task runs, and the commands that set them.
-#[derive(Default)]
-struct Runtime {
+struct Runtime<'a> {
+    pods: &'a Pods,
     names: Vec<String>,
     exports: Vec<String>,
 }
@@ -41,14 +66,35 @@ impl Word {
     }
 }
 
-impl Runtime {
+fn note_differences(text: &str, line: u64, draft: &mut Draft) {
+    for (patterns, why) in DIFFERENCES {
+        if let Some(pattern) = patterns.iter().find(|pattern| text.contains(**pattern)) {
+            draft.note(line, pattern.trim_end(), why);
+        }
+    }
+}
+
+impl Runtime<'_> {
+    /// Replaces the first pod's name, with any domain after it, by its address.
+    fn resolve(&self, text: &str) -> Word {
+        let Some(host) = self.pods.first_host.as_deref().filter(|host| text.contains(*host)) else {
+            return Word::Text(text.to_owned());
+        };
+        let is_domain = |c: char| c.is_ascii_alphanumeric() || ".-".contains(c);
+        let parts = text.split(host).enumerate().map(|(at, part)| {
+            let part = if at > 0 && part.starts_with('.') { part.trim_start_matches(is_domain) } else { part };
+            if part.is_empty() { String::new() } else { quote(part) }
+        });
+        Word::Shell(parts.collect::<Vec<_>>().join(ADDRESS))
+    }
+
     fn export(&mut self, name: &str, word: &str) {
         self.names.push(name.to_owned());
         self.exports.push(format!("export {name}={word}\n"));
     }
 
     /// Expands as the kubelet does: `$$` is one `$`, and a reference to an unknown variable stays.
-    fn expand(&self, node: &Node, draft: &Draft) -> Result<Word, String> {
+    fn expand(&self, node: &Node, draft: &mut Draft) -> Result<Word, String> {
         let line = node.at.line;
         let mut rest = node.text().ok_or_else(|| format!("line {line}: expected text; put it in quotes"))?;
         let (mut shell, mut text) = (String::new(), String::new());
@@ -62,7 +108,10 @@ impl Runtime {
             };
             rest = after;
             if self.names.iter().any(|known| known == name) {
-                shell += &format!("{}\"${{{name}}}\"", if text.is_empty() { String::new() } else { quote(&text) });
+                shell += &format!(
+                    "{}\"${{{name}}}\"",
+                    if text.is_empty() { String::new() } else { self.resolve(&text).for_shell() }
+                );
                 text.clear();
             } else {
                 let value = draft.env.iter().find(|(known, _)| known == name);
@@ -74,35 +123,47 @@ impl Runtime {
             }
         }
         text.push_str(rest);
-        Ok(match (shell.is_empty(), text.is_empty()) {
-            (true, _) => Word::Text(text),
+        let word = match (shell.is_empty(), text.is_empty()) {
+            (true, _) => self.resolve(&text),
             (false, true) => Word::Shell(shell),
-            (false, false) => Word::Shell(shell + &quote(&text)),
-        })
+            (false, false) => Word::Shell(shell + &self.resolve(&text).for_shell()),
+        };
+        note_differences(&word.for_shell(), line, draft);
+        Ok(word)
     }
 
-    fn variable(&mut self, item: &Node, is_indexed: bool, draft: &mut Draft) -> Result<(), String> {
+    fn variable(&mut self, item: &Node, draft: &mut Draft) -> Result<(), String> {
         let line = item.at.line;
         let name =
             item.get("name").and_then(Node::text).ok_or_else(|| format!("line {line}: a variable needs a name"))?;
         let what = format!("env {name}");
         let source = item.get("valueFrom");
         let field = source.and_then(|source| source.get("fieldRef")?.get("fieldPath")?.text()).unwrap_or_default();
+        note_differences(name, line, draft);
+        if super::review::is_network_setting(name) {
+            draft.note(line, &what, "kept, but interfaces and proxies differ in each region");
+        }
         if !is_variable_name(name) || name.starts_with("CAUSEWAY_") {
             draft.note(line, &what, "dropped: names have letters, digits and _, and do not begin with CAUSEWAY_");
         } else if source.is_none() {
             match item.get("value").map(|value| self.expand(value, draft)).transpose()? {
                 Some(Word::Shell(word)) => self.export(name, &word),
-                Some(Word::Text(text)) => draft.set_env(name, &text),
+                Some(Word::Text(text)) => {
+                    if text.starts_with('$') || name.ends_with("PATH") && text.contains('$') {
+                        draft.note(line, &what, "unlike Kubernetes, a run expands variables in paths");
+                    }
+                    draft.set_env(name, &text);
+                }
                 None => draft.set_env(name, ""),
             }
         } else if source.is_some_and(|source| source.get("secretKeyRef").is_some()) {
             draft.note(line, &what, &format!("store the value with `causeway secret set {name}`"));
             draft.secrets.push(name.to_owned());
             self.names.push(name.to_owned());
-        } else if is_indexed && field.contains("job-completion-index") {
-            self.export(name, r#""$CAUSEWAY_ARRAY_INDEX""#);
+        } else if let Some(index) = self.pods.index.filter(|_| field.contains("job-completion-index")) {
+            self.export(name, index);
         } else if matches!(field, "metadata.name" | "metadata.uid") {
+            draft.note(line, &what, "is the task's id, which has no index and is the same on all ranks");
             self.export(name, r#""$CAUSEWAY_TASK""#);
         } else {
             draft.note(line, &what, "dropped: its value comes from the cluster; write it under env");
@@ -114,19 +175,25 @@ impl Runtime {
 pub(super) fn convert(
     mut container: Object<'_>,
     selector: &mut Object<'_>,
-    is_indexed: bool,
+    pods: &Pods,
     draft: &mut Draft,
 ) -> Result<(), String> {
     let line = container.line;
     container.take("name");
     let image = container.text("image")?.ok_or_else(|| format!("line {line}: the container has no image"))?;
     draft.image = Some(image.to_owned());
-    let mut runtime = Runtime::default();
+    let mut runtime = Runtime { pods, names: Vec::new(), exports: Vec::new() };
+    draft.remark(
+        "the container may not run as root, has another HOME, and has none of the cluster's services or credentials",
+    );
     for item in container.list("env")? {
-        runtime.variable(item, is_indexed, draft)?;
+        runtime.variable(item, draft)?;
     }
-    if is_indexed && !runtime.names.iter().any(|name| name == INDEX) {
-        runtime.export(INDEX, r#""$CAUSEWAY_ARRAY_INDEX""#);
+    if let Some(index) = pods.index.filter(|_| !runtime.names.iter().any(|name| name == INDEX)) {
+        runtime.export(INDEX, index);
+    }
+    for (name, word) in &pods.variables {
+        runtime.export(name, word);
     }
     let (command, args) = (container.list("command")?, container.list("args")?);
     if let ([], [first, ..]) = (command, args) {
@@ -148,6 +215,7 @@ pub(super) fn convert(
     let texts = words.iter().map(|word| if let Word::Text(text) = word { Some(text.clone()) } else { None });
     match texts.collect::<Option<Vec<String>>>() {
         _ if words.is_empty() => {
+            draft.remark("the image's command starts in the run's directory, not in the image's WORKDIR");
             for step in prologue {
                 draft.note(
                     line,
@@ -182,6 +250,11 @@ fn resources(mut resources: Object<'_>, selector: &mut Object<'_>, draft: &mut D
     let mut chips: Option<(&Entry, u64)> = None;
     for key in ["limits", "requests"] {
         let mut amounts = resources.object(key)?;
+        for (name, has_limit) in [("cpu", draft.cpu.is_some()), ("memory", draft.memory.is_some())] {
+            if let Some(request) = amounts.peek(name).filter(|_| key == "requests" && !has_limit) {
+                draft.note(request.at.line, &amounts.path_of(name), "is also the limit: a run cannot use more");
+            }
+        }
         draft.cpu = draft.cpu.or(quantity(&mut amounts, "cpu")?);
         draft.memory = draft.memory.or(quantity(&mut amounts, "memory")?);
         draft.storage = draft.storage.or(quantity(&mut amounts, "ephemeral-storage")?);

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 /// The longest `max_runtime`.
 const RUNTIME_MAX: DurationText = DurationText::from_secs(90 * 86_400);
-/// The memory per core of a job that states none. The default of tasks, 256 MiB, would end most such jobs.
+/// The memory per core of a job without chips that states none. The default of tasks, 256 MiB, would end most such jobs.
 const MEMORY_PER_CORE: u64 = 1 << 30;
 
 /// A task in the short forms of the document.
@@ -29,6 +29,7 @@ pub struct Draft {
     pub chips: Option<(&'static str, String)>,
     pub ranks: u64,
     pub array: Option<String>,
+    pub max_failures: Option<u64>,
     pub max_runtime: Option<DurationText>,
     pub grace_period: Option<DurationText>,
     /// The value of `retry`, as YAML.
@@ -74,16 +75,38 @@ impl Draft {
 
     /// Fills in, and remarks on, what a cluster would have provided by default.
     pub fn complete(&mut self) {
-        if self.memory.is_none() {
-            let cores = self.cpu.unwrap_or_default().milli.div_ceil(1000).max(1);
-            self.memory = Some(ByteSize(cores.saturating_mul(MEMORY_PER_CORE)));
-            self.remark("no amount of memory is given: assumed 1 GiB per core");
+        if self.chips.is_some() {
+            let amounts =
+                [("cpu", self.cpu.is_none()), ("memory", self.memory.is_none()), ("storage", self.storage.is_none())];
+            let missing: Vec<_> =
+                amounts.into_iter().filter_map(|(name, is_missing)| is_missing.then_some(name)).collect();
+            if !missing.is_empty() {
+                self.remark(&format!("not given, so limited in proportion to the chips: {}", missing.join(", ")));
+            }
+        } else {
+            if self.cpu.is_none() {
+                self.remark("no cpu is given: the run is limited to one core");
+            }
+            if self.memory.is_none() {
+                let cores = self.cpu.unwrap_or_default().milli.div_ceil(1000).max(1);
+                self.memory = Some(ByteSize(cores.saturating_mul(MEMORY_PER_CORE)));
+                self.remark("no amount of memory is given: assumed 1 GiB per core");
+            }
+            if self.storage.is_none() {
+                self.remark("the run is stopped if its files exceed 1 GiB, unless you set resources.storage");
+            }
+        }
+        if self.storage.is_some() {
+            self.remark("resources.storage limits all of the run's files, including its inputs and outputs");
         }
         if self.max_runtime.is_none() {
             self.max_runtime = Some(DurationText::from_secs(3600));
             self.remark("no time limit is given: the run is stopped after 1h unless you raise max_runtime");
         }
-        self.remark("files that the job writes are deleted with the run: list those to keep under outputs");
+        self.remark(
+            "files that the job writes are deleted with the run: list those to keep under outputs, \
+             and the folder that it resumes from under checkpoint",
+        );
     }
 
     pub fn to_yaml(&self) -> String {
@@ -109,6 +132,7 @@ impl Draft {
         field("resources", Some(resources.into_iter().flatten().map(|(name, value)| entry(name, &value)).collect()));
         field("ranks", (self.ranks > 1).then(|| self.ranks.to_string()));
         field("array", self.array.as_deref().map(array));
+        field("max_failures", self.max_failures.map(|count| count.to_string()));
         field("max_runtime", self.max_runtime.map(|time| time.to_string()));
         field("grace_period", self.grace_period.map(|time| time.to_string()));
         field("retry", self.retry.clone());

@@ -1,7 +1,8 @@
 //! Converts a Kubernetes Job. Every field that no converter takes gets a note.
 
-use super::container;
+use super::container::{self, Pods};
 use super::draft::Draft;
+use super::operators;
 use cpi::task::GRACE_PERIOD_MS_MAX;
 use cpi::text::{Content, Entry, Node};
 use cpi::units::DurationText;
@@ -10,7 +11,7 @@ use cpi::units::DurationText;
 #[rustfmt::skip]
 const DROPPED: &[(&[&str], &str)] = &[
     (&["namespace", "serviceAccountName", "serviceAccount"], "choose the project with `task run --project`"),
-    (&["volumes", "volumeMounts"], "use inputs and outputs for data, and volumes for scratch space"),
+    (&["volumes", "volumeMounts"], "use inputs and outputs for data, and volumes for scratch space; /dev/shm needs none"),
     (&["initContainers"], "put their commands at the beginning of a run script"),
     (&["nodeSelector", "nodeName", "affinity", "tolerations", "topologySpreadConstraints"], "choose regions and pools under placement"),
     (&["priorityClassName"], "set priority, from 0 to 100"),
@@ -18,6 +19,7 @@ const DROPPED: &[(&[&str], &str)] = &[
     (&["envFrom"], "list the variables under env or secrets"),
     (&["schedule"], "a task runs once; submit it from cron"),
     (&["securityContext"], "the region decides a run's user and privileges"),
+    (&["subdomain", "hostname", "hostNetwork"], "only the servers of a task with ranks can reach each other"),
     (&["ports"], "tasks publish no ports"),
 ];
 
@@ -50,6 +52,10 @@ impl<'a> Object<'a> {
         Some(self.rest.remove(at))
     }
 
+    pub fn peek(&self, key: &str) -> Option<&'a Node> {
+        self.rest.iter().copied().find(|entry| entry.key == key).map(|entry| &entry.value)
+    }
+
     pub fn take(&mut self, key: &str) -> Option<&'a Node> {
         self.take_if(|entry| entry.key == key).map(|entry| &entry.value)
     }
@@ -76,7 +82,7 @@ impl<'a> Object<'a> {
     }
 
     /// A number and its line.
-    fn number(&mut self, key: &str) -> Result<Option<(u64, u64)>, String> {
+    pub fn number(&mut self, key: &str) -> Result<Option<(u64, u64)>, String> {
         let Some(node) = self.take(key) else { return Ok(None) };
         let number = node.text().and_then(|text| text.parse::<u32>().ok());
         Ok(Some((number.ok_or_else(|| self.invalid(node, key, "a whole number"))?.into(), node.at.line)))
@@ -99,7 +105,7 @@ impl<'a> Object<'a> {
     }
 }
 
-fn kind(node: &Node) -> &str {
+pub(super) fn kind(node: &Node) -> &str {
     node.get("kind").and_then(Node::text).unwrap_or("document")
 }
 
@@ -110,13 +116,17 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
     let objects =
         documents.roots.iter().flat_map(|root| root.get("items").map_or(std::slice::from_ref(root), Node::items));
     let is_job = |node: &&Node| {
-        matches!(kind(node), "Job" | "CronJob")
-            && node.get("apiVersion").and_then(Node::text).is_none_or(|version| version.starts_with("batch/"))
+        kind(node) == "PyTorchJob"
+            || matches!(kind(node), "Job" | "CronJob")
+                && node.get("apiVersion").and_then(Node::text).is_none_or(|version| version.starts_with("batch/"))
     };
     let (jobs, others): (Vec<&Node>, Vec<&Node>) = objects.partition(is_job);
     let root = match jobs[..] {
         [job] => job,
         [] => {
+            if let Some(refusal) = others.iter().copied().find_map(operators::refusal) {
+                return Err(refusal);
+            }
             let found = others.first().map_or("nothing", |other| kind(other));
             return Err(format!("expected a Job of the API batch/v1, but found: {found}"));
         }
@@ -138,12 +148,20 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
         std::mem::replace(&mut spec, template.object("spec")?).finish(&mut draft);
         template.finish(&mut draft);
     }
-    let is_indexed = job(&mut spec, &mut draft)?;
-    let mut template = spec.object("template")?;
-    metadata(&mut template, &mut draft)?;
-    pod(template.object("spec")?, is_indexed, &mut draft)?;
-    for object in [object, spec, template] {
-        object.finish(&mut draft);
+    if kind(root) == "PyTorchJob" {
+        operators::pytorch(&mut spec, &mut draft)?;
+    } else {
+        let pods = job(&mut spec, &mut draft)?;
+        limits(&mut spec, &mut draft)?;
+        template(&mut spec, &pods, &mut draft)?;
+    }
+    object.finish(&mut draft);
+    spec.finish(&mut draft);
+    if draft.ranks > 1 {
+        draft.remark(
+            "the pods become ranks, which start and fail together, and only the first returns outputs. Pod names do not \
+             resolve: where the first pod's is written out in this file, CAUSEWAY_RANK0_ADDRESS replaces it",
+        );
     }
     draft.complete();
     Ok(draft)
@@ -158,8 +176,8 @@ fn metadata(object: &mut Object<'_>, draft: &mut Draft) -> Result<String, String
     Ok(name.trim_end_matches('-').to_owned())
 }
 
-/// Returns whether the pods have an index.
-fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
+/// Converts the number of pods to `ranks` if they can call each other by name, and otherwise to an array.
+fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<Pods, String> {
     let is_indexed = spec.text("completionMode")? == Some("Indexed");
     let (completions, parallelism) = (spec.number("completions")?, spec.number("parallelism")?);
     let at_once = parallelism.map_or(1, |(count, _)| count.max(1));
@@ -174,10 +192,28 @@ fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
             "becomes an array, which succeeds only if all of its elements do",
         );
     }
+    let subdomain = spec.peek("template").and_then(|template| template.get("spec")?.get("subdomain")?.text());
+    if let Some(subdomain) = subdomain.filter(|_| is_indexed && count > 1 && at_once >= count) {
+        draft.ranks = count;
+        let first_host = Some(format!("{}-0.{subdomain}", draft.name));
+        return Ok(Pods { index: Some(container::RANK), first_host, variables: Vec::new() });
+    }
+    if count > 1 {
+        draft.max_failures = spec.number("maxFailedIndexes")?.map(|(count, _)| count + 1);
+        draft.remark(
+            "the pods become an array, whose elements start, fail and are retried separately, in any region; if they \
+             work together, write ranks instead",
+        );
+    }
     if count > 1 || is_indexed {
         let limit = if count > 1 { format!("%{at_once}") } else { String::new() };
         draft.array = Some(format!("0-{}{limit}", count - 1));
     }
+    Ok(Pods { index: is_indexed.then_some(r#""$CAUSEWAY_ARRAY_INDEX""#), ..Pods::default() })
+}
+
+/// Converts the limits on time and retries.
+pub(super) fn limits(spec: &mut Object<'_>, draft: &mut Draft) -> Result<(), String> {
     if let Some((seconds, line)) = spec.number("activeDeadlineSeconds")? {
         let path = spec.path_of("activeDeadlineSeconds");
         draft.limit_runtime(line, &path, DurationText::from_secs(seconds));
@@ -187,19 +223,30 @@ fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<bool, String> {
         let Some((retries, line)) = spec.number(key)? else { continue };
         let attempts = (retries + 1).min(20);
         draft.retry =
-            Some(format!("{{ max_attempts: {attempts}{} }}", if retries > 0 { ", on_exit: [1]" } else { "" }));
-        if retries > 0 {
-            draft.note(
-                line,
-                &spec.path_of(key),
-                "only the exit codes in retry.on_exit are retried, in at most 20 attempts",
-            );
+            Some(format!("{{ max_attempts: {attempts}{} }}", if retries > 0 { ", on_exit: any" } else { "" }));
+        if attempts <= retries {
+            draft.note(line, &spec.path_of(key), "lowered to 20 attempts, the most that a task has");
         }
     }
-    Ok(is_indexed)
+    if draft.retry.is_none() {
+        draft.remark("no backoffLimit is given: a failed command is not retried unless you set retry.on_exit to any");
+    }
+    Ok(())
 }
 
-fn pod(mut spec: Object<'_>, is_indexed: bool, draft: &mut Draft) -> Result<(), String> {
+/// Converts the pod template in `spec`.
+pub(super) fn template(spec: &mut Object<'_>, pods: &Pods, draft: &mut Draft) -> Result<(), String> {
+    let mut template = spec.object("template")?;
+    metadata(&mut template, draft)?;
+    pod(template.object("spec")?, pods, draft)?;
+    template.finish(draft);
+    Ok(())
+}
+
+fn pod(mut spec: Object<'_>, pods: &Pods, draft: &mut Draft) -> Result<(), String> {
+    if pods.first_host.is_some() {
+        spec.take("subdomain");
+    }
     // Both policies that a Job allows mean that a failure is retried.
     spec.take("restartPolicy");
     if let Some((seconds, line)) = spec.number("activeDeadlineSeconds")? {
@@ -230,7 +277,7 @@ fn pod(mut spec: Object<'_>, is_indexed: bool, draft: &mut Draft) -> Result<(), 
         draft.note(other.at.line, &format!("container {name}"), "dropped: a task has one container, the first");
     }
     let mut selector = spec.object("nodeSelector")?;
-    container::convert(Object::new(first, "containers[0]")?, &mut selector, is_indexed, draft)?;
+    container::convert(Object::new(first, "containers[0]")?, &mut selector, pods, draft)?;
     selector.finish(draft);
     spec.finish(draft);
     Ok(())

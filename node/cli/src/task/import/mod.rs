@@ -4,6 +4,8 @@ mod container;
 mod directives;
 mod draft;
 mod kubernetes;
+mod operators;
+mod review;
 mod sbatch;
 mod script;
 #[cfg(test)]
@@ -11,7 +13,7 @@ mod tests;
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, print};
-use crate::{confirm_overwrite, read_text};
+use crate::{confirm_overwrite, file_name, read_text};
 use clap::Args;
 use cpi::dictionary::Dictionary;
 use cpi::task::{Format, TaskDocument, parse_task, validate_task};
@@ -31,13 +33,17 @@ pub struct ImportArgs {
     /// Overwrite that file without asking.
     #[arg(short, long)]
     yes: bool,
+    /// The arguments of an sbatch script.
+    #[arg(last = true, value_name = "ARGUMENTS")]
+    arguments: Vec<String>,
 }
 
-pub(super) fn import(output: &Output, ImportArgs { file, output: target, yes }: ImportArgs) -> Result<Exit, CliError> {
+pub(super) fn import(output: &Output, options: ImportArgs) -> Result<Exit, CliError> {
+    let ImportArgs { file, output: target, yes, arguments } = options;
     let target = target.filter(|target| target != Path::new("-"));
     let stem =
         Path::new(&file).file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
-    let mut draft = convert(&read_text(&file, FILE_BYTES_MAX)?, &stem)
+    let mut draft = convert_with(&read_text(&file, FILE_BYTES_MAX)?, &stem, file_name(&file).as_deref(), &arguments)
         .map_err(|message| CliError::usage(format!("{file}: {message}")))?;
     // Slurm runs a script in the folder from which it was submitted, but `workdir` is relative to the document.
     if let (Some(workdir), Some(folder)) = (&mut draft.workdir, target.as_deref().and_then(Path::parent))
@@ -65,11 +71,17 @@ pub(super) fn import(output: &Output, ImportArgs { file, output: target, yes }: 
 
 /// Chooses the converter by the content. `name` is the task's name if the file gives none.
 pub fn convert(text: &str, name: &str) -> Result<Draft, String> {
+    convert_with(text, name, None, &[])
+}
+
+fn convert_with(text: &str, name: &str, file_name: Option<&str>, arguments: &[String]) -> Result<Draft, String> {
     let text = text.replace("\r\n", "\n");
     let is_field = |line: &str| line.starts_with("apiVersion") || line.starts_with("kind:");
     let is_script = text.trim_start().starts_with("#!") || text.lines().any(|line| line.starts_with("#SBATCH"));
     let mut draft = if is_script {
-        sbatch::convert(&text)?
+        sbatch::convert(&text, file_name.unwrap_or("sbatch"), arguments)?
+    } else if !arguments.is_empty() {
+        return Err("only an sbatch script takes arguments".to_owned());
     } else if text.trim_start().starts_with('{') || text.lines().map(str::trim_start).any(is_field) {
         kubernetes::convert(&text)?
     } else {

@@ -2,7 +2,7 @@
 
 use super::directives::{self, Directive};
 use super::draft::Draft;
-use super::script::{self, Layout};
+use super::script::{self, Allocation, Warning};
 use cpi::dictionary::Dictionary;
 use cpi::resource::ChipKind;
 use cpi::task::job::TaskArray;
@@ -18,7 +18,7 @@ const DROPPED: &[(&[&str], &str)] = &[
     (&["output", "error", "open-mode"], "`causeway task logs` shows both streams"),
     (&["input"], "redirect standard input in the script"),
     (&["mail-type", "mail-user"], "`causeway task status ID --wait` returns when the task ends"),
-    (&["dependency"], "Slurm's job ids mean nothing here; name the earlier tasks under after"),
+    (&["dependency"], "Slurm's job ids mean nothing here; name the earlier tasks under after (afterok) or after_any (afterany)"),
     (&["chdir"], "the script starts in a copy of workdir"),
     (&["deadline"], "set deadline, as a duration after submission"),
     (&["begin", "hold"], "a task starts as soon as a region accepts it"),
@@ -26,26 +26,46 @@ const DROPPED: &[(&[&str], &str)] = &[
     (&["container", "container-mounts"], "use image and inputs"),
 ];
 
+/// Dropped directives whose values the script still gets.
+const LABELS: [(&str, &str); 3] = [("partition", "JOB_PARTITION"), ("account", "JOB_ACCOUNT"), ("qos", "JOB_QOS")];
+
+/// The signals that `--signal` can send, with their numbers on Linux.
+const SIGNALS: [(&str, &str); 6] =
+    [("HUP", "1"), ("USR1", "10"), ("USR2", "12"), ("ALRM", "14"), ("TERM", "15"), ("URG", "23")];
+
 /// The directives that have not been converted yet.
 struct Converter {
     rest: Vec<Directive>,
     draft: Draft,
+    allocation: Allocation,
 }
 
-pub(super) fn convert(text: &str) -> Result<Draft, String> {
+pub(super) fn convert(text: &str, file_name: &str, arguments: &[String]) -> Result<Draft, String> {
     let mut draft = Draft { workdir: Some(".".to_owned()), ..Draft::default() };
     let mut parts = directives::split(text, &mut draft)?;
-    let mut converter = Converter { rest: std::mem::take(&mut parts.directives), draft };
-    let mut layout = converter.resources()?;
-    converter.options(&mut layout)?;
-    let Converter { rest, mut draft } = converter;
+    let mut converter =
+        Converter { rest: std::mem::take(&mut parts.directives), draft, allocation: Allocation::default() };
+    converter.resources()?;
+    converter.options()?;
+    let Converter { rest, mut draft, mut allocation } = converter;
+    allocation.export("JOB_NAME", if draft.name.is_empty() { file_name } else { draft.name.as_str() });
+    for (name, variable) in LABELS {
+        if let Some(directive) = rest.iter().rfind(|directive| directive.name == name) {
+            allocation.export(variable, directive.value.split(',').next().unwrap_or_default());
+        }
+    }
     for Directive { line, name, text, .. } in &rest {
         let advice = DROPPED.iter().find(|(names, _)| names.contains(&name.as_str()));
         draft.note(*line, text, &format!("dropped: {}", advice.map_or("tasks have no such setting", |(_, why)| *why)));
     }
     draft.complete();
-    draft.script = Some(script::convert(&parts, &layout, &mut draft)?);
+    draft.script = Some(script::convert(&parts, &allocation, arguments, &mut draft)?);
     Ok(draft)
+}
+
+/// The name of a directive's variable, without `SLURM_`.
+fn variable(directive: &str) -> String {
+    directive.to_uppercase().replace('-', "_")
 }
 
 impl Converter {
@@ -58,12 +78,25 @@ impl Converter {
         self.take(name).map(|directive| directive.count()).transpose()
     }
 
+    /// Like `count`, and sets the variable that is named after the directive.
+    fn exported_count(&mut self, name: &str) -> Result<Option<u64>, String> {
+        Ok(self.count(name)?.inspect(|count| self.allocation.export(&variable(name), count)))
+    }
+
+    /// The number of GPUs in a directive that `chips` converts later.
+    fn gpus_in(&self, name: &str) -> Option<u64> {
+        let directive = self.rest.iter().rfind(|directive| directive.name == name)?;
+        directive.count_in(directive.value.rsplit(':').next()?).ok()
+    }
+
     fn note(&mut self, directive: &Directive, why: &str) {
         self.draft.note(directive.line, &directive.text, why);
     }
 
-    fn resources(&mut self) -> Result<Layout, String> {
-        let (tasks, tasks_max) = (self.count("ntasks")?, self.count("ntasks-per-node")?);
+    /// Sets the numbers of servers and tasks.
+    fn layout(&mut self) -> Result<(), String> {
+        let (tasks, tasks_max) = (self.count("ntasks")?, self.exported_count("ntasks-per-node")?);
+        let (gpus, gpus_per_node) = (self.gpus_in("gpus"), self.gpus_in("gpus-per-node").or(self.gpus_in("gres")));
         let nodes = match self.take("nodes") {
             Some(nodes) => {
                 let least = nodes.value.split(['-', ',']).next().unwrap_or_default();
@@ -72,26 +105,80 @@ impl Converter {
                 }
                 nodes.count_in(least)?
             }
-            None => tasks.zip(tasks_max).map_or(1, |(tasks, each)| tasks.div_ceil(each)),
+            None => match tasks.zip(tasks_max).or(gpus.zip(gpus_per_node)) {
+                Some((total, each)) => total.div_ceil(each),
+                None => {
+                    if tasks.max(gpus) > Some(1) {
+                        self.draft.remark("--nodes is not given, so all tasks and GPUs must fit on one server");
+                    }
+                    1
+                }
+            },
         };
-        let tasks_per_node = tasks.map(|tasks| tasks.div_ceil(nodes)).or(tasks_max).unwrap_or(1);
-        let gpus = self.chips(nodes, tasks_per_node)?;
-        let cpus_per_task = self.count("cpus-per-task")?;
-        let for_gpus = self.count("cpus-per-gpu")?.unwrap_or(0).saturating_mul(gpus);
-        let cpus = (tasks_per_node * cpus_per_task.unwrap_or(1)).max(for_gpus).max(self.count("mincpus")?.unwrap_or(0));
+        let gpus = gpus.or(gpus_per_node.map(|each| each * nodes));
+        let tasks = tasks
+            .or(tasks_max.map(|each| each * nodes))
+            .or(gpus.zip(self.exported_count("ntasks-per-gpu")?).map(|(gpus, each)| gpus * each))
+            .or(self.gpus_in("gpus").zip(self.gpus_in("gpus-per-task")).map(|(gpus, each)| gpus.div_ceil(each)));
+        // Lightning starts its own processes unless SLURM_NTASKS is set, so it is set only where Slurm sets it.
+        if let Some(tasks) = tasks {
+            self.allocation.export("NTASKS", tasks);
+            self.allocation.export("NPROCS", tasks);
+        }
+        let tasks = tasks.unwrap_or(nodes);
+        if tasks < nodes {
+            self.draft.remark("there are fewer tasks than nodes, so as in Slurm each task gets one server");
+        }
+        let nodes = nodes.min(tasks);
+        let shares = [(tasks / nodes + 1, tasks % nodes), (tasks / nodes, nodes - tasks % nodes)];
+        let shares = shares.into_iter().filter(|(_, times)| *times > 0);
+        let shares =
+            shares.map(|(each, times)| if times == 1 { each.to_string() } else { format!("{each}(x{times})") });
+        self.allocation.export("TASKS_PER_NODE", shares.collect::<Vec<_>>().join(","));
+        self.allocation.export("NNODES", nodes);
+        (self.allocation.nodes, self.allocation.tasks, self.draft.ranks) = (nodes, tasks, nodes);
+        Ok(())
+    }
+
+    fn resources(&mut self) -> Result<(), String> {
+        self.layout()?;
+        let tasks_per_node = self.allocation.tasks.div_ceil(self.allocation.nodes);
+        let gpus = self.chips(self.allocation.nodes, tasks_per_node)?;
+        let names_cores = self.rest.iter().any(|directive| {
+            matches!(directive.name.as_str(), "cpus-per-task" | "cpus-per-gpu" | "mincpus" | "mem-per-cpu")
+        });
+        let for_tasks = self.exported_count("cpus-per-task")?.unwrap_or(1).saturating_mul(tasks_per_node);
+        let for_gpus = self.exported_count("cpus-per-gpu")?.unwrap_or(0).saturating_mul(gpus);
+        let cpus = for_tasks.max(for_gpus).max(self.count("mincpus")?.unwrap_or(0));
+        if names_cores || tasks_per_node > gpus {
+            self.draft.cpu = Some(CpuAmount { milli: cpus.saturating_mul(1000) });
+            self.allocation.export("CPUS_ON_NODE", cpus);
+        } else {
+            self.allocation.variables.push(("SLURM_CPUS_ON_NODE".to_owned(), format!("${{CAUSEWAY_CPUS:-{cpus}}}")));
+        }
         for (name, times) in [("mem", 1), ("mem-per-cpu", cpus), ("mem-per-gpu", gpus.max(1))] {
             let Some(memory) = self.take(name) else { continue };
             match memory.size()?.0 {
                 _ if self.draft.memory.is_some() => self.note(&memory, "dropped: another directive sets the memory"),
                 0 => self.note(&memory, "dropped: a task cannot ask for all of a server's memory"),
-                bytes => self.draft.memory = Some(ByteSize(bytes.saturating_mul(times))),
+                bytes => {
+                    self.draft.memory = Some(ByteSize(bytes.saturating_mul(times)));
+                    self.allocation.export(&variable(if name == "mem" { "mem-per-node" } else { name }), bytes >> 20);
+                }
             }
         }
         self.draft.storage = self.take("tmp").map(|storage| storage.size()).transpose()?;
-        self.draft.cpu = Some(CpuAmount { milli: cpus.saturating_mul(1000) });
-        self.draft.ranks = nodes;
-        let tasks = tasks.unwrap_or(nodes * tasks_per_node);
-        Ok(Layout { nodes, tasks, tasks_per_node, cpus_per_task, cpus, gpus, indices: Vec::new() })
+        if gpus > 0 {
+            self.allocation.export("GPUS_ON_NODE", gpus);
+            self.allocation.variables.push(("SLURM_JOB_GPUS".to_owned(), format!("$(seq -s, 0 {})", gpus - 1)));
+        }
+        if let Some(binding) = self.take("gpu-bind") {
+            self.allocation.export("GPU_BIND", &binding.value);
+            if binding.value != "none" {
+                self.note(&binding, "dropped: a task sees all GPUs of its server, unless --gpus-per-task is given");
+            }
+        }
+        Ok(())
     }
 
     /// Sets the chips, and returns their number on each server.
@@ -100,6 +187,13 @@ impl Converter {
         let mut total = 0;
         for name in ["gres", "gpus-per-node", "gpus", "gpus-per-task"] {
             let Some(directive) = self.take(name) else { continue };
+            if name != "gres" {
+                self.allocation.export(&variable(name), &directive.value);
+                if total > 0 {
+                    self.note(&directive, &format!("another directive sets the chips: {total} on each server"));
+                    continue;
+                }
+            }
             for item in directive.value.split(',').filter(|item| !item.eq_ignore_ascii_case("none")) {
                 let item = item.trim_start_matches("gres/").trim_start_matches("gres:");
                 let resource = if name == "gres" { item.split(':').next().unwrap_or_default() } else { "gpu" };
@@ -117,6 +211,9 @@ impl Converter {
                     "gpus-per-task" => count.saturating_mul(tasks_per_node),
                     _ => count,
                 };
+                if name == "gpus" && !count.is_multiple_of(nodes) {
+                    self.note(&directive, &format!("rounded up to {total} on each server"));
+                }
                 let is_known = |model: &str| !dictionary.recognise_chip(model).is_empty();
                 let model = match request.model {
                     Some(model) if is_known(&model) => Some(model),
@@ -132,30 +229,58 @@ impl Converter {
                         at.filter(|_| total > 0).map(|at| self.rest.remove(at).value)
                     }
                 };
+                if model.is_none() && total > 0 {
+                    self.draft
+                        .remark(&format!("any maker's {} matches; name a model, as in MODEL:{total}", kind.code()));
+                }
                 self.draft.chips = (total > 0).then(|| super::draft::chips(kind, model.as_deref(), total));
             }
         }
         Ok(total)
     }
 
-    fn options(&mut self, layout: &mut Layout) -> Result<(), String> {
+    /// Converts `--signal=[R][B]:SIGNAL[@SECONDS]`.
+    fn signal(&mut self, directive: &Directive) -> Result<(), String> {
+        let value = directive.value.to_uppercase();
+        let (name, seconds) = value.split_once('@').unwrap_or((&value, "60"));
+        let (flags, name) = name.split_once(':').unwrap_or(("", name));
+        let seconds = directive.count_in(seconds)?;
+        self.draft.grace_period = Some(DurationText { ms: (seconds * 1000).min(GRACE_PERIOD_MS_MAX) });
+        let signal = SIGNALS.iter().find(|(known, number)| [*known, *number].contains(&name.trim_start_matches("SIG")));
+        let after_s = self.draft.max_runtime.map(|time| (time.ms / 1000).saturating_sub(seconds)).filter(|s| *s > 0);
+        let why = match signal.zip(after_s) {
+            Some((&(signal, _), after_s)) => {
+                self.allocation.warning = Some(Warning { signal, after_s, is_for_script: flags.contains('B') });
+                format!(
+                    "sent {after_s} s after the script starts, whatever max_runtime is; add the time of downloads to \
+                     that limit. A cancellation or eviction sends SIGTERM instead, and `scontrol requeue` fails"
+                )
+            }
+            None => "the signal is SIGTERM; it comes at max_runtime, and SIGKILL follows after grace_period".to_owned(),
+        };
+        self.note(directive, &why);
+        Ok(())
+    }
+
+    fn options(&mut self) -> Result<(), String> {
         self.draft.name = self.take("job-name").map(|name| name.value).unwrap_or_default();
         if let Some(time) = self.take("time") {
             self.draft.limit_runtime(time.line, &time.text, time.time()?);
         }
         if let Some(array) = self.take("array") {
             let parsed = TaskArray::parse(&array.value).map_err(|why| array.invalid(&why))?;
-            layout.indices = parsed.indices()?;
+            let indices = parsed.indices()?;
+            let step = parsed.indices.split_once(':').and_then(|(_, step)| step.parse::<u32>().ok());
+            self.allocation.export("ARRAY_TASK_COUNT", indices.len());
+            self.allocation.export("ARRAY_TASK_MIN", indices.first().unwrap_or(&0));
+            self.allocation.export("ARRAY_TASK_MAX", indices.last().unwrap_or(&0));
+            self.allocation.export("ARRAY_TASK_STEP", step.unwrap_or(1));
+            self.draft.remark("the array's elements share no files, and without a limit (%) at most 100 run at once");
             // A limit of zero means none.
             self.draft.array = Some(if parsed.concurrency == Some(0) { parsed.indices } else { array.value });
         }
         if let Some(signal) = self.take("signal") {
-            let seconds = signal.value.split_once('@').map_or(Ok(60), |(_, seconds)| signal.count_in(seconds))?;
-            self.draft.grace_period = Some(DurationText { ms: (seconds * 1000).min(GRACE_PERIOD_MS_MAX) });
-            self.note(
-                &signal,
-                "the signal is always SIGTERM; it comes at max_runtime, and SIGKILL follows after grace_period",
-            );
+            self.signal(&signal)?;
         }
         // A task whose region is lost runs again by default.
         self.take("requeue");
@@ -165,6 +290,7 @@ impl Converter {
                 self.note(&image, "dropped: push the image to a registry, and name it under image");
             } else {
                 self.draft.image = Some(image.value.trim_start_matches("docker://").replace('#', "/"));
+                self.note(&image, "the script starts in workdir, not in the image's WORKDIR, and not as root");
             }
         }
         if let Some(export) = self.take("export") {

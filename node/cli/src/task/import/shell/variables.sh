@@ -1,0 +1,21 @@
+# shellcheck shell=sh
+# Job ids are numbers, and are the same on every server and in every attempt.
+_sum=$(echo "${CAUSEWAY_ARRAY_ID:-$CAUSEWAY_TASK}" | cksum)
+SLURM_JOB_ID=$((${_sum%% *} % 60000000 + 1000000))
+if [ -n "$CAUSEWAY_ARRAY_INDEX" ]; then
+  export SLURM_ARRAY_JOB_ID=$SLURM_JOB_ID SLURM_ARRAY_TASK_ID="$CAUSEWAY_ARRAY_INDEX"
+  SLURM_JOB_ID=$((SLURM_JOB_ID + CAUSEWAY_ARRAY_INDEX))
+fi
+# A server knows only the first server's address and its own name.
+SLURMD_NODENAME=${CAUSEWAY_RANK0_ADDRESS:-$(uname -n)}
+SLURM_NODELIST=$SLURMD_NODENAME _i=1 _times=
+while [ $_i -lt "$SLURM_NNODES" ]; do
+  if [ $_i = "$CAUSEWAY_RANK" ]; then _name=$(uname -n); else _name=rank$_i.invalid; fi
+  SLURM_NODELIST=$SLURM_NODELIST,$_name _i=$((_i + 1)) _times="(x$SLURM_NNODES)"
+done
+SLURM_JOB_UID=$(id -u) SLURM_JOB_GID=$(id -g)
+export SLURM_JOB_ID SLURM_JOBID=$SLURM_JOB_ID SLURMD_NODENAME SLURM_NODELIST SLURM_JOB_NODELIST="$SLURM_NODELIST" \
+  SLURM_JOB_NUM_NODES="$SLURM_NNODES" SLURM_JOB_CPUS_PER_NODE="$SLURM_CPUS_ON_NODE$_times" SLURM_NODEID=0 \
+  SLURM_PROCID=0 SLURM_LOCALID=0 SLURM_GTIDS=0 SLURM_TASK_PID=$$ SLURM_JOB_UID SLURM_JOB_GID SLURM_JOB_USER="$USER" \
+  SLURM_SUBMIT_DIR="$PWD" SLURM_SUBMIT_HOST="$SLURMD_NODENAME" SLURM_TMPDIR="${TMPDIR:-/tmp}" \
+  CAUSEWAY_SLURM_THREADS="$OMP_NUM_THREADS"
