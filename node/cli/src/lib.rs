@@ -19,6 +19,7 @@ pub mod dict;
 pub mod doctor;
 pub mod exit;
 pub mod find;
+pub mod gpus;
 pub mod id;
 pub mod installed;
 pub mod machine;
@@ -92,8 +93,8 @@ pub struct Global {
     /// PEM file with the certificates to trust.
     #[arg(long, env = "CAUSEWAY_CA_FILE", global = true, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Output format.
-    #[arg(short = 'o', long = "format", global = true, value_enum, default_value_t = Format::Table)]
+    /// Output format: table, wide (more columns), json, yaml, or name (one id per line).
+    #[arg(short = 'o', long = "format", global = true, value_enum, hide_possible_values = true, default_value_t = Format::Table)]
     format: Format,
     /// Show only these columns, given as comma-separated headings.
     #[arg(long, global = true, value_delimiter = ',', value_name = "NAMES")]

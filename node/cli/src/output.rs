@@ -1,5 +1,7 @@
 //! Formats output as tables, JSON, YAML or bare names. Data goes to standard output and messages to standard error.
 
+mod screen;
+
 use crate::exit::CliError;
 use crate::terminal;
 use clap::ValueEnum;
@@ -140,7 +142,10 @@ impl Output {
             Format::Name => Ok(items(page).iter().map(|item| format!("{}\n", text_at(item, name))).collect()),
             Format::Table | Format::Wide => {
                 let chosen = self.choose(columns)?;
-                Ok(render(&chosen, items(page), self))
+                Ok(match screen::width().filter(|_| self.format == Format::Table && self.columns.is_empty()) {
+                    Some(width) => screen::render(&chosen, items(page), self, width),
+                    None => render(&chosen, items(page), self),
+                })
             }
         }
     }
@@ -352,7 +357,12 @@ fn color_of(word: &str) -> Option<Color> {
     }
 }
 
-fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
+fn table(
+    columns: &[Column],
+    items: &[Value],
+    output: &Output,
+    mut text: impl FnMut(&Value, &Column) -> String,
+) -> Table {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     if output.color {
@@ -362,13 +372,9 @@ fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
     }
     table.set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(columns.iter().map(|column| column.title));
-    let mut long_cells: Vec<String> = Vec::new();
     for item in items {
         table.add_row(columns.iter().map(|column| {
-            let mut text = cell(item, column, output.format, output.now);
-            if column.kind == Kind::Notes && text.chars().count() > NOTES_WIDTH_MAX {
-                long_cells.push(std::mem::replace(&mut text, LONG_CELL.to_string()));
-            }
+            let text = text(item, column);
             let color = color_of(&text);
             let cell = Cell::new(if text.is_empty() { "-".to_owned() } else { text });
             match color.filter(|_| output.color) {
@@ -385,6 +391,18 @@ fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
             }
         }
     }
+    table
+}
+
+fn render(columns: &[Column], items: &[Value], output: &Output) -> String {
+    let mut long_cells: Vec<String> = Vec::new();
+    let table = table(columns, items, output, |item, column| {
+        let mut text = cell(item, column, output.format, output.now);
+        if column.kind == Kind::Notes && text.chars().count() > NOTES_WIDTH_MAX {
+            long_cells.push(std::mem::replace(&mut text, LONG_CELL.to_string()));
+        }
+        text
+    });
     let mut long_cells = long_cells.into_iter();
     let restore = |mut line: String| {
         while let Some((before, after)) = line.split_once(LONG_CELL) {

@@ -272,7 +272,7 @@ pub(super) async fn wait_until_empty(
 }
 
 /// Formats a price given in millionths, with at least two decimals and no further trailing zeros: `28.00`, `0.0125`.
-fn price(micro: u64) -> String {
+pub(crate) fn price(micro: u64) -> String {
     let mut text = format!("{}.{:06}", micro / 1_000_000, micro % 1_000_000);
     let cents = text.len() - 4;
     text.truncate(text.trim_end_matches('0').len().max(cents));

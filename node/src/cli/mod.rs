@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod completion;
 mod daemon;
+mod help;
 mod man;
 mod registry;
 mod setup;
@@ -14,7 +15,7 @@ mod tests;
 
 pub use crate::compat::cli::*;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use node_cli::access::{group, project, role, token, user};
 use node_cli::signin::{contexts, identity, login};
 use node_cli::{adapter, config, dict, doctor, id, member, pool, region, resource, task, vault};
@@ -33,9 +34,9 @@ const PLAN_ERROR: u8 = 255;
     about = "Regional data centres joined into one computing network",
     propagate_version = true,
     max_term_width = 110,
-    after_help = "Examples:\n  causeway lab up                              five regions on this machine\n  \
-        causeway task run task.yaml --wait           run a task and wait for it to end\n  \
-        causeway id resolve 0A1B…                    look up an identifier\n  causeway member list                         list the federation's members\n\n\
+    after_help = "Examples:\n  causeway run --gpus H800:1 -- python3 train.py   run this folder's program\n  \
+        causeway task run task.yaml --wait               run a task document\n  \
+        causeway lab up                                  five regions on this machine\n\n\
         Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 denied, 5 conflict, 6 unavailable, 7 the task itself failed.\n\
         `task plan` has its own: 0 nothing to do, 1 the task would be placed, 255 error."
 )]
@@ -49,19 +50,25 @@ pub struct Cli {
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Runs a command as a task, with the current folder, and follows it.
+    Run(Box<task::command::CommandArgs>),
+    /// Lists the accelerators on offer: model, memory, free, start, price.
+    Gpus(node_cli::gpus::GpusArgs),
+    #[command(flatten)]
+    Shortcut(task::shortcuts::Shortcut),
     /// Sets up this machine as a region: writes its configuration, founds or joins a federation, and can start the node.
     Setup(Box<setup::SetupArgs>),
     /// Runs this region's node until SIGTERM or SIGINT.
     Node(daemon::NodeArgs),
     /// Founds a federation, with this node as its first member.
     Init(daemon::InitArgs),
-    /// Logs in with a password, single sign-on or an API token, and saves the login as the current context.
+    /// Logs in with a password, single sign-on or an API token.
     Login(login::LoginArgs),
     /// Revokes the saved session and forgets its token.
     Logout,
     /// Shows who you are at the node, and your permissions.
     Whoami,
-    /// Prints a one-time login link to the web portal, and opens it in a browser.
+    /// Prints and opens a one-time login link to the web portal.
     Portal(node_cli::portal::PortalArgs),
     /// Checks your permissions.
     #[command(subcommand)]
@@ -96,7 +103,7 @@ enum Command {
     /// Credit scores of regions and partners: list, show, history, formula, appeal, probe, probes.
     #[command(subcommand)]
     Credit(node_cli::credit::CreditCommand),
-    /// A project's secrets, which its tasks get as environment variables: set, list, delete.
+    /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(node_cli::project_secret::SecretCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
@@ -120,8 +127,6 @@ enum Command {
     /// Alerts about security, budgets, invoices and partners: list, show, acknowledge, remove.
     #[command(subcommand)]
     Alert(node_cli::alert::AlertCommand),
-    /// Runs a command as a task, with the current folder, and follows it.
-    Run(Box<task::command::CommandArgs>),
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskCommand),
@@ -210,7 +215,8 @@ enum MemberCommand {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match help::grouped(Cli::command()).try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         Ok(cli) => cli,
         Err(error) => {
             let _ = error.print();
@@ -248,6 +254,8 @@ pub fn run(cli: Cli) -> ExitCode {
 
 fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
     match command {
+        Command::Gpus(arguments) => block_on(node_cli::gpus::run(arguments, context)),
+        Command::Shortcut(shortcut) => block_on(task::run(shortcut.into(), context)),
         Command::Setup(arguments) => setup::run(*arguments, context),
         Command::Node(arguments) => daemon::node(&arguments),
         Command::Init(arguments) => daemon::init(&arguments, context),

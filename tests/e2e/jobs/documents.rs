@@ -32,6 +32,16 @@ async fn short_forms_and_an_imported_script_run_and_errors_have_lines() {
     assert!(notes.contains("line 2: --partition=short") && notes.contains("line 5: module load gcc"), "{notes}");
     task(0, &["run", &file("squares.yaml", &document), "--wait"]);
     assert!(task(0, &["logs", "squares.3"]).0.contains("square 9\n"));
+    for (line, expected) in [
+        ("logs short", "hello"),
+        ("status short", "failed"),
+        ("ps", "squares"),
+        ("cancel short", "failed"),
+        ("gpus", "PRICE/H"),
+    ] {
+        let done = causeway(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(done.status.success() && String::from_utf8_lossy(&done.stdout).contains(expected), "{line}: {done:?}");
+    }
 
     let text = "name: wrong\nrun: ls\nresources:\n  gpus: P100:2\n  storage: 100\n";
     let (result, messages) = task(2, &["validate", &file("wrong.yaml", text), "-o", "json"]);

@@ -16,6 +16,7 @@ mod overview;
 pub(crate) mod places;
 mod purchase;
 mod report;
+pub mod shortcuts;
 pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;

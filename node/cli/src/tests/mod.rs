@@ -10,7 +10,7 @@ use crate::output::{Format, Output, age, bytes};
 pub(crate) use schema::{complete, reply};
 use serde_json::{Value, json};
 
-fn output(format: Format) -> Output {
+pub(crate) fn output(format: Format) -> Output {
     let now = "2026-11-24T08:10:00Z".parse().expect("an instant");
     Output { format, quiet: true, color: false, columns: Vec::new(), now }
 }

@@ -1,0 +1,142 @@
+//! `gpus`: the federation's price list of accelerators.
+
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Kind, age, column, wide};
+use crate::{Context, dict, pool};
+use clap::Args;
+use cpi::dictionary::Dictionary;
+use cpi::task::ChipRequest;
+use node_api::pools::{ClassView, PoolView};
+use serde_json::{Value, json};
+
+const COLUMNS: &[Column] = &[
+    column("MODEL", "model", Kind::Text),
+    wide("CODE", "code", Kind::Text),
+    column("MEMORY", "memory", Kind::Text),
+    column("REGION", "region", Kind::Text),
+    column("FREE", "free_milli", Kind::Milli),
+    column("TOTAL", "total_milli", Kind::Milli),
+    column("START", "start", Kind::Text),
+    column("PRICE/H", "price", Kind::Text),
+    column("PER SERVER", "per_server_milli", Kind::Milli),
+    column("POOL", "pool", Kind::Text),
+    wide("CHIP/H", "chip_price", Kind::Text),
+];
+
+/// Arguments of `gpus`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "PRICE/H is the list price of the chips, one by default, with their share of a server's cores and \
+    memory.\n`task plan` gives a binding offer.\n\nExamples:\n  causeway gpus\n  causeway gpus H800:8"
+)]
+pub struct GpusArgs {
+    /// Only servers that have these chips, written as for `run --gpus`: H800, A100:4, NPU:2 or 8.
+    #[arg(value_name = "MODEL[:COUNT]")]
+    chips: Option<String>,
+}
+
+/// Lists the server classes that have chips, by model and then by price.
+pub async fn run(GpusArgs { chips }: GpusArgs, context: &Context) -> Result<Exit, CliError> {
+    let request = chips.as_deref().map(ChipRequest::parse).transpose().map_err(CliError::usage)?;
+    let client = context.client()?;
+    let pools = client.list_as::<PoolView>("/v1/pools", vec![("limit", Some("1000".to_owned()))], true);
+    let (pools, dictionary) = tokio::try_join!(pools, dict::active(&client))?;
+    let rows = rows(&pools.items, &dictionary, request.as_ref())?;
+    context.output.list(&json!({ "items": rows }), COLUMNS, "code")?;
+    if !rows.is_empty() {
+        let chips = shlex::try_quote(chips.as_deref().unwrap_or("MODEL:1")).unwrap_or_default();
+        context.output.next(format!("causeway run --gpus {chips} -- COMMAND"));
+    }
+    Ok(Exit::Ok)
+}
+
+fn rows(pools: &[PoolView], dictionary: &Dictionary, request: Option<&ChipRequest>) -> Result<Vec<Value>, CliError> {
+    let model = request.and_then(|request| request.model.as_deref());
+    let models = model.map(|model| dictionary.recognise_chip(model)).unwrap_or_default();
+    if let Some(model) = model.filter(|_| models.is_empty()) {
+        return Err(CliError::usage(format!(
+            "the dictionary has no chip {model:?}; `causeway gpus` lists all on offer"
+        )));
+    }
+    let kind = request.and_then(|request| request.kind);
+    let mut rows = Vec::new();
+    for (pool, class) in pools.iter().flat_map(|pool| pool.classes.iter().map(move |class| (pool, class))) {
+        let (code, each) = (class.chip_model.as_deref().unwrap_or_default(), &class.per_server);
+        let milli = request.map_or(each.chip_milli.min(1000), ChipRequest::chip_milli);
+        if each.chip_milli < milli.max(1)
+            || model.is_some() && models.iter().all(|chip| chip.code.code != code)
+            || kind.is_some_and(|kind| class.chip_kind.as_deref() != Some(kind.code()))
+        {
+            continue;
+        }
+        let chip = dictionary.chips.get(code);
+        let (name, memory) = chip.map_or((code, None), |chip| (chip.code.name.as_str(), chip.memory_bytes));
+        let micro = hourly_micro(pool, class, milli);
+        let row = json!({
+            "model": name, "code": code, "region": pool.region, "pool": pool.name, "class": class.name,
+            "memory_bytes": memory, "memory": memory.map(gigabytes),
+            "free_milli": class.free.chip_milli, "total_milli": class.total.chip_milli, "per_server_milli": each.chip_milli,
+            "start": start(pool, class, milli), "hour_micro": micro, "currency": pool.currency,
+            "price": format!("{} {}", pool::price(micro.div_ceil(10_000).saturating_mul(10_000)), pool.currency),
+            "chip_price": pool::price(pool.chip_hour_micro),
+        });
+        rows.push(((name, &pool.currency, micro), row));
+    }
+    rows.sort_by_key(|(key, _)| *key);
+    Ok(rows.into_iter().map(|(_, row)| row).collect())
+}
+
+/// Vendors write GB for both binary and decimal sizes.
+fn gigabytes(bytes: u64) -> String {
+    format!("{} GB", if bytes.is_multiple_of(1 << 30) { bytes >> 30 } else { bytes / 1_000_000_000 })
+}
+
+/// The price of `milli` thousandths of a chip with their share of the server.
+fn hourly_micro(pool: &PoolView, class: &ClassView, milli: u64) -> u64 {
+    let each = &class.per_server;
+    let cost = |amount: u64, unit: u128, micro: u64| u128::from(amount) * u128::from(micro) / unit;
+    let server = cost(each.chip_milli, 1000, pool.chip_hour_micro)
+        + cost(each.cpu_milli, 1000, pool.cpu_core_hour_micro)
+        + cost(each.memory_bytes, 1 << 30, pool.memory_gib_hour_micro);
+    u64::try_from(server.saturating_mul(milli.into()) / u128::from(each.chip_milli)).unwrap_or(u64::MAX)
+}
+
+fn start(pool: &PoolView, class: &ClassView, milli: u64) -> String {
+    match pool.ready_in_s {
+        _ if pool.stale => "unknown".to_owned(),
+        _ if pool.down || pool.draining || pool.cordoned => "closed".to_owned(),
+        _ if class.largest_fit.chip_milli < milli => "queued".to_owned(),
+        Some(seconds) => format!("in {}", age(seconds.try_into().unwrap_or(i64::MAX))),
+        None => "now".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::text_at;
+
+    #[test]
+    fn the_price_includes_the_chips_share_of_the_server() {
+        let pool = |region: &str, chip_price: u64, fit: u64| -> PoolView {
+            crate::tests::complete(json!({
+                "region": region, "currency": "CNY", "chip_hour_micro": chip_price * 1_000_000,
+                "cpu_core_hour_micro": 100_000, "memory_gib_hour_micro": 10_000,
+                "classes": [{ "name": "plain" }, {
+                    "chip_model": "NVH800S80", "chip_kind": "GPU", "largest_fit": { "chip_milli": fit * 1000 },
+                    "per_server": { "chip_milli": 8000, "cpu_milli": 128_000, "memory_bytes": 1u64 << 40 },
+                }],
+            }))
+        };
+        let pools = [pool("beijing", 30, 8), pool("dalian", 20, 2)];
+        let list = |chips: &str| {
+            let rows = rows(&pools, &Dictionary::latest(), Some(&ChipRequest::parse(chips).unwrap())).ok()?;
+            let line = |row: &Value| ["region", "memory", "start", "price"].map(|path| text_at(row, path)).join(" ");
+            Some(rows.iter().map(line).collect::<Vec<_>>().join(", "))
+        };
+        assert_eq!(list("1").unwrap(), "dalian 80 GB now 22.88 CNY, beijing 80 GB now 32.88 CNY");
+        assert_eq!(list("h800:4").unwrap(), "dalian 80 GB queued 91.52 CNY, beijing 80 GB now 131.52 CNY");
+        assert_eq!(["H800:9", "A100", "NPU:1"].map(|chips| list(chips).unwrap()), [""; 3]);
+        assert_eq!(list("Z9000"), None);
+    }
+}

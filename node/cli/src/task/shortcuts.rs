@@ -1,0 +1,74 @@
+//! The `task` verbs that also work at the top level.
+
+use super::{TaskCommand, logs};
+use crate::ListArgs;
+use clap::Subcommand;
+
+/// A top-level name of a [`TaskCommand`].
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum Shortcut {
+    /// Lists tasks, newest first: short for `task list`.
+    #[non_exhaustive]
+    Ps {
+        /// Only tasks in one of these comma-separated states, or `open` or `ended`.
+        #[arg(long)]
+        state: Option<String>,
+        /// Only tasks whose name starts with this prefix.
+        #[arg(long)]
+        name: Option<String>,
+        /// Only tasks placed in this region.
+        #[arg(long = "in", value_name = "REGION")]
+        placed_in: Option<String>,
+        /// Only tasks that this user submitted.
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
+        /// The elements of this array, which are otherwise left out.
+        #[arg(long, value_name = "ID")]
+        array: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Prints a task's output: short for `task logs`.
+    #[non_exhaustive]
+    Logs {
+        /// The task's id, short id or name.
+        id: String,
+        #[command(flatten)]
+        options: logs::LogOptions,
+    },
+    /// Shows a task's status: short for `task status`.
+    #[non_exhaustive]
+    Status {
+        /// The task's id, short id or name.
+        id: String,
+        /// Wait for the task to end; exit code 7 if it failed.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Cancels a task and stops its run: short for `task cancel`.
+    #[non_exhaustive]
+    Cancel {
+        /// The task's id, short id or name.
+        id: String,
+        /// Wait for the task to end.
+        #[arg(long)]
+        wait: bool,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+impl From<Shortcut> for TaskCommand {
+    fn from(shortcut: Shortcut) -> Self {
+        match shortcut {
+            Shortcut::Ps { state, name, placed_in, user, array, list } => {
+                Self::List { state, name, placed_in, user, array, list }
+            }
+            Shortcut::Logs { id, options } => Self::Logs { id, options },
+            Shortcut::Status { id, wait } => Self::Status { id, wait },
+            Shortcut::Cancel { id, wait, yes } => Self::Cancel { id, wait, yes },
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The top-level help, which groups the commands by who uses them. clap has only one heading for subcommands.
+
+use clap::Command;
+use std::fmt::Write as _;
+
+/// A submitter's commands, which are listed with their purposes.
+const DESCRIBED: [&str; 10] = ["run", "gpus", "ps", "logs", "status", "cancel", "task", "secret", "login", "portal"];
+
+/// Commands that are in no group are listed under "Other".
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Your account", &["whoami", "logout", "context", "auth", "token"]),
+    ("Manage people", &["project", "user", "group", "role", "quota", "budget", "audit"]),
+    ("Offer capacity", &["pool", "worker", "adapter", "resource", "partner", "order", "vault"]),
+    ("Bill and pay", &["tariff", "receipt", "statement", "invoice", "payment", "netting", "ledger"]),
+    ("Set up a region", &["setup", "init", "node", "config", "mail", "scheduling", "lab"]),
+    ("Operate it", &["doctor", "alert", "report", "region", "backup", "restore", "debug"]),
+    ("Federation", &["member", "registry", "id", "dict", "credit"]),
+];
+
+pub(super) fn grouped(root: Command) -> Command {
+    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let mut text = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{header}Run jobs:{header:#}\n");
+    for name in DESCRIBED {
+        let about =
+            root.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string).unwrap_or_default();
+        let _ = writeln!(text, "  {literal}{name:<8}{literal:#}{about}");
+    }
+    let is_grouped = |name: &&str| DESCRIBED.contains(name) || GROUPS.iter().any(|(_, names)| names.contains(name));
+    let others: Vec<&str> = root.get_subcommands().map(Command::get_name).filter(|name| !is_grouped(name)).collect();
+    let _ = writeln!(text, "\n{header}More commands{header:#} (`causeway help COMMAND` describes one):");
+    for (role, names) in GROUPS.into_iter().chain([("Other", others.as_slice())]) {
+        let _ = writeln!(text, "  {role:<17}{literal}{}{literal:#}", names.join(", "));
+    }
+    let _ = write!(text, "\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
+    root.help_template(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn the_help_begins_with_run_and_names_exactly_the_commands() {
+        let root = crate::cli::Cli::command();
+        let help = grouped(root.clone()).render_long_help().to_string();
+        assert!(help.contains("\n\nRun jobs:\n  run ") && help.contains("--api-key-file"), "{help}");
+        for name in root.get_subcommands().map(Command::get_name) {
+            assert!(help.split([' ', ',', '\n']).any(|word| word == name), "{name}");
+        }
+        for name in GROUPS.iter().flat_map(|(_, names)| *names).chain(&DESCRIBED) {
+            assert!(root.find_subcommand(name).is_some(), "{name}");
+        }
+    }
+}
