@@ -22,6 +22,7 @@ const DIFFERENCES: &[(&[&str], &str)] = &[
     (&[".svc", "kubectl ", "KUBERNETES_", "_SERVICE_HOST", "/var/run/secrets"], "the cluster's services and API cannot be reached"),
     (&["HOSTNAME", "hostname"], "the host name is not the pod's name, and has no index"),
     (&["apt-get ", "apt ", "yum ", "dnf ", "apk ", "sudo "], "needs root: install the packages in the image"),
+    (&["http://", "https://", "s3://", "gs://", "pip install"], "needs a pool whose network reaches it"),
     (&["_VISIBLE_DEVICES"], "the region assigns the devices; ask for them under resources"),
     (&["sleep infinity", "tail -f /dev/null"], "the run is billed until max_runtime, and there is no `kubectl exec`"),
 ];

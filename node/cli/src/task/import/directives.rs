@@ -55,6 +55,8 @@ pub(super) fn split<'a>(text: &'a str, draft: &mut Draft) -> Result<Parts<'a>, S
             _ => {
                 if trimmed.starts_with("#SBATCH") {
                     draft.note(number, trimmed, "ignored, as by Slurm, because it is indented or follows a command");
+                } else if trimmed.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("#SB")) {
+                    draft.note(number, trimmed, "ignored, as by Slurm, because #SBATCH is misspelt");
                 } else if ["#PBS ", "#BSUB ", "#$ -"].iter().any(|other| trimmed.starts_with(other)) {
                     draft.note(number, trimmed, "dropped: only #SBATCH directives are converted");
                 }

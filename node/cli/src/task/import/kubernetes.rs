@@ -20,6 +20,7 @@ const DROPPED: &[(&[&str], &str)] = &[
     (&["schedule"], "a task runs once; submit it from cron"),
     (&["securityContext"], "the region decides a run's user and privileges"),
     (&["subdomain", "hostname", "hostNetwork"], "only the servers of a task with ranks can reach each other"),
+    (&["limits", "requests", "claims", "resourceClaims"], "if it is an accelerator, ask for it under resources.gpus"),
     (&["ports"], "tasks publish no ports"),
 ];
 

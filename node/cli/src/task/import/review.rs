@@ -11,9 +11,10 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["module", "ml"], "skipped: name an image that has this software, or install it in the script"),
     (&["sbatch", "salloc", "squeue", "sacct", "sstat", "sinfo", "scancel", "sbcast", "sgather", "seff"], "Slurm's commands are not available"),
     (&["mpirun", "mpiexec", "mpiexec.hydra", "horovodrun", "ibrun"], "needs an MPI in the image, and works only in a job of one server"),
-    (&["conda", "mamba", "micromamba", "spack", "singularity", "apptainer", "enroot", "shifter", "docker", "podman"], "the cluster's environments are not available: name an image"),
+    (&["conda", "mamba", "micromamba", "spack", "singularity", "singularity_wrapper", "apptainer", "enroot", "shifter", "docker", "podman"], "the cluster's environments are not available: name an image"),
     (&["source", "."], "the file must be in workdir or the image; a virtual environment must be created again"),
     (&["ssh", "scp", "pdsh", "clush"], "a run has no SSH keys, and cannot log in to its other servers"),
+    (&["pip", "pip3", "wget", "curl"], "needs a pool with network access; the cluster's mirrors are not available"),
     (&["ulimit", "taskset", "numactl"], "the region sets a run's limits and cores, so this may fail"),
 ];
 
@@ -86,9 +87,13 @@ pub(super) fn review(lines: &[Line], allocation: &Allocation, has_arguments: boo
                 || line.contains("/scontrol")
         },
     );
-    note_first("srun", "provides no MPI, so each task of an MPI program would be alone; use mpirun for one", &|line| {
-        allocation.tasks > 1 && has_word(line, "srun") && !has_word(line, "hostname") && !has_word(line, "torchrun")
-    });
+    note_first(
+        "srun",
+        "provides no MPI, so an MPI program fails or runs as separate copies; start one with mpirun",
+        &|line| {
+            allocation.tasks > 1 && has_word(line, "srun") && !has_word(line, "hostname") && !has_word(line, "torchrun")
+        },
+    );
     let has_steps = lines.iter().any(|(_, line)| has_word(line, "srun"));
     let why = "they do not wait for free cores or GPUs; all start at once, on the first servers and the same GPUs";
     note_first("concurrent steps of srun", why, &|line| {
@@ -114,9 +119,12 @@ pub(super) fn review(lines: &[Line], allocation: &Allocation, has_arguments: boo
         if let Some(why) = command_difference(line, allocation) {
             draft.note(*number, line, why);
         }
-        srun_options(*number, line, draft);
+        srun_options(*number, line, allocation, draft);
     }
     variables(lines, allocation, draft);
+    if draft.chips.is_none() {
+        draft.remark("no directive asks for chips: set resources.gpus if the partition or sbatch's options gave some");
+    }
     if draft.image.is_none() {
         draft.remark("the cluster's software and your shell's variables are not sent: name an image, and set env");
     }
@@ -158,11 +166,11 @@ fn command_difference(line: &str, allocation: &Allocation) -> Option<&'static st
     }
 }
 
-/// Notes the options of `srun` that have no effect.
-fn srun_options(number: u64, line: &str, draft: &mut Draft) {
+/// Notes the options of `srun` that have no effect, or that count on being given whole servers.
+fn srun_options(number: u64, line: &str, allocation: &Allocation, draft: &mut Draft) {
     let Some((_, rest)) = line.split_once("srun ").filter(|_| has_word(line, "srun")) else { return };
     let words = shlex::split(rest).unwrap_or_else(|| rest.split_whitespace().map(str::to_owned).collect());
-    let (mut words, mut ignored) = (words.iter().peekable(), Vec::new());
+    let (mut words, mut ignored, mut exceeds_job) = (words.iter().peekable(), Vec::new(), false);
     while let Some(word) = words.next_if(|word| word.starts_with(['-', '$'])) {
         if word.starts_with('$') {
             draft.note(number, &format!("srun {word}"), "if this holds options, the log names those that are ignored");
@@ -170,9 +178,20 @@ fn srun_options(number: u64, line: &str, draft: &mut Draft) {
         }
         let name = if word.starts_with("--") { word.split('=').next() } else { word.get(..2) }.unwrap_or(word);
         let is_in = |names: &str| names.split(' ').any(|known| known == name);
-        if name == word && !is_in(SRUN_FLAGS) && !matches!(name, "--exclusive" | "--exact" | "--pty") {
-            words.next_if(|value| !value.starts_with('-'));
-        }
+        let value = if name == word && !is_in(SRUN_FLAGS) && !matches!(name, "--exclusive" | "--exact" | "--pty") {
+            words.next_if(|value| !value.starts_with('-')).map_or("", String::as_str)
+        } else {
+            word[name.len()..].trim_start_matches('=')
+        };
+        exceeds_job |= match (name, value.parse::<u64>()) {
+            ("-G" | "--gres" | "--gpus" | "--gpus-per-node" | "--gpus-per-task", _) => draft.chips.is_none(),
+            ("-N" | "--nodes", Ok(nodes)) => nodes > allocation.nodes,
+            ("-n" | "--ntasks" | "--ntasks-per-node" | "-c" | "--cpus-per-task", Ok(count)) => {
+                let each = if is_in("-n --ntasks") { count.div_ceil(allocation.nodes) } else { count };
+                draft.cpu.is_some_and(|cpu| each > cpu.milli / 1000)
+            }
+            _ => false,
+        };
         let is_honoured = is_in(SRUN_OPTIONS) || is_in(SRUN_FLAGS) || word.starts_with("--export=ALL");
         if name == "--container-image" {
             draft.note(
@@ -183,6 +202,13 @@ fn srun_options(number: u64, line: &str, draft: &mut Draft) {
         } else if !is_honoured && word != "--gpu-bind=none" {
             ignored.push(name);
         }
+    }
+    if exceeds_job {
+        draft.note(
+            number,
+            "srun",
+            "asks for more than the directives do; a task gets only its resources, not whole servers",
+        );
     }
     if !ignored.is_empty() {
         draft.note(number, "srun", &format!("ignores {}", ignored.join(", ")));
@@ -245,7 +271,7 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 }
 
 fn has_word(line: &str, word: &str) -> bool {
-    line.contains(word) && words(line).any(|other| other.trim_matches(['{', '}']) == word)
+    line.contains(word) && words(line).any(|other| other.trim_matches(['{', '}']).rsplit('/').next() == Some(word))
 }
 
 fn reads_arguments(line: &str) -> bool {

@@ -82,6 +82,8 @@ export SLURM_STEP_ID SLURM_STEPID="$SLURM_STEP_ID" SLURM_NTASKS="$_tasks" SLURM_
   SLURM_STEP_TASKS_PER_NODE="$SLURM_TASKS_PER_NODE" SLURM_LAUNCH_NODE_IPADDR="${CAUSEWAY_RANK0_ADDRESS:-127.0.0.1}" \
   SLURM_SRUN_COMM_HOST="${CAUSEWAY_RANK0_ADDRESS:-127.0.0.1}" SLURMD_NODENAME="$_self"
 [ -z "$SLURM_JOB_GPUS" ] || export SLURM_STEP_GPUS="$SLURM_JOB_GPUS"
+# Open MPI aborts if it sees this variable without Slurm's PMI, which a single task does not need.
+if [ "$_tasks" = 1 ] && command -v ompi_info >/dev/null; then unset SLURM_STEP_ID; fi
 # The tasks share the cores, unless the script has set the number of threads.
 _cores=${SLURM_CPUS_PER_TASK:-$(((SLURM_CPUS_ON_NODE + _here - 1) / _here))}
 if [ "$OMP_NUM_THREADS" = "$CAUSEWAY_SLURM_THREADS" ] && [ "${OMP_NUM_THREADS:-$_cores}" -ge "$_cores" ]; then
@@ -91,7 +93,7 @@ fi
 # Expands a file name pattern for one task.
 file() {
   _word=$(printf '%s\n' "$SLURM_JOB_NAME" | sed 's/[\\&|]/\\&/g')
-  printf '%s\n' "$1" | sed "s|%J|%j.%s|g; s|%j|$SLURM_JOB_ID|g; s|%s|$SLURM_STEP_ID|g; s|%[0-9]*t|$2|g; s|%n|$SLURM_NODEID|g
+  printf '%s\n' "$1" | sed "s|%J|%j.%s|g; s|%j|$SLURM_JOB_ID|g; s|%s|$SLURM_STEPID|g; s|%[0-9]*t|$2|g; s|%n|$SLURM_NODEID|g
     s|%N|$_self|g; s|%A|${SLURM_ARRAY_JOB_ID:-$SLURM_JOB_ID}|g; s|%a|$SLURM_ARRAY_TASK_ID|g; s|%u|$USER|g; s|%x|$_word|g
     s|^none$|/dev/null|"
 }

@@ -102,6 +102,8 @@ fn what_depends_on_the_cluster_gets_a_note() {
         ("PORT=$(shuf -i 2000-9000 -n 1)", "its own value"),
         ("a=$(srun -n1 cat id)", "its own tasks' output"),
         ("srun -n 1 \\\n --new-option 3 --mem=1G a", "ignores --new-option, --mem"),
+        ("srun -n8 a", "more than the directives"),
+        ("srun --gpus-per-task 1 a", "more than the directives"),
         ("srun -n1 a &", "concurrent steps"),
         ("srun apptainer exec a.sif b", "name an image"),
         ("trap 'scontrol requeue 1' USR1", "checkpoint"),
