@@ -1,7 +1,6 @@
 //! Tests of the whole command line: its definition, help and examples.
 
 use super::*;
-use clap::CommandFactory as _;
 
 #[test]
 fn the_command_line_is_well_formed_and_completes_in_every_shell() {

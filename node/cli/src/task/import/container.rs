@@ -185,7 +185,7 @@ pub(super) fn convert(
     draft.image = Some(image.to_owned());
     let mut runtime = Runtime { pods, names: Vec::new(), exports: Vec::new() };
     draft.remark(
-        "the container may not run as root, has another HOME, and has none of the cluster's services or credentials",
+        "the container must work without root, has another HOME, and has none of the cluster's services or credentials",
     );
     for item in container.list("env")? {
         runtime.variable(item, draft)?;

@@ -98,7 +98,7 @@ fn an_sbatch_script_does_what_it_does_under_slurm() {
     let (task, notes) = import(SWEEP);
     let fields = json!(task);
     let chips = json!({ "model": "a100", "count": 2 });
-    assert_eq!(fields["resources"], json!({ "cpu": 8, "memory": 16u64 << 30, "chips": chips }));
+    assert_eq!(fields["resources"], json!({ "cpu": 8, "memory": 16u64 << 30, "storage": 1 << 30, "chips": chips }));
     assert_eq!(fields["array"], json!({ "indices": "1-9:2", "concurrency": 3 }));
     assert_eq!((task.name.as_str(), task.ranks, task.max_runtime.ms), ("my sweep", 1, 240_000));
     assert_eq!(run(&task), (Some(3), "\t3/5 4 no\n0: task 0 of 2\n1: task 1 of 2\n".to_owned()));
@@ -137,7 +137,10 @@ fn an_indexed_job_becomes_an_array() {
     let (task, notes) = import(JOB);
     let fields = json!(task);
     let chips = json!({ "model": "NVIDIA-H100-80GB-HBM3", "count": 2 });
-    assert_eq!(fields["resources"], json!({ "cpu": "500m", "memory": 16_000_000_000u64, "chips": chips }));
+    assert_eq!(
+        fields["resources"],
+        json!({ "cpu": "500m", "memory": 16_000_000_000u64, "storage": 1 << 30, "chips": chips })
+    );
     assert_eq!(fields["array"], json!({ "indices": "0-4", "concurrency": 2 }));
     assert_eq!(json!([task.name, task.image, task.job.secrets]), json!(["shards", "python:3.12", ["TOKEN"]]));
     assert_eq!((task.retry.max_attempts, task.max_runtime.ms), (1, 600_000));
