@@ -192,8 +192,9 @@ impl TaskService {
 
     /// Whether a copy has any output, and has not been removed with its task's results.
     fn is_readable(&self, copy: &LogCopy) -> bool {
-        let owner = PinOwner::Task(copy.key.task);
-        !copy.is_empty() && copy.digests().iter().all(|digest| self.parts.store.is_pinned_by(owner, digest))
+        let (store, task) = (&self.parts.store, copy.key.task);
+        let is_pinned = copy.digests().iter().all(|digest| store.is_pinned_by(PinOwner::Task(task), digest));
+        !copy.is_empty() && is_pinned && !store.is_deleted(task)
     }
 
     async fn fetch_new_output(&self, key: RunKey, shared: &SharedCopy) -> Result<(), TaskError> {
