@@ -16,7 +16,7 @@ use tokio::time::Instant;
 pub(super) const ACTIVITY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a report grows by [`ACTIVITY_POLL_INTERVAL`] each time, up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Interval for a running task, which may still be transferring files.
+/// Interval for a running task, which may still be transferring files, or fail to save its checkpoints.
 const RUNNING_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A starting run is polled at a tenth of the time since its last report, up to this.
 const STARTING_POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ impl RunExecutor {
         for (key, job) in &mut self.jobs {
             let transfers = !job.spec.job.downloads.is_empty() || !job.spec.job.uploads.is_empty();
             let (activity, is_starting) = (&mut job.activity, job.phase == Phase::Starting);
-            let may_be_busy = is_starting || (job.phase == Phase::Running && transfers);
+            let may_be_busy = is_starting || (job.phase == Phase::Running && (transfers || job.saver.is_some()));
             if !may_be_busy
                 || activity.is_polling
                 || *activity.next_at.get_or_insert(now + ACTIVITY_POLL_INTERVAL) > now

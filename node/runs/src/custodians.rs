@@ -5,6 +5,7 @@
 use crate::channel::RunLease;
 use adapter_contract::contract::{Adapter, RunInput, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
+use adapter_files::checkpoint::RESTORED_INPUT;
 use async_trait::async_trait;
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId};
@@ -16,9 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-/// Where the backend places a restored checkpoint before it unpacks it.
-const ARCHIVE_PATH: &str = ".causeway/restored-checkpoint.tar";
 
 /// A checkpoint in the artifact store. Checkpoints are ordered by fence, then by sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -129,9 +127,11 @@ impl BoundInputs {
         options.secrets = std::mem::take(&mut self.secrets);
         let (Some(Checkpoint { digest, .. }), Some(folder)) = (self.restored, &options.checkpoint) else { return };
         let source = store.input_path(request.key, &digest);
-        request.inputs.push(RunInput { path: ARCHIVE_PATH.to_owned(), source, digest, executable: false });
+        request.inputs.push(RunInput { path: RESTORED_INPUT.to_owned(), source, digest, executable: false });
         request.env.insert("CAUSEWAY_CHECKPOINT_RESTORED".to_owned(), "1".to_owned());
-        options.archives.push(RunArchive { input: ARCHIVE_PATH.to_owned(), into: folder.path.clone() });
+        // Backends of earlier releases would fetch these over the checkpoint.
+        options.downloads.retain(|download| !std::path::Path::new(&download.path).starts_with(&folder.path));
+        options.archives.push(RunArchive { input: RESTORED_INPUT.to_owned(), into: folder.path.clone() });
     }
 }
 

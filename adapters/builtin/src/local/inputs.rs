@@ -54,7 +54,7 @@ fn failure(code: ReasonCode, input: &RunInput, cause: impl std::fmt::Display) ->
     AdapterError::passing(code, format!("input {}: {cause}", input.path))
 }
 
-fn archive_failure(error: ArchiveError) -> AdapterError {
+pub(super) fn archive_failure(error: ArchiveError) -> AdapterError {
     match error.reason() {
         reason if reason.code == ReasonCode::DiskFull => AdapterError::passing(reason.code, reason.detail),
         reason => AdapterError::fatal(reason.code, reason.detail),

@@ -40,6 +40,7 @@ pub(super) fn fill(
     let mut unpacked_bytes = 0;
     for archive in &options.archives {
         if let Some(input) = request.inputs.iter().find(|input| input.path == archive.input) {
+            adapter_files::checkpoint::clear_for_restore(&work, archive).map_err(inputs::archive_failure)?;
             unpacked_bytes += inputs::unpack(&work, input, &archive.into, uid)?;
         }
     }

@@ -1,32 +1,38 @@
 //! Saves a run's checkpoint folder as a tar archive, without files that are half written.
 //!
-//! An archive is kept only if no process had one of its files open for writing, and nothing changed while it was
-//! packed. Logs (see `tree`) are exempt. The caller asks a [`Schedule`] when to try and whether to pause the run, calls
-//! [`Checkpoints::save`], and calls [`Checkpoints::save_final`] if the run does not succeed.
+//! The folder is packed into a *draft* if no process has one of its files open for writing, and nothing changes
+//! meanwhile. Logs (see `tree`) are exempt. The draft is published once the command has outlived the last write, so that
+//! a crash cannot slip a torn file into it. `damage` recognises such files, and [`Monitor`] drives the steps.
 //!
 //! All state that outlives an attempt is in the store folder, so an attempt can run in a forked process.
 
+mod baseline;
+mod damage;
+mod formats;
+mod monitor;
+mod restore;
 mod schedule;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+pub use damage::Ending;
+pub use monitor::Monitor;
+pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
 pub use schedule::{Attempt, Schedule};
 
 use adapter_contract::job::{CheckpointFound, RunCheckpoint};
+use baseline::{Baseline, series_of};
 use cpi::ids::ContentDigest;
+use damage::{CRASH_WINDOW, Damage, Observations};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use tree::{Listing, Writers};
+use tree::{Entry, Listing, Writers};
 
 const STATE: &str = "checkpoint.json";
 const DRAFT: &str = "checkpoint.draft";
-/// A write this soon after a signal may have been the writer's last act before the signal ended it.
-const SIGNAL_DELAY: Duration = Duration::from_millis(100);
-/// After a crash, a file that was written this recently may be incomplete.
-const CRASH_WINDOW: Duration = Duration::from_secs(2);
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,10 +49,50 @@ pub enum Outcome {
 struct State {
     latest: Option<CheckpointFound>,
     fingerprint: Option<ContentDigest>,
+    #[serde(default)]
+    baseline: Baseline,
+    draft: Option<Draft>,
+}
+
+impl State {
+    /// Whether the folder has anything new. Folders alone never replace a checkpoint, nor do logs replace other files.
+    fn lacks(&self, listing: &Listing) -> bool {
+        let counts = |entry: &Entry| if self.baseline.exists() { entry.is_state() } else { !entry.is_folder() };
+        listing.entries.iter().any(counts) && self.fingerprint != Some(listing.fingerprint(true))
+    }
+}
+
+/// An archive that is not published yet.
+#[derive(Serialize, Deserialize)]
+struct Draft {
+    digest: ContentDigest,
+    size_bytes: u64,
+    fingerprint: ContentDigest,
+    baseline: Baseline,
+    hold: Option<Hold>,
+}
+
+/// The file because of which a draft waits.
+#[derive(Serialize, Deserialize)]
+struct Hold {
+    inode: u64,
+    series: String,
+    changed: SystemTime,
+    until: SystemTime,
+    is_suspect: bool,
+    /// The folder was quiet, so the save was taken to be over.
+    was_quiet: bool,
+}
+
+enum Review {
+    NoDraft,
+    Waiting,
+    Published,
+    Discarded,
 }
 
 /// The checkpoints of one run.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Checkpoints {
     root: PathBuf,
     path: PathBuf,
@@ -56,8 +102,8 @@ pub struct Checkpoints {
     bytes_max: u64,
     /// How long the folder must have been unchanged for an attempt that does not pause the run.
     quiet: Duration,
-    /// The inodes that were open for writing when the run was signalled, with the time.
-    interrupted: Vec<(u64, SystemTime)>,
+    every_ms: u64,
+    observed: Observations,
 }
 
 impl Checkpoints {
@@ -70,8 +116,9 @@ impl Checkpoints {
             inside: root.join(&checkpoint.path),
             store: store.to_owned(),
             bytes_max,
-            quiet: Duration::from_millis((checkpoint.every_ms / 10).clamp(50, 5000)),
-            interrupted: Vec::new(),
+            quiet: quiet_time(checkpoint.every_ms),
+            every_ms: checkpoint.every_ms,
+            observed: Observations::default(),
         }
     }
 
@@ -85,79 +132,167 @@ impl Checkpoints {
     /// Treats the folder's present contents as saved. Call this before the command starts, so that a restored
     /// checkpoint is not copied again.
     pub fn skip_current(&self) -> io::Result<()> {
-        let fingerprint = Some(self.list(&Writers::new())?.fingerprint(true));
-        self.write_state(&State { fingerprint, ..read_state(&self.store)? })
+        self.begin(false)
     }
 
-    /// Saves the folder if it has changed. Blocks. `pids` lists the run's processes.
+    fn begin(&self, is_restored: bool) -> io::Result<()> {
+        let listing = self.list(&Writers::new())?;
+        let mut baseline = Baseline::of(listing.entries.iter());
+        if !is_restored {
+            baseline.series.clear();
+        }
+        self.write_state(&State { fingerprint: Some(listing.fingerprint(true)), baseline, ..read_state(&self.store)? })
+    }
+
+    /// Saves the folder if it has changed, and publishes it at once. Blocks. `pids` lists the run's processes.
     pub fn save(&self, attempt: Attempt, pids: &dyn Fn() -> Vec<i32>) -> io::Result<Outcome> {
+        self.stage(attempt, pids)?.map_or_else(|| self.publish(), |path| Ok(Outcome::Busy(path)))
+    }
+
+    /// Packs the folder into a draft if it has changed, or returns the file that prevents that. Blocks.
+    pub fn stage(&self, attempt: Attempt, pids: &dyn Fn() -> Vec<i32>) -> io::Result<Option<PathBuf>> {
         let list = || self.list(&tree::writers(&pids()));
-        let busy = |listing: &Listing| match attempt {
-            Attempt::Live => listing.being_written().next().or_else(|| listing.changed_within(self.quiet)).cloned(),
-            Attempt::Paused => listing.being_written().next().cloned(),
+        let (state, before) = (read_state(&self.store)?, list()?);
+        if !state.lacks(&before) {
+            return Ok(None);
+        }
+        let damage = Damage::of(&before, &state.baseline, &self.observed);
+        let growing = damage.suspect.iter().find(|entry| entry.writer.is_some() && state.baseline.has_shrunk(entry));
+        let torn = damage.torn.first().or(growing).map(|entry| entry.path.clone());
+        let unfinished = damage.unfinished_folder().filter(|_| attempt != Attempt::Forced);
+        if let Some(path) = self.busy(attempt, &before).or(torn).or(unfinished) {
+            return Ok(Some(path));
+        }
+        let newest = damage.newest.map(|entry| (entry, entry.changed + quiet_time(self.every_ms).max(CRASH_WINDOW)));
+        let suspect = damage.last_suspect().filter(|(_, until)| Some(*until) > newest.map(|(_, until)| until));
+        let hold = suspect.or(newest).map(|(entry, until)| Hold {
+            inode: entry.inode,
+            series: series_of(&entry.path),
+            changed: entry.changed,
+            until,
+            is_suspect: suspect.is_some(),
+            was_quiet: attempt == Attempt::Live,
+        });
+        let (packed, after) = (self.pack(&before, &state), list()?);
+        // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
+        if after.fingerprint(false) != before.fingerprint(false) {
+            let _ = std::fs::remove_file(self.store.join(DRAFT));
+            return Ok(Some(after.changed_within(Duration::MAX).map(|entry| entry.path.clone()).unwrap_or_default()));
+        }
+        self.write_state(&State { draft: Some(Draft { hold, ..packed? }), ..state }).map(|()| None)
+    }
+
+    fn busy(&self, attempt: Attempt, listing: &Listing) -> Option<PathBuf> {
+        let busy = match attempt {
+            Attempt::Live => listing.being_written().next().or_else(|| listing.changed_within(self.quiet)),
+            Attempt::Paused => listing.being_written().next(),
             Attempt::Forced => None,
         };
-        self.save_unless(&list, &|listing| busy(listing).map(|entry| entry.path))
+        busy.map(|entry| entry.path.clone())
+    }
+
+    /// Publishes or discards the draft, if what the command did until `alive_at` decides that.
+    fn review(&self, listing: &Listing, alive_at: SystemTime) -> io::Result<Review> {
+        let state = read_state(&self.store)?;
+        let Some(draft) = &state.draft else { return Ok(Review::NoDraft) };
+        if let Some(hold) = &draft.hold {
+            let is_intact =
+                listing.entries.iter().any(|entry| (entry.inode, entry.changed) == (hold.inode, hold.changed));
+            let mut later = listing.entries.iter().filter(|entry| entry.is_state() && entry.changed > hold.changed);
+            let was_partial = if hold.is_suspect {
+                !is_intact
+                    && later.any(|entry| series_of(&entry.path) == hold.series && !state.baseline.has_shrunk(entry))
+            } else {
+                // The save went on with another file.
+                hold.was_quiet
+                    && is_intact
+                    && later.any(|entry| entry.changed < hold.until && series_of(&entry.path) != hold.series)
+            };
+            if was_partial {
+                self.write_state(&State { draft: None, ..state })?;
+                return Ok(Review::Discarded);
+            }
+            // A program that writes the file again has survived its last save.
+            if alive_at < hold.until && (is_intact || hold.is_suspect) {
+                return Ok(Review::Waiting);
+            }
+        }
+        self.publish().map(|_| Review::Published)
     }
 
     /// Call this just before sending SIGTERM or SIGKILL to the run's processes.
     pub fn before_signal(&mut self, pids: &[i32]) {
         if let Ok(listing) = self.list(&tree::writers(pids)) {
-            let now = SystemTime::now();
-            self.interrupted.extend(listing.being_written().map(|entry| (entry.inode, now)));
+            self.observed.update(&listing, pids, true);
         }
     }
 
-    /// Saves the folder after all of the run's processes have ended, unless a signal cut off the writing of a file.
+    /// Saves the folder after all of the run's processes have ended, unless the writing of a file was cut off.
     /// `crashed` means that the kernel killed a process without warning, as it does for lack of memory.
     pub fn save_final(&self, crashed: bool) -> io::Result<Outcome> {
-        let incomplete = |listing: &Listing| {
-            let cut_off = listing.entries.iter().find(|entry| {
-                self.interrupted.iter().any(|(inode, at)| *inode == entry.inode && entry.changed <= *at + SIGNAL_DELAY)
-            });
-            let recent = listing.changed_within(CRASH_WINDOW).filter(|_| crashed);
-            cut_off.or(recent).map(|entry| entry.path.clone())
-        };
-        self.save_unless(&|| self.list(&Writers::new()), &incomplete)
+        Ok(self.finish(if crashed { Ending::Crashed } else { Ending::Orderly })?.0)
     }
 
-    fn save_unless(
-        &self,
-        list: &dyn Fn() -> io::Result<Listing>,
-        busy: &dyn Fn(&Listing) -> Option<PathBuf>,
-    ) -> io::Result<Outcome> {
-        let (state, before) = (read_state(&self.store)?, list()?);
-        let fingerprint = Some(before.fingerprint(true));
-        if before.entries.is_empty() || fingerprint == state.fingerprint {
-            return Ok(Outcome::Unchanged);
+    /// Makes the final save. Also returns an unfinished file that it leaves out.
+    fn finish(&self, ending: Ending) -> io::Result<(Outcome, Option<PathBuf>)> {
+        let mut listing = self.list(&Writers::new())?;
+        self.review(&listing, self.observed.exited.unwrap_or_else(SystemTime::now))?;
+        let mut state = read_state(&self.store)?;
+        let damaged = Damage::of(&listing, &state.baseline, &self.observed).at_end(ending);
+        for path in &damaged {
+            let remains =
+                path == Path::new(".") || listing.entries.binary_search_by(|entry| entry.path.cmp(path)).is_ok();
+            if remains && !state.baseline.leave_out(&mut listing, path) {
+                return Ok((Outcome::Busy(path.clone()), None));
+            }
         }
-        if let Some(path) = busy(&before) {
-            return Ok(Outcome::Busy(path));
+        let left_out = damaged.into_iter().next();
+        if !state.lacks(&listing) {
+            return Ok((Outcome::Unchanged, left_out));
         }
-        let bytes = before.bytes();
+        if state.draft.take().is_none_or(|draft| draft.fingerprint != listing.fingerprint(true)) {
+            state.draft = Some(self.pack(&listing, &state)?);
+            self.write_state(&state)?;
+        }
+        Ok((self.publish()?, left_out))
+    }
+
+    fn pack(&self, listing: &Listing, state: &State) -> io::Result<Draft> {
+        let bytes = listing.bytes();
         if bytes > self.bytes_max {
             let text = format!("its files are {bytes} bytes long, and storage allows {}", self.bytes_max);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
-        let draft = self.store.join(DRAFT);
-        let packed = before.pack(&draft, &self.inside);
-        let outcome = list().and_then(|after| {
-            // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
-            if after.fingerprint(false) != before.fingerprint(false) {
-                let newest = after.changed_within(Duration::MAX);
-                return Ok(Outcome::Busy(newest.map(|entry| entry.path.clone()).unwrap_or_default()));
-            }
-            let (digest, size_bytes) = packed?;
-            let sequence = state.latest.map_or(1, |latest| latest.sequence + 1);
-            let found = CheckpointFound { sequence, source: self.archive(sequence), digest, size_bytes };
-            std::fs::rename(&draft, &found.source)?;
-            self.write_state(&State { latest: Some(found.clone()), fingerprint })?;
-            // Keep the previous checkpoint, because a reader may just have been given its path.
-            let _ = std::fs::remove_file(self.archive(sequence.saturating_sub(2)));
-            Ok(Outcome::Saved(found))
-        });
-        let _ = std::fs::remove_file(&draft);
-        outcome
+        // The previous archive was kept until now, because a reader may just have been given its path.
+        if let Some(latest) = &state.latest {
+            let _ = std::fs::remove_file(self.archive(latest.sequence - 1));
+        }
+        let path = self.store.join(DRAFT);
+        let (digest, size_bytes) =
+            listing.pack(&path, &self.inside).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+        let baseline = Baseline::of(listing.entries.iter());
+        Ok(Draft { digest, size_bytes, fingerprint: listing.fingerprint(true), baseline, hold: None })
+    }
+
+    /// Makes the draft, if there is one, the latest checkpoint.
+    fn publish(&self) -> io::Result<Outcome> {
+        let State { latest, draft, .. } = read_state(&self.store)?;
+        let Some(Draft { digest, size_bytes, fingerprint, baseline, .. }) = draft else {
+            return Ok(Outcome::Unchanged);
+        };
+        let sequence = latest.map_or(1, |latest| latest.sequence + 1);
+        let found = CheckpointFound { sequence, source: self.archive(sequence), digest, size_bytes };
+        // An earlier call may have failed after the rename.
+        if self.store.join(DRAFT).exists() {
+            std::fs::rename(self.store.join(DRAFT), &found.source)?;
+        }
+        self.write_state(&State {
+            latest: Some(found.clone()),
+            fingerprint: Some(fingerprint),
+            baseline,
+            draft: None,
+        })?;
+        Ok(Outcome::Saved(found))
     }
 
     fn list(&self, writers: &Writers) -> io::Result<Listing> {
@@ -173,6 +308,10 @@ impl Checkpoints {
         std::fs::write(&draft, serde_json::to_vec(state)?)?;
         std::fs::rename(draft, self.store.join(STATE))
     }
+}
+
+fn quiet_time(interval_ms: u64) -> Duration {
+    Duration::from_millis((interval_ms / 10).clamp(50, 5000))
 }
 
 /// Returns the latest checkpoint in `store`.

@@ -4,6 +4,11 @@
 const PAUSE_AFTER_MS_MAX: u64 = 5 * 60_000;
 /// A file that is written for this long is taken to stay open for the whole run, as a database does.
 const FORCE_AFTER_MS: u64 = 15 * 60_000;
+/// A young run is saved at this fraction of its age, but not more often than [`EARLY_MS_MIN`].
+const AGE_DIVISOR: u64 = 10;
+const EARLY_MS_MIN: u64 = 3000;
+/// The rate at which a checkpoint is assumed to be written and copied: 20 MB/s.
+const BYTES_PER_MS: u64 = 20_000;
 
 /// How to make an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,12 +27,14 @@ pub struct Schedule {
     every_ms: u64,
     due_ms: u64,
     busy_since_ms: Option<u64>,
+    /// How long the program may need to write the folder once.
+    writing_ms: u64,
 }
 
 impl Schedule {
     /// The first attempt is due one interval from now.
     pub fn new(every_ms: u64, now_ms: u64) -> Self {
-        Self { every_ms, due_ms: now_ms.saturating_add(every_ms), busy_since_ms: None }
+        Self { every_ms, due_ms: now_ms.saturating_add(every_ms), busy_since_ms: None, writing_ms: 0 }
     }
 
     /// The time of the next attempt.
@@ -38,10 +45,35 @@ impl Schedule {
     /// The attempt to make now, if one is due.
     pub fn attempt(&self, now_ms: u64) -> Option<Attempt> {
         (now_ms >= self.due_ms).then(|| match self.busy_since_ms.map(|since| now_ms.saturating_sub(since)) {
-            Some(busy_ms) if busy_ms >= FORCE_AFTER_MS => Attempt::Forced,
-            Some(busy_ms) if busy_ms >= (self.every_ms / 2).min(PAUSE_AFTER_MS_MAX) => Attempt::Paused,
+            Some(busy_ms) if busy_ms >= FORCE_AFTER_MS + self.writing_ms => Attempt::Forced,
+            Some(busy_ms) if busy_ms >= (self.every_ms / 2).min(PAUSE_AFTER_MS_MAX).max(self.writing_ms) => {
+                Attempt::Paused
+            }
             _ => Attempt::Live,
         })
+    }
+
+    /// Sets the interval for a run of this age whose folder has this size, and returns it. It is at most `every_ms`.
+    pub(super) fn adapt(&mut self, every_ms: u64, age_ms: u64, bytes: u64) -> u64 {
+        self.writing_ms = (bytes / BYTES_PER_MS).min(every_ms);
+        self.every_ms = (age_ms / AGE_DIVISOR).max(EARLY_MS_MIN).max(self.writing_ms).min(every_ms);
+        self.every_ms
+    }
+
+    /// Records that the folder is busy. An attempt stays due.
+    pub(super) fn found_busy(&mut self, now_ms: u64) {
+        self.busy_since_ms.get_or_insert(now_ms);
+    }
+
+    /// Records that there is nothing to save.
+    pub(super) fn found_idle(&mut self) {
+        self.busy_since_ms = None;
+    }
+
+    /// Whether the folder has been busy for so long that the user should know.
+    pub(super) fn is_overdue(&self, now_ms: u64) -> bool {
+        let limit_ms = self.every_ms.saturating_mul(5).clamp(5000, 2 * PAUSE_AFTER_MS_MAX) + self.writing_ms;
+        self.busy_since_ms.is_some_and(|since| now_ms.saturating_sub(since) >= limit_ms)
     }
 
     /// Records the end of an attempt. One that found the folder `busy` is repeated soon.

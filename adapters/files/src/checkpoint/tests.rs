@@ -1,5 +1,8 @@
 //! Checkpoint tests in which the test process acts as the run.
 
+mod crashes;
+
+use super::damage::SIGNAL_DELAY;
 use super::*;
 use std::fs::File;
 use std::io::Write as _;

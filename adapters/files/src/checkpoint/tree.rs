@@ -1,6 +1,7 @@
 //! Lists and packs a folder that an untrusted program may be changing. No symbolic link is followed: each path is
 //! opened one name at a time, relative to its parent's descriptor.
 
+use super::formats::{self, Content};
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
@@ -20,8 +21,9 @@ const PATH_BYTES_MAX: usize = 128 << 20;
 /// An open file that has not changed for this long is not being written.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// The files that processes have open for writing, by device and inode; true if only for appending.
-pub(super) type Writers = BTreeMap<(u64, u64), bool>;
+/// The files that processes have open for writing, by device and inode: one of the processes, and whether all only
+/// append.
+pub(super) type Writers = BTreeMap<(u64, u64), (i32, bool)>;
 
 pub(super) fn writers(pids: &[i32]) -> Writers {
     let mut found = Writers::new();
@@ -35,7 +37,8 @@ pub(super) fn writers(pids: &[i32]) -> Writers {
             let info = format!("/proc/{pid}/fdinfo/{}", descriptor.file_name().display());
             let info = std::fs::read_to_string(info).unwrap_or_default();
             let flags = info.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
-            *found.entry((file.dev(), file.ino())).or_insert(true) &= flags.unwrap_or(0) & nix::libc::O_APPEND != 0;
+            found.entry((file.dev(), file.ino())).or_insert((*pid, true)).1 &=
+                flags.unwrap_or(0) & nix::libc::O_APPEND != 0;
         }
     }
     found
@@ -49,22 +52,44 @@ pub(super) struct Entry {
     /// The last change of its content or attributes, which a program cannot set.
     pub changed: SystemTime,
     meta: Metadata,
-    is_open: bool,
+    /// A file's length, or the number of a folder's entries.
+    pub size: u64,
+    /// A process that has it open for writing.
+    pub writer: Option<i32>,
     /// A file that only grows: it is open for appending, or has a log's name. It is saved up to its listed length.
-    is_log: bool,
+    pub is_log: bool,
 }
 
 impl Entry {
-    fn new(path: PathBuf, meta: Metadata, writers: &Writers) -> Self {
-        let appends = writers.get(&(meta.dev(), meta.ino())).copied();
+    fn new(path: PathBuf, meta: Metadata, size: u64, writers: &Writers) -> Self {
+        let (writer, appends) = writers.get(&(meta.dev(), meta.ino())).copied().unzip();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_log = appends == Some(true) || name.ends_with(".log") || name.starts_with("events.out.tfevents.");
+        let is_log = appends == Some(true) || is_log_name(&name);
         let changed = UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32);
-        Self { inode: meta.ino(), changed, is_open: appends.is_some(), is_log, path, meta }
+        Self { inode: meta.ino(), changed, size, writer, is_log, path, meta }
+    }
+
+    pub fn is_folder(&self) -> bool {
+        self.meta.is_dir()
+    }
+
+    /// Whether it is a regular file other than a log.
+    pub fn is_state(&self) -> bool {
+        self.meta.is_file() && !self.is_log
     }
 
     fn changed_within(&self, period: Duration) -> bool {
         self.changed.elapsed().unwrap_or_default() < period
+    }
+}
+
+fn is_log_name(name: &str) -> bool {
+    match name.rsplit_once('.') {
+        Some((_, "log" | "wandb")) => true,
+        Some((stem, "txt" | "csv" | "tsv" | "jsonl")) => {
+            stem.split(['-', '_', '.']).any(|word| matches!(word, "log" | "metrics"))
+        }
+        _ => name.starts_with("events.out.tfevents."),
     }
 }
 
@@ -90,8 +115,25 @@ impl Listing {
         Ok(Self { folder: Some(folder), entries })
     }
 
+    pub fn exists(&self) -> bool {
+        self.folder.is_some()
+    }
+
+    /// When an entry other than a log was last changed, added or removed.
+    pub fn last_change(&self) -> Option<SystemTime> {
+        let own = self.folder.as_ref()?.metadata().and_then(|meta| meta.modified()).ok();
+        own.min(Some(SystemTime::now())).max(self.changed_within(Duration::MAX).map(|entry| entry.changed))
+    }
+
+    pub fn content(&self, entry: &Entry) -> Content {
+        let Some(folder) = self.folder.as_ref().filter(|_| entry.is_state()) else { return Content::Unknown };
+        let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+        let extension = name.trim_end_matches(".tmp").rsplit('.').next().unwrap_or_default();
+        formats::examine(extension, entry.size, || open(folder, &entry.path)).unwrap_or(Content::Unknown)
+    }
+
     pub fn being_written(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.is_open && !entry.is_log && entry.changed_within(IDLE))
+        self.entries.iter().filter(|entry| entry.writer.is_some() && !entry.is_log && entry.changed_within(IDLE))
     }
 
     /// The entry that changed last, if that was within `period`. Logs do not count.
@@ -177,11 +219,13 @@ fn walk(
             .checked_sub(path.as_os_str().len() + name.as_os_str().len())
             .ok_or_else(|| io::Error::other(format!("its paths are longer than {PATH_BYTES_MAX} bytes in total")))?;
         let listed = found.metadata().and_then(|meta| {
+            let before = entries.len();
             if meta.is_dir() {
                 walk(&open(folder, &name)?, &path.join(&name), writers, entries, path_bytes_left)?;
             }
             if meta.is_dir() || meta.is_file() || meta.is_symlink() {
-                entries.push(Entry::new(path.join(&name), meta, writers));
+                let size = if meta.is_file() { meta.len() } else { (entries.len() - before) as u64 };
+                entries.push(Entry::new(path.join(&name), meta, size, writers));
             }
             Ok(())
         });

@@ -19,7 +19,8 @@ const MEASURED_PAGES_MAX: usize = 100;
 
 /// Fetches the prefixes in their order, and then the single files, which may replace files of a prefix.
 pub(super) async fn all(session: &Session<'_>, downloads: &[Download]) -> Result<(), Reason> {
-    let (prefixes, files): (Vec<_>, Vec<_>) = downloads.iter().partition(|download| is_prefix(&download.from));
+    let wanted = downloads.iter().filter(|download| !is_excepted(session, &download.path));
+    let (prefixes, files): (Vec<_>, Vec<_>) = wanted.partition(|download| is_prefix(&download.from));
     for download in prefixes {
         prefix(session, download).await?;
     }
@@ -28,6 +29,10 @@ pub(super) async fn all(session: &Session<'_>, downloads: &[Download]) -> Result
         async move { file(session, &download).await.map_err(|reason| about(&shown(&download.from), reason)) }
     };
     stream::iter(files).map(each).buffer_unordered(FILES_AT_ONCE).try_collect().await
+}
+
+fn is_excepted(session: &Session<'_>, path: &str) -> bool {
+    session.except.is_some_and(|folder| session.root.join(path).starts_with(session.root.join(folder)))
 }
 
 fn is_prefix(url: &str) -> bool {
@@ -133,6 +138,9 @@ async fn object(
         Reason::new(ReasonCode::UnsafePath, "a key with `..`, `.` or `//` cannot become a file of the input's folder")
     })?;
     let path = format!("{}/{name}", download.path);
+    if is_excepted(session, &path) {
+        return Ok(());
+    }
     if path.ends_with('/') {
         return create_folder(session.root, &path).map(drop);
     }

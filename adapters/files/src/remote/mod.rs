@@ -77,10 +77,21 @@ pub fn download(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
+    download_except(root, downloads, None, settings, progress)
+}
+
+/// Like [`download`], but fetches nothing into the folder `except`, which is relative to `root`.
+pub fn download_except(
+    root: &Path,
+    downloads: &[Download],
+    except: Option<&Path>,
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+) -> Result<(), Reason> {
     if downloads.is_empty() {
         return Ok(());
     }
-    let session = Session::new(root, settings)?;
+    let session = Session { except, ..Session::new(root, settings)? };
     block_on(session.watch(download::all(&session, downloads), progress))
 }
 
@@ -172,6 +183,8 @@ fn block_on(work: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason
 /// The state that the files of one call share.
 struct Session<'a> {
     root: &'a Path,
+    /// A folder that downloads leave alone.
+    except: Option<&'a Path>,
     settings: &'a Settings,
     http: http::Http,
     /// What is being done, as in "downloading data".
@@ -183,7 +196,15 @@ struct Session<'a> {
 impl<'a> Session<'a> {
     fn new(root: &'a Path, settings: &'a Settings) -> Result<Self, Reason> {
         let http = http::Http::new(root, settings)?;
-        Ok(Self { root, settings, http, activity: RefCell::default(), files: Cell::new(0), bytes: Cell::new(0) })
+        Ok(Self {
+            root,
+            except: None,
+            settings,
+            http,
+            activity: RefCell::default(),
+            files: Cell::new(0),
+            bytes: Cell::new(0),
+        })
     }
 
     /// Fails if `more` bytes, besides those already downloaded, would exceed the run's storage.

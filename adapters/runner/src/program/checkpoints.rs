@@ -2,83 +2,112 @@
 
 use super::processes::pids;
 use crate::{PIECE_BYTES_MAX, proto};
-use adapter_contract::job::{CheckpointFound, RunCheckpoint};
-use adapter_files::checkpoint::{Attempt, Checkpoints, Outcome, Schedule};
+use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::sync::lock;
+use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor};
 use nix::sys::signal::Signal;
 use proto::runner_says::Says as ToGateway;
 use sha2::Digest as _;
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// The checkpoint state of the command.
 pub(super) struct Saver {
     folder: PathBuf,
-    wanted: RunCheckpoint,
-    bytes_max: u64,
-    /// Remembers the files that a signal may have cut off.
-    for_the_end: Checkpoints,
-    schedule: Schedule,
+    monitor: Arc<Mutex<Monitor>>,
     began: Instant,
-    attempt: Option<JoinHandle<io::Result<Outcome>>>,
+    /// A poll or an attempt in progress. A poll returns the attempt that is due.
+    step: Option<JoinHandle<Option<Attempt>>>,
+    next: Option<Attempt>,
+    has_stopped: bool,
+}
+
+/// The state after a step.
+pub(super) struct SaverReport {
+    pub latest: Option<CheckpointFound>,
+    /// Why something was not saved.
+    pub warning: Option<String>,
 }
 
 impl Saver {
     /// Call this just before the command starts in the subfolder `work` of `folder`.
-    pub fn new(folder: &Path, wanted: &RunCheckpoint, bytes_max: u64) -> Self {
-        let for_the_end = Checkpoints::new(&folder.join("work"), wanted, folder, bytes_max);
-        // The first attempt reports the same error.
-        let _ = for_the_end.skip_current();
-        let (folder, schedule) = (folder.to_owned(), Schedule::new(wanted.every_ms, 0));
-        Self { folder, wanted: wanted.clone(), bytes_max, for_the_end, schedule, began: Instant::now(), attempt: None }
+    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64) -> Option<Self> {
+        let checkpoints = Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, bytes_max);
+        let monitor = Monitor::new(checkpoints, checkpoint::restored_folder(options).is_some(), 0);
+        let (folder, monitor) = (folder.to_owned(), Arc::new(Mutex::new(monitor)));
+        Some(Self { folder, monitor, began: Instant::now(), step: None, next: None, has_stopped: false })
     }
 
-    fn now_ms(&self) -> u64 {
-        self.began.elapsed().as_millis() as u64
-    }
-
-    /// The time of the next attempt, unless one is in progress.
+    /// The time of the next step, unless one is in progress.
     pub fn due(&self) -> Option<Instant> {
-        self.began.checked_add(Duration::from_millis(self.schedule.due_ms())).filter(|_| self.attempt.is_none())
+        let due_ms = || if self.next.is_some() { 0 } else { lock(&self.monitor).due_ms() };
+        self.step.is_none().then(|| self.began + Duration::from_millis(due_ms()))
     }
 
-    /// Starts an attempt if one is due. It may stop the command's processes; resume them when it has ended.
+    /// Starts a step if one is due. It may stop the command's processes; resume them when it has ended.
     pub fn begin_if_due(&mut self) {
-        let Some(attempt) = self.due().and(self.schedule.attempt(self.now_ms())) else { return };
-        if attempt != Attempt::Live {
+        if self.due().is_none_or(|due| due > Instant::now()) {
+            return;
+        }
+        let (monitor, began, attempt) = (Arc::clone(&self.monitor), self.began, self.next.take());
+        self.has_stopped = attempt.is_some_and(|attempt| attempt != Attempt::Live);
+        if self.has_stopped {
             pids().signal(Signal::SIGSTOP);
         }
-        let checkpoints = Checkpoints::new(&self.folder.join("work"), &self.wanted, &self.folder, self.bytes_max);
-        self.attempt = Some(tokio::task::spawn_blocking(move || checkpoints.save(attempt, &|| pids().list())));
+        self.step = Some(tokio::task::spawn_blocking(move || {
+            let now_ms = || began.elapsed().as_millis() as u64;
+            let Some(attempt) = attempt else { return lock(&monitor).poll(now_ms(), &|| pids().list()) };
+            // Packing is slow, and must not hold the lock.
+            let checkpoints = lock(&monitor).checkpoints().clone();
+            let result = checkpoints.stage(attempt, &|| pids().list());
+            lock(&monitor).attempt_ended(result, now_ms());
+            None
+        }));
     }
 
-    /// Waits for the attempt in progress, or forever. Returns its outcome, and whether it stopped the processes.
-    pub async fn attempt_ended(&mut self) -> (io::Result<Outcome>, bool) {
-        let Some(attempt) = &mut self.attempt else { return std::future::pending().await };
-        let outcome = attempt.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        // The kind of an attempt only escalates with time, so this is at least what `begin_if_due` chose.
-        let has_stopped = self.schedule.attempt(self.now_ms()) != Some(Attempt::Live);
-        self.attempt = None;
-        self.schedule.finished(matches!(outcome, Ok(Outcome::Busy(_))), self.now_ms());
-        (outcome, has_stopped)
+    /// Waits for the step in progress, or forever. Also returns whether it stopped the processes.
+    pub async fn attempt_ended(&mut self) -> (SaverReport, bool) {
+        let Some(step) = &mut self.step else { return std::future::pending().await };
+        (self.next, self.step) = (step.await.ok().flatten(), None);
+        let warning = lock(&self.monitor).warning().map(str::to_owned);
+        (self.report(warning), self.has_stopped)
     }
 
-    /// Call this before signalling the command's processes.
+    fn report(&self, warning: Option<String>) -> SaverReport {
+        SaverReport { latest: checkpoint::latest(&self.folder).ok().flatten(), warning }
+    }
+
+    /// Call this before asking the command to end, and before killing what it has left behind.
     pub fn before_signal(&mut self) {
-        self.for_the_end.before_signal(&pids().list());
+        lock(&self.monitor).before_signal(&pids().list(), false);
     }
 
-    /// Saves the folder after all processes have ended. Also returns the outcome of an attempt that was in progress.
-    pub async fn save_final(mut self, crashed: bool) -> Vec<io::Result<Outcome>> {
-        let mut outcomes = Vec::new();
-        if self.attempt.is_some() {
-            outcomes.push(self.attempt_ended().await.0);
+    /// Call this before killing a command whose grace period is over.
+    pub fn before_kill(&mut self) {
+        lock(&self.monitor).before_signal(&pids().list(), true);
+    }
+
+    /// Call this once the main process has exited, which it did `at` that time.
+    pub async fn exited(&mut self, at: Instant, status: Option<ExitStatus>) -> SaverReport {
+        if self.step.is_some() {
+            self.attempt_ended().await;
         }
-        let saved = tokio::task::spawn_blocking(move || self.for_the_end.save_final(crashed)).await;
-        outcomes.push(saved.unwrap_or_else(|error| Err(io::Error::other(error))));
-        outcomes
+        lock(&self.monitor).exited(at.elapsed(), status.is_some_and(|status| status.success()));
+        self.report(None)
+    }
+
+    /// Saves the folder after all processes have ended. Without a `status`, the command counts as crashed.
+    pub async fn save_final(self, status: Option<ExitStatus>, output: &str) -> SaverReport {
+        let ending = status.map_or(Ending::Crashed, |status| Ending::of(status.code(), status.signal(), output));
+        let monitor = Arc::clone(&self.monitor);
+        let note = tokio::task::spawn_blocking(move || lock(&monitor).finish(ending)).await;
+        self.report(note.unwrap_or_else(|error| Some(format!("failed to save the checkpoint: {error}"))))
     }
 }
 

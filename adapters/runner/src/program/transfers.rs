@@ -50,7 +50,8 @@ impl Transfer {
         Self::start(order, options, limit, progress, move |settings, progress| {
             unpack(&folder, &wanted, &needed)?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
-            remote::download(&folder.join("work"), &needed.downloads, settings, progress)?;
+            let restored = adapter_files::checkpoint::restored_folder(&needed);
+            remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;
             super::outputs::ending(&folder, &wanted, &needed).record_inputs();
             Ok(())
         })
@@ -134,6 +135,7 @@ fn unpack(folder: &Path, order: &proto::Order, options: &RunOptions) -> Result<(
         // Only sparse entries can be longer than their archive.
         let limits = Limits::bytes(file.metadata().map_err(lost)?.len());
         let settings = UnpackOptions { limits, ..UnpackOptions::default() };
+        adapter_files::checkpoint::clear_for_restore(&work, wanted).map_err(|error| error.reason())?;
         archive::unpack(BufReader::new(file), &work, &wanted.into, &settings).map_err(|error| error.reason())?;
         let _ = std::fs::remove_file(path);
     }

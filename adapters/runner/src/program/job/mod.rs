@@ -55,7 +55,7 @@ impl Job {
     pub fn start(setting: &Setting, order: proto::Order, options: RunOptions, lease: Option<Duration>) -> Self {
         let (mut job, channels) = Self::new(order);
         let (order, folder) = (&job.order, &setting.folder);
-        let saver = options.checkpoint.as_ref().map(|wanted| Saver::new(folder, wanted, order.output_bytes_max));
+        let saver = Saver::new(folder, &options, order.output_bytes_max);
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
                 setting.has_started.set(true);

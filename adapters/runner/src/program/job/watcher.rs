@@ -3,7 +3,7 @@
 use super::launch::Launched;
 use super::result::{Ended, end_of, reason_of};
 use super::{Channels, JobControl, JobState};
-use crate::program::checkpoints::Saver;
+use crate::program::checkpoints::{Saver, SaverReport};
 use crate::program::memory::{MemoryMonitor, oom_kills};
 use crate::program::processes::{has_children, pids};
 use crate::program::spool::Spool;
@@ -14,7 +14,6 @@ use adapter_builtin::command::port::Port;
 use adapter_builtin::command::termination::{self, Termination};
 use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
-use adapter_files::checkpoint::Outcome;
 use adapter_files::limits::{Limit, LimitsHit, SAVING_GRACE_MS};
 use adapter_files::remote::{self, UploadEvent};
 use cpi::reason::{Reason, ReasonCode};
@@ -51,7 +50,7 @@ pub(super) struct Watcher {
     folder: PathBuf,
     logs: Spool,
     saver: Option<Saver>,
-    checkpoint_error: String,
+    checkpoint_warning: Option<String>,
     progress: Progress,
     /// The run was cancelled, or rejected by the gateway.
     is_unwanted: bool,
@@ -91,7 +90,7 @@ impl Watcher {
             folder: setting.folder.clone(),
             logs,
             saver,
-            checkpoint_error: String::new(),
+            checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
             is_unwanted: false,
             started,
@@ -135,6 +134,7 @@ impl Watcher {
                 }
             }
         };
+        let exited_at = Instant::now();
         // Slurm signals every process of a job, so the command may end before this process gets its own SIGTERM.
         let got_sigterm = |status: std::process::ExitStatus| {
             std::os::unix::process::ExitStatusExt::signal(&status) == Some(15) || status.code() == Some(128 + 15)
@@ -154,6 +154,13 @@ impl Watcher {
             }
         }
         self.report_unfinished();
+        if let Some(saver) = &mut self.saver {
+            if self.kill_at.is_some_and(|at| Instant::now() >= at) {
+                saver.before_kill();
+            }
+            let report = saver.exited(exited_at, status).await;
+            self.note_checkpoint(report);
+        }
         // Kill leftover processes, then drain their output.
         if has_children() {
             self.saver.iter_mut().for_each(Saver::before_signal);
@@ -171,12 +178,8 @@ impl Watcher {
         let (outputs, reason) =
             if self.by_platform { (Vec::new(), failure) } else { self.deliver(failure, limit).await };
         if let Some(saver) = self.saver.take().filter(|_| reason.is_some()) {
-            for outcome in saver.save_final(was_oom_killed).await {
-                if let Ok(Outcome::Busy(path)) = &outcome {
-                    self.logs.note(&format!("no checkpoint was saved at the end, because {path:?} may be incomplete"));
-                }
-                self.note_checkpoint(outcome);
-            }
+            let report = saver.save_final(status.filter(|_| !was_oom_killed), &self.logs.tails()).await;
+            self.note_checkpoint(report);
         }
         if self.by_platform
             && let (_, Err(reason)) = self.upload(limit).await
@@ -221,18 +224,15 @@ impl Watcher {
         }
     }
 
-    fn note_checkpoint(&mut self, outcome: std::io::Result<Outcome>) {
-        match outcome {
-            Ok(Outcome::Saved(found)) => {
-                self.channels.checkpoint_tx.send_replace(Some(found));
-                self.channels.changes.send_modify(|count| *count += 1);
-            }
-            // Report a lasting error once.
-            Err(error) if error.to_string() != self.checkpoint_error => {
-                self.checkpoint_error = error.to_string();
-                self.logs.note(&format!("failed to save the checkpoint: {error}"));
-            }
-            _ => {}
+    fn note_checkpoint(&mut self, SaverReport { latest, warning }: SaverReport) {
+        if latest.is_some() && latest != *self.channels.checkpoint_tx.borrow() {
+            self.channels.checkpoint_tx.send_replace(latest);
+            self.channels.changes.send_modify(|count| *count += 1);
+        }
+        if warning != self.checkpoint_warning {
+            self.progress.send_replace(warning.clone().unwrap_or_default());
+            warning.iter().for_each(|warning| self.logs.note(warning));
+            self.checkpoint_warning = warning;
         }
     }
 
@@ -306,7 +306,7 @@ impl Watcher {
         self.report_oom_kills();
         if self.kill_at.is_some_and(|at| now >= at) {
             self.report_unfinished();
-            self.saver.iter_mut().for_each(Saver::before_signal);
+            self.saver.iter_mut().for_each(Saver::before_kill);
             pids().kill_all();
             self.kill_at = Some(now + Duration::from_millis(100));
         } else if limit.is_some_and(|at| now >= at) {
@@ -330,7 +330,7 @@ impl Watcher {
 
     /// Sends SIGTERM, then SIGKILL after `grace`. The first cause is kept.
     fn stop(&mut self, cause: Reason, grace: Duration) {
-        self.saver.iter_mut().for_each(Saver::before_signal);
+        self.saver.iter_mut().for_each(if grace.is_zero() { Saver::before_kill } else { Saver::before_signal });
         let at = Instant::now() + grace;
         if self.kill_at.is_none_or(|earlier| at < earlier) {
             (self.kill_at, self.grace_period) = (Some(at), grace);
@@ -360,7 +360,7 @@ impl Watcher {
     }
 }
 
-async fn attempt_ended(saver: Option<&mut Saver>) -> (std::io::Result<Outcome>, bool) {
+async fn attempt_ended(saver: Option<&mut Saver>) -> (SaverReport, bool) {
     match saver {
         Some(saver) => saver.attempt_ended().await,
         None => std::future::pending().await,

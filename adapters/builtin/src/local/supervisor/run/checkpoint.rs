@@ -3,25 +3,25 @@
 use super::{Step, Supervision};
 use crate::local::supervisor::{sys, view};
 use crate::local::{clock, folder};
-use adapter_files::checkpoint::{Attempt, Checkpoints, Outcome, Schedule};
+use adapter_files::checkpoint::{Attempt, Checkpoints, Ending, Monitor, restored_folder};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 use std::io::{self, PipeReader, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The packer's exit code if the folder is being written.
 const BUSY: i32 = 2;
 
 /// The checkpoint state of a run.
 pub(super) struct Saver {
-    checkpoints: Checkpoints,
-    schedule: Schedule,
-    /// The process of the current attempt, and the pipe to which it writes an error.
+    monitor: Monitor,
+    /// The process of the current attempt, and the pipe to which it writes an error or the busy file.
     packer: Option<(Pid, PipeReader)>,
-    /// The last attempt's error, so that a lasting one is logged once.
-    error: String,
+    /// The warning that the run's progress shows.
+    warning: Option<String>,
 }
 
 impl Supervision<'_> {
@@ -32,29 +32,35 @@ impl Supervision<'_> {
         let inside = if self.launch.sandbox.has_namespaces() { Path::new(view::WORK) } else { &work };
         let checkpoints =
             Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max()).mounted_at(inside);
-        // The first attempt reports the same error.
-        let _ = checkpoints.skip_current();
-        let schedule = Schedule::new(checkpoint.every_ms, clock::boot_ms());
-        self.saver = Some(Saver { checkpoints, schedule, packer: None, error: String::new() });
+        let monitor = Monitor::new(checkpoints, restored_folder(&self.record.options).is_some(), clock::boot_ms());
+        self.saver = Some(Saver { monitor, packer: None, warning: None });
     }
 
     pub(super) fn packer(&self) -> Option<Pid> {
         self.saver.as_ref()?.packer.as_ref().map(|(pid, _)| *pid)
     }
 
-    /// The time of the next attempt, unless one is in progress or the command is ending.
+    /// The time of the next poll, unless an attempt is in progress or the command is ending.
     pub(super) fn checkpoint_due_ms(&self) -> Option<u64> {
         let running = self.step == Step::Command && self.child.is_some() && self.kill_at_ms.is_none();
-        self.saver.as_ref().filter(|saver| running && saver.packer.is_none()).map(|saver| saver.schedule.due_ms())
+        self.saver.as_ref().filter(|saver| running && saver.packer.is_none()).map(|saver| saver.monitor.due_ms())
     }
 
     pub(super) fn checkpoint_if_due(&mut self, now_ms: u64) {
-        let due = self.checkpoint_due_ms().and(self.saver.as_ref());
-        let Some(attempt) = due.and_then(|saver| saver.schedule.attempt(now_ms)) else { return };
+        let is_due = self.checkpoint_due_ms().is_some_and(|due_ms| now_ms >= due_ms);
+        let Some(mut saver) = self.saver.take_if(|_| is_due) else { return };
+        let attempt = saver.monitor.poll(now_ms, &|| self.pids().list());
+        let warning = saver.monitor.warning().map(str::to_owned);
+        if warning != saver.warning {
+            self.set_progress(warning.as_deref());
+            warning.iter().for_each(|warning| self.logs.note(warning));
+        }
+        self.saver = Some(Saver { warning, ..saver });
+        let Some(attempt) = attempt else { return };
         self.hold(self.lapsed, attempt != Attempt::Live);
         match (self.fork_packer(attempt), &mut self.saver) {
             (Ok(packer), Some(saver)) => saver.packer = Some(packer),
-            (result, _) => self.attempt_ended(false, result.err().map(|error| error.to_string()).unwrap_or_default()),
+            (result, _) => self.attempt_ended(result.map(|_| None)),
         }
     }
 
@@ -67,16 +73,15 @@ impl Supervision<'_> {
                     // Without root, this process is in the run's PID namespace.
                     nix::sys::prctl::set_dumpable(false)?;
                     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-                    saver.checkpoints.save(attempt, &|| pids.list())
+                    saver.monitor.checkpoints().stage(attempt, &|| pids.list())
                 });
-                match saved {
-                    Ok(Outcome::Busy(_)) => BUSY,
-                    Ok(_) => 0,
-                    Err(error) => {
-                        let _ = theirs.write_all(error.to_string().as_bytes());
-                        1
-                    }
-                }
+                let (code, text) = match saved {
+                    Ok(None) => return 0,
+                    Ok(Some(busy)) => (BUSY, busy.display().to_string()),
+                    Err(error) => (1, error.to_string()),
+                };
+                let _ = theirs.write_all(text.as_bytes());
+                code
             })
         };
         Ok((pid, errors))
@@ -85,46 +90,60 @@ impl Supervision<'_> {
     /// Call this when the packer has been reaped.
     pub(super) fn packer_exited(&mut self, status: WaitStatus) {
         let Some((_, mut errors)) = self.saver.as_mut().and_then(|saver| saver.packer.take()) else { return };
-        let mut error = String::new();
-        let _ = errors.read_to_string(&mut error);
-        if let WaitStatus::Signaled(_, signal, _) = status {
-            error = format!("the process that packs it got {signal}");
-        }
-        self.attempt_ended(matches!(status, WaitStatus::Exited(_, BUSY)), error);
+        let mut text = String::new();
+        let _ = errors.read_to_string(&mut text);
+        self.attempt_ended(match status {
+            WaitStatus::Exited(_, 0) => Ok(None),
+            WaitStatus::Exited(_, BUSY) => Ok(Some(text.into())),
+            WaitStatus::Signaled(_, signal, _) => {
+                Err(io::Error::other(format!("the process that packs it got {signal}")))
+            }
+            _ => Err(io::Error::other(text)),
+        });
     }
 
-    fn attempt_ended(&mut self, busy: bool, error: String) {
+    fn attempt_ended(&mut self, result: io::Result<Option<PathBuf>>) {
         self.hold(self.lapsed, false);
-        let Some(saver) = &mut self.saver else { return };
-        saver.schedule.finished(busy, clock::boot_ms());
-        if !error.is_empty() && error != saver.error {
-            self.logs.note(&format!("failed to save the checkpoint: {error}"));
+        if let Some(saver) = &mut self.saver {
+            saver.monitor.attempt_ended(result, clock::boot_ms());
         }
-        saver.error = error;
+    }
+
+    fn abandon_attempt(&mut self) {
+        if let Some((packer, _)) = self.saver.as_mut().and_then(|saver| saver.packer.take()) {
+            let _ = kill(packer, Signal::SIGKILL);
+            let _ = waitpid(packer, None);
+        }
     }
 
     /// Call this before signalling the run's processes. Abandons the current attempt, and notes the files that the
     /// signal may leave incomplete.
     pub(super) fn interrupt_checkpoints(&mut self) {
-        let Some(mut saver) = self.saver.take() else { return };
-        if let Some((packer, _)) = saver.packer.take() {
-            let _ = kill(packer, Signal::SIGKILL);
-            let _ = waitpid(packer, None);
-        }
-        saver.checkpoints.before_signal(&self.pids().list());
+        self.abandon_attempt();
+        let Some(mut saver) = self.saver.take_if(|_| self.step == Step::Command) else { return };
+        saver.monitor.before_signal(&self.pids().list(), self.kill_at_ms.is_some_and(|at| clock::boot_ms() >= at));
         self.saver = Some(saver);
+    }
+
+    /// Call this as soon as the main process has exited.
+    pub(super) fn end_periodic_checkpoints(&mut self) {
+        self.abandon_attempt();
+        let Some(saver) = &mut self.saver else { return };
+        saver.monitor.exited(Duration::ZERO, matches!(self.status, Some(WaitStatus::Exited(_, 0))));
+        self.hold(self.lapsed, false);
+        self.set_progress(None);
     }
 
     /// Call this if the run did not succeed, after all its processes have ended.
     pub(super) fn save_final_checkpoint(&mut self) {
-        let Some(saver) = self.saver.as_ref().filter(|_| self.status.is_some()) else { return };
-        // If the supervisor ended the run, it has noted which files were open.
-        match saver.checkpoints.save_final(self.cause.is_none() && self.limits.interrupted_a_process()) {
-            Ok(Outcome::Busy(path)) => {
-                self.logs.note(&format!("no checkpoint was saved at the end, because {path:?} may be incomplete"));
-            }
-            Ok(_) => {}
-            Err(error) => self.logs.note(&format!("failed to save the checkpoint: {error}")),
+        let ending = match self.status {
+            Some(_) if self.cause.is_none() && self.limits.interrupted_a_process() => Ending::Crashed,
+            Some(WaitStatus::Exited(_, code)) => Ending::of(Some(code), None, &self.logs.tails()),
+            Some(WaitStatus::Signaled(_, signal, _)) => Ending::of(None, Some(signal as i32), ""),
+            _ => return,
+        };
+        if let Some(note) = self.saver.as_mut().and_then(|saver| saver.monitor.finish(ending)) {
+            self.logs.note(&note);
         }
     }
 }

@@ -37,6 +37,7 @@ impl Supervision<'_> {
         }
         notify_node(self.name, NoticeState::Running);
         self.status = Some(self.wait_for_child()?);
+        self.end_periodic_checkpoints();
         self.linger()?;
         self.kill_all();
         self.logs.drain();

@@ -115,7 +115,8 @@ impl Supervision<'_> {
             |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
         if self.step == Step::Download {
             remote::check_uploads(&inside.work, &options.uploads, &settings, &mut progress)?;
-            remote::download(&inside.work, &options.downloads, &settings, &mut progress)
+            let restored = adapter_files::checkpoint::restored_folder(options);
+            remote::download_except(&inside.work, &options.downloads, restored, &settings, &mut progress)
         } else {
             let report = |event| send(reports, &Report::Upload(event));
             remote::upload_each(&inside.work, &options.uploads, &settings, &mut progress, &report)

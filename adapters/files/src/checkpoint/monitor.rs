@@ -1,0 +1,187 @@
+//! Watches a run's checkpoint folder: decides when to pack it, publishes drafts, and reports why nothing is saved.
+//!
+//! The caller calls [`Monitor::poll`] at [`Monitor::due_ms`]. If that returns an attempt, it runs [`Checkpoints::stage`]
+//! in a thread or process, and then calls [`Monitor::attempt_ended`]. Times are in ms, on the caller's clock.
+
+use super::damage::Ending;
+use super::tree::{self, Entry, Listing};
+use super::{Attempt, Checkpoints, Outcome, Review, Schedule, read_state};
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+/// The shortest interval between polls, and that while the run must be caught between two saves.
+const POLL_MS: u64 = 250;
+const BUSY_POLL_MS: u64 = 50;
+/// A poll is followed by a pause this many times as long, up to [`POLL_MS_MAX`].
+const POLL_COST_FACTOR: u64 = 20;
+const POLL_MS_MAX: u64 = 60_000;
+
+/// The checkpoint state of a running command.
+#[derive(Debug)]
+pub struct Monitor {
+    checkpoints: Checkpoints,
+    schedule: Schedule,
+    every_ms: u64,
+    began_ms: u64,
+    due_ms: u64,
+    staged_ms: u64,
+    /// The file that last kept the folder from being saved.
+    busy: PathBuf,
+    error: Option<String>,
+    warning: Option<String>,
+}
+
+impl Monitor {
+    /// Call this just before the command starts. `is_restored` means that the folder holds a checkpoint.
+    pub fn new(checkpoints: Checkpoints, is_restored: bool, now_ms: u64) -> Self {
+        // The first poll reports the same error.
+        let _ = checkpoints.begin(is_restored);
+        let every_ms = checkpoints.every_ms;
+        Self {
+            checkpoints,
+            schedule: Schedule::new(0, now_ms),
+            every_ms,
+            began_ms: now_ms,
+            due_ms: now_ms + POLL_MS,
+            staged_ms: now_ms,
+            busy: PathBuf::new(),
+            error: None,
+            warning: None,
+        }
+    }
+
+    /// The checkpoints, for an attempt.
+    pub fn checkpoints(&self) -> &Checkpoints {
+        &self.checkpoints
+    }
+
+    /// The time of the next poll.
+    pub fn due_ms(&self) -> u64 {
+        self.due_ms
+    }
+
+    /// Why nothing is being saved, in a line for the user.
+    pub fn warning(&self) -> Option<&str> {
+        self.error.as_deref().or(self.warning.as_deref())
+    }
+
+    /// Examines the folder, and returns the attempt to make now. May publish a checkpoint. Blocks.
+    pub fn poll(&mut self, now_ms: u64, pids: &dyn Fn() -> Vec<i32>) -> Option<Attempt> {
+        let began = Instant::now();
+        let attempt = self.examine(now_ms, &pids()).unwrap_or_else(|error| {
+            self.attempt_ended(Err(error), now_ms);
+            None
+        });
+        let is_urgent = self.schedule.attempt(now_ms) == Some(Attempt::Paused);
+        let pause_ms = began.elapsed().as_millis() as u64 * POLL_COST_FACTOR;
+        self.due_ms = now_ms + pause_ms.clamp(if is_urgent { BUSY_POLL_MS } else { POLL_MS }, POLL_MS_MAX);
+        attempt
+    }
+
+    fn examine(&mut self, now_ms: u64, pids: &[i32]) -> io::Result<Option<Attempt>> {
+        let listing = self.checkpoints.list(&tree::writers(pids))?;
+        self.checkpoints.observed.update(&listing, pids, false);
+        let age_ms = now_ms.saturating_sub(self.began_ms);
+        let interval_ms = self.schedule.adapt(self.every_ms, age_ms, listing.bytes());
+        self.checkpoints.quiet = super::quiet_time(interval_ms);
+        match self.checkpoints.review(&listing, SystemTime::now())? {
+            Review::Waiting => return Ok(None),
+            Review::Published => self.schedule.finished(false, self.staged_ms),
+            Review::Discarded => self.schedule.found_busy(self.staged_ms),
+            Review::NoDraft => {}
+        }
+        let state = read_state(&self.checkpoints.store)?;
+        if !state.lacks(&listing) {
+            let is_late = age_ms >= self.every_ms.saturating_mul(2).clamp(3000, 60_000);
+            let why = self.why_empty(&listing).or_else(|| {
+                (state.latest.is_none() && !state.baseline.exists()).then(|| self.about("holds only the task's inputs"))
+            });
+            self.warning = why.filter(|_| is_late).map(|why| format!("no checkpoint is being saved: {why}"));
+            self.schedule.found_idle();
+            return Ok(None);
+        }
+        self.warning = self.schedule.is_overdue(now_ms).then(|| {
+            let busy = &self.busy;
+            format!("no checkpoint is being saved: {busy:?} is always being written, or was left incomplete")
+        });
+        let Some(attempt) = self.schedule.attempt(now_ms) else { return Ok(None) };
+        let Some(busy) = self.checkpoints.busy(attempt, &listing) else { return Ok(Some(attempt)) };
+        self.note_busy(busy);
+        self.schedule.found_busy(now_ms);
+        Ok(None)
+    }
+
+    /// A warning keeps naming one file, so that it is reported once.
+    fn note_busy(&mut self, path: PathBuf) {
+        if self.warning.is_none() {
+            self.busy = path;
+        }
+    }
+
+    fn about(&self, fact: &str) -> String {
+        format!("the checkpoint folder {:?} {fact}; check that the program saves there", self.checkpoints.path)
+    }
+
+    fn why_empty(&self, listing: &Listing) -> Option<String> {
+        let fact = if listing.exists() { "is empty" } else { "does not exist" };
+        listing.entries.iter().all(Entry::is_folder).then(|| self.about(fact))
+    }
+
+    /// Records the result of [`Checkpoints::stage`].
+    pub fn attempt_ended(&mut self, result: io::Result<Option<PathBuf>>, now_ms: u64) {
+        self.error = result.as_ref().err().map(failure);
+        match result {
+            Ok(None) => (self.staged_ms, self.warning) = (now_ms, None),
+            Ok(Some(busy)) => {
+                self.note_busy(busy);
+                self.schedule.finished(true, now_ms);
+            }
+            Err(_) => self.schedule.finished(false, now_ms),
+        }
+    }
+
+    /// Call this just before signalling the run's processes. `is_kill` means that their grace period is over.
+    pub fn before_signal(&mut self, pids: &[i32], is_kill: bool) {
+        self.checkpoints.before_signal(pids);
+        let observed = &mut self.checkpoints.observed;
+        if is_kill && !pids.is_empty() {
+            observed.killed.get_or_insert_with(SystemTime::now);
+        } else if observed.exited.is_none() {
+            observed.terminated.get_or_insert_with(SystemTime::now);
+        }
+    }
+
+    /// Call this when the main process has exited and no attempt is in progress.
+    pub fn exited(&mut self, ago: Duration, has_succeeded: bool) {
+        let observed = &mut self.checkpoints.observed;
+        observed.exited = SystemTime::now().checked_sub(ago);
+        if has_succeeded && observed.terminated.is_none() {
+            // The task is done, so it can do without this checkpoint.
+            let _ = self.checkpoints.publish();
+        }
+    }
+
+    /// Saves the folder of a run that did not succeed, after all its processes have ended. Blocks. Returns a line for
+    /// the run's log if something was not saved.
+    pub fn finish(&mut self, ending: Ending) -> Option<String> {
+        let saved = self.checkpoints.list(&tree::Writers::new()).and_then(|listing| {
+            self.checkpoints.observed.update(&listing, &[], false);
+            Ok((self.why_empty(&listing), self.checkpoints.finish(ending)?))
+        });
+        match saved {
+            Ok((Some(why), _)) => Some(format!("no checkpoint was saved at the end: {why}")),
+            Ok((_, (Outcome::Busy(path), _))) => {
+                Some(format!("no checkpoint was saved at the end, because {path:?} may be incomplete"))
+            }
+            Ok((_, (_, left_out))) => {
+                left_out.map(|path| format!("the last checkpoint leaves out {path:?}, which may be incomplete"))
+            }
+            Err(error) => Some(failure(&error)),
+        }
+    }
+}
+
+fn failure(error: &io::Error) -> String {
+    format!("failed to save the checkpoint: {error}")
+}
