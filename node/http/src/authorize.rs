@@ -72,6 +72,7 @@ pub const ROUTES: &[(&str, &str, Need)] = &[
     ("GET", "/v1/artifacts/{digest}/places", AnyProject(View)),
     ("GET", "/v1/watch", Region(Catalog)),
     ("GET", "/v1/tasks/{id}/checkpoint", Task(Outputs)),
+    ("GET", "/v1/tasks/{id}/checkpoints", Task(Outputs)),
     // Stored results.
     ("GET", "/v1/storage", Region(Catalog)),
     ("GET", "/v1/storage/tasks", AnyProject(View)),

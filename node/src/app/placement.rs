@@ -339,7 +339,7 @@ impl Placement {
             classifications: config.negotiation.classifications.clone(),
             submits_max: config.http.concurrency_max,
         });
-        let service = Arc::new(service);
+        let service = Arc::new(service.with_checkpoints(run_services.checkpoints.clone()));
         tasks.spawn(Arc::clone(&service).keep_logs_copied(stop.clone()));
         Ok(Self {
             tasks: Arc::new(Tasks::start(service, stop.clone())),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The two services.
 pub(super) struct RunServices {
     secrets: Arc<SecretDelivery>,
-    checkpoints: TaskCheckpoints,
+    pub checkpoints: TaskCheckpoints,
 }
 
 impl RunServices {

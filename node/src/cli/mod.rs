@@ -129,7 +129,7 @@ enum Command {
     Alert(node_cli::alert::AlertCommand),
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
-    Task(task::TaskCommand),
+    Task(task::TaskVerb),
     /// The stored outputs, logs and checkpoints of tasks: list by size, delete.
     #[command(subcommand)]
     Result(node_cli::results::ResultCommand),
@@ -235,7 +235,7 @@ pub fn main() -> ExitCode {
 /// Runs a parsed command line.
 pub fn run(cli: Cli) -> ExitCode {
     let Cli { global, command } = cli;
-    let plan = matches!(&command, Command::Task(task::TaskCommand::Plan(_)));
+    let plan = matches!(&command, Command::Task(task::TaskVerb::Other(task::TaskCommand::Plan(_))));
     let context = Context::new(global);
     let result = perform(command, &context);
     match result {
@@ -289,7 +289,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Resource(command) => block_on(resource::run(command, context)),
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),
         Command::Run(arguments) => block_on(task::command::run(*arguments, context)),
-        Command::Task(command) => block_on(task::run(command, context)),
+        Command::Task(command) => block_on(command.run(context)),
         Command::Result(command) => block_on(node_cli::results::run(command, context)),
         Command::Project(command) => block_on(project::run(command, context)),
         Command::User(command) => block_on(user::run(command, context)),

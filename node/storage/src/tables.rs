@@ -187,6 +187,8 @@ tables! {
     ENDED_RUNS = b'R';
     /// The latest checkpoint of each task.
     TASK_CHECKPOINTS = b'j';
+    /// The earlier checkpoints of each task, and its retry.
+    TASK_CHECKPOINT_HISTORY = b'<';
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// Tombstones of removed tasks, for custodians that were offline.

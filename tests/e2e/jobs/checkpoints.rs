@@ -45,7 +45,7 @@ async fn a_task_resumes_elsewhere_and_its_last_checkpoint_can_be_downloaded() {
     saved(&ring, 0, &id, "r1", 2).await;
 
     lose(&mut ring, 1, 0);
-    // Only the latest checkpoint is kept, and it counts towards the project's quota.
+    // Only the latest checkpoint counts towards the project's quota.
     let keeps_one = |quota: Value| quota["stored_bytes"]["used"].as_u64().is_some_and(|used| used / MIB == 1);
     let quota = || async { origin.get("/v1/quotas/projects/default", vec![]).await.is_ok_and(keeps_one) };
     until(WAIT_TIMEOUT, quota).await.unwrap();

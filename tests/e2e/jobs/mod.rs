@@ -12,6 +12,7 @@ mod machines;
 mod object_storage;
 mod python;
 mod results;
+mod retries;
 mod secrets;
 mod sizing;
 mod storage;

@@ -55,6 +55,8 @@ struct OpenFile {
     /// The writer ended while it had the file open, or just after.
     is_orphaned: bool,
     is_signalled: bool,
+    /// It had not changed for long, as with a database or a writer that hangs.
+    is_idle: bool,
 }
 
 /// What was observed of a run's processes.
@@ -79,8 +81,9 @@ impl Observations {
                 self.open.insert(entry.inode, open);
             }
         }
-        for entry in listing.being_written() {
-            self.open.insert(entry.inode, OpenFile { at, writer: entry.writer, is_orphaned: false, is_signalled });
+        for entry in listing.entries.iter().filter(|entry| entry.writer.is_some() && !entry.is_log) {
+            let (writer, is_idle) = (entry.writer, entry.is_idle());
+            self.open.insert(entry.inode, OpenFile { at, writer, is_orphaned: false, is_signalled, is_idle });
         }
     }
 
@@ -115,6 +118,7 @@ impl<'a> Damage<'a> {
             if content == Content::Complete || (content == Content::Closed && !is_short) {
                 continue;
             }
+            let open = open.filter(|open| is_short || !open.is_idle);
             let is_cut_off = open.is_some_and(|open| open.is_signalled && entry.changed <= open.at + SIGNAL_DELAY);
             let is_orphaned = open.is_some_and(|open| open.is_orphaned && entry.changed + SIGNAL_DELAY < open.at);
             if content == Content::Truncated || is_cut_off || (is_orphaned && is_short) {

@@ -32,7 +32,7 @@ pub(super) fn examine(extension: &str, length: u64, open: impl Fn() -> io::Resul
     };
     Ok(match extension {
         "pt" | "pth" | "ckpt" | "npz" | "safetensors" if length == 0 => Content::Unterminated,
-        "pt" | "pth" | "ckpt" | "npz" | "bin" | "tar" | "zip" | "keras" if read(0, 4)? == b"PK\x03\x04" => {
+        "pt" | "pth" | "ckpt" | "npz" | "bin" | "tar" | "zip" | "keras" | "distcp" if read(0, 4)? == b"PK\x03\x04" => {
             let end = read(length.saturating_sub(ZIP_END_BYTES_MAX), ZIP_END_BYTES_MAX)?;
             let has = |text: &[u8]| end.windows(text.len()).any(|window| window == text);
             // This is what `torch.save` leaves if it cannot pickle its argument.

@@ -69,6 +69,10 @@ impl Entry {
         Self { inode: meta.ino(), changed, size, writer, is_log, path, meta }
     }
 
+    pub fn is_idle(&self) -> bool {
+        !self.changed_within(IDLE)
+    }
+
     pub fn is_folder(&self) -> bool {
         self.meta.is_dir()
     }
@@ -133,7 +137,7 @@ impl Listing {
     }
 
     pub fn being_written(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.writer.is_some() && !entry.is_log && entry.changed_within(IDLE))
+        self.entries.iter().filter(|entry| entry.writer.is_some() && !entry.is_log && !entry.is_idle())
     }
 
     /// The entry that changed last, if that was within `period`. Logs do not count.

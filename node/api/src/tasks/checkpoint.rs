@@ -1,4 +1,4 @@
-//! The response of `/v1/tasks/{id}/checkpoint`.
+//! A task's checkpoints, and the request to run it again from one.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 /// A saved checkpoint: a tar archive of the contents of the task's checkpoint folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskCheckpointView {
-    /// The fence of the run that saved it, as `epoch.member.attempt`.
+    /// The fence of the run that saved it, as `epoch.member.attempt`. Its epoch is 0 if another task saved it.
     pub fence: String,
     /// Counts that run's checkpoints from 1.
     pub sequence: u64,
@@ -18,4 +18,40 @@ pub struct TaskCheckpointView {
     pub digest: String,
     /// Size of the archive, in bytes.
     pub size_bytes: u64,
+}
+
+/// The checkpoints that are kept of a task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct TaskCheckpointList {
+    /// Newest first.
+    pub items: Vec<TaskCheckpointView>,
+    /// Why the task's progress is not being saved.
+    pub warning: Option<String>,
+    /// The id of the task whose checkpoint this one started from.
+    pub resumed_from: Option<String>,
+    /// The id of the task that a retry made of this one.
+    pub retried_as: Option<String>,
+}
+
+/// What to change when a single task runs again. An array takes none of these.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RetryRequest {
+    /// The time limit, as in `48h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_runtime: Option<String>,
+    /// Memory, as in `64 GiB`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<String>,
+    /// Scratch storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<String>,
+    /// The number or digest of the checkpoint to start from. Default: the latest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<String>,
+    /// Start without a checkpoint.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fresh: bool,
 }

@@ -1,11 +1,9 @@
-//! Resolves the names of tasks, and retries arrays.
+//! Resolves the names of tasks.
 
-use super::failover::TaskClient;
-use super::follow::wait_for_end;
-use super::{STATUS, TaskCommand, verdict};
+use super::TaskCommand;
 use crate::Context;
-use crate::client::{EmptyBody, encode};
-use crate::exit::{CliError, Exit};
+use crate::client::encode;
+use crate::exit::CliError;
 use cpi::ids::TaskId;
 use node_api::tasks::TaskView;
 
@@ -24,20 +22,14 @@ pub(super) async fn resolve_id(command: &mut TaskCommand, context: &Context) -> 
     else {
         return Ok(());
     };
-    if id.parse::<TaskId>().is_err() {
-        let task = context.client()?.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(id)), Vec::new()).await?;
-        id.clone_from(&task.id);
-    }
+    *id = id_of(id, context).await?;
     Ok(())
 }
 
-/// `task retry`.
-pub(super) async fn retry(context: &Context, id: &str, wait: bool) -> Result<Exit, CliError> {
-    let client = TaskClient::open(context, id)?;
-    let mut task = context.client()?.post_as::<TaskView>(&client.path("/retry"), &EmptyBody {}).await?;
-    if wait {
-        task = wait_for_end(&client, context.limit(), false).await?;
+/// The id of the task with this id, short id or name.
+pub(super) async fn id_of(name: &str, context: &Context) -> Result<String, CliError> {
+    if name.parse::<TaskId>().is_ok() {
+        return Ok(name.to_owned());
     }
-    context.output.refreshed().one(&task.json, STATUS, "id")?;
-    if wait { verdict(&task) } else { Ok(Exit::Ok) }
+    Ok(context.client()?.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(name)), Vec::new()).await?.id.clone())
 }

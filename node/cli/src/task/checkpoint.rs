@@ -1,15 +1,14 @@
-//! `task checkpoint`: shows or downloads a task's latest checkpoint.
+//! `task checkpoint`: lists, shows or downloads a task's checkpoints.
 
 use super::failover::TaskClient;
 use super::files::fetch_archive;
-use crate::client::Client;
+use crate::Context;
 use crate::exit::CliError;
 use crate::output::{Column, Kind, Output, bytes, column};
-use crate::{Context, Reply};
 use cpi::reason::ReasonCode;
-use node_api::tasks::checkpoint::TaskCheckpointView;
+use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
 use node_api::tasks::{ArtifactView, TaskView};
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -34,21 +33,72 @@ pub(super) fn status_line(task: &TaskView) -> String {
     })
 }
 
-/// Shows the checkpoint, or unpacks it into `target`.
-pub(super) async fn run(context: &Context, id: &str, target: Option<&Path>) -> Result<(), CliError> {
-    let (task, output) = (TaskClient::open(context, id)?, &context.output);
+/// Adds to a task's status why nothing is being saved, or how the task continues.
+pub(super) async fn report_state(client: &TaskClient<'_>, task: &TaskView) {
+    if !matches!(task.state.as_str(), "running" | "failed" | "cancelled") {
+        return;
+    }
+    // The node may be of an earlier release, or the user may lack the permission.
+    let path = client.path("/checkpoints");
+    let Ok(list) = client.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await
+    else {
+        return;
+    };
+    list.warning.iter().for_each(|warning| client.output.say(format!("warning: {warning}")));
+    if let Some(retry) = &list.retried_as {
+        client.output.say(format!("this task was retried as {retry}"));
+    } else if let Some(command) = super::retry::command_for(task).filter(|_| !list.items.is_empty()) {
+        client.output.say(format!("to continue from its checkpoint: {command}"));
+    }
+}
+
+/// Shows or lists a task's checkpoints, or downloads one.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  causeway task checkpoint ID --list\n  causeway task checkpoint ID --output state")]
+pub struct CheckpointArgs {
+    /// The task's id, short id or name.
+    id: String,
+    /// List all that are kept, newest first.
+    #[arg(long, conflicts_with_all = ["at", "output"])]
+    list: bool,
+    /// This checkpoint instead of the latest: its number, or at least 8 digits of its digest.
+    #[arg(long, value_name = "CHECKPOINT")]
+    at: Option<String>,
+    /// Unpack it into this folder; `-` prints the tar archive.
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+impl CheckpointArgs {
+    pub(super) fn latest(id: String, output: Option<PathBuf>) -> Self {
+        Self { id, list: false, at: None, output }
+    }
+}
+
+pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<(), CliError> {
+    let CheckpointArgs { id, list, at, output: target } = arguments;
+    let id = super::arrays::id_of(&id, context).await?;
+    let (task, output) = (TaskClient::open(context, &id)?, &context.output);
+    let path = task.path(if list { "/checkpoints" } else { "/checkpoint" });
+    if list {
+        let list = task.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await?;
+        list.warning.iter().for_each(|warning| output.say(format!("warning: {warning}")));
+        return output.list(&list.json, COLUMNS, "digest");
+    }
     let known = task.status().await?.checkpoint.clone();
     let found = task
         .call(async |client| {
-            let found = arrived(client, output, &task.path("/checkpoint")).await?;
-            if let Some(target) = target {
+            let found =
+                when_arrived(output, || client.get_as::<TaskCheckpointView>(&path, vec![("checkpoint", at.clone())]))
+                    .await?;
+            if let Some(target) = &target {
                 fetch_archive(client, output, &as_archive(&found), target).await?;
             }
             Ok(found)
         })
         .await?;
     let time = |checkpoint: &TaskCheckpointView| checkpoint.saved_at.parse::<jiff::Timestamp>().ok();
-    if let Some(known) = known.filter(|known| time(known) > time(&found)) {
+    if let Some(known) = known.filter(|known| at.is_none() && time(known) > time(&found)) {
         let (sequence, region) = (known.sequence, &known.region);
         output.say(format!(
             "warning: checkpoint {sequence} from {region} is later, but no reachable custodian stores it"
@@ -60,11 +110,14 @@ pub(super) async fn run(context: &Context, id: &str, target: Option<&Path>) -> R
     Ok(())
 }
 
-/// Returns the checkpoint once the node has its archive.
-async fn arrived(client: &Client, output: &Output, path: &str) -> Result<Reply<TaskCheckpointView>, CliError> {
+/// Repeats a request while the node fetches a checkpoint from another custodian.
+pub(super) async fn when_arrived<T, F: Future<Output = Result<T, CliError>>>(
+    output: &Output,
+    request: impl Fn() -> F,
+) -> Result<T, CliError> {
     let mut has_waited = false;
     loop {
-        match client.get_as(path, Vec::new()).await {
+        match request().await {
             Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
                 if !std::mem::replace(&mut has_waited, true) {
                     output.say(&problem.detail);

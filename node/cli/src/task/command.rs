@@ -68,6 +68,8 @@ pub struct CommandArgs {
     /// Save this folder periodically, and restore it if the task runs again.
     #[arg(long, value_name = "DIR")]
     checkpoint: Option<String>,
+    #[command(flatten)]
+    resume: super::retry::ResumeArgs,
     /// Run once for each index, as in 0-99 or 0-99%10.
     #[arg(long, value_name = "INDICES")]
     array: Option<String>,
@@ -129,6 +131,7 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         dry_run,
         links: arguments.links,
         no_summary: true,
+        resume: arguments.resume,
         ..SubmitOptions::default()
     };
     submit(context, task, "", options).await

@@ -16,11 +16,13 @@ mod overview;
 pub(crate) mod places;
 mod purchase;
 mod report;
+mod retry;
 pub mod shortcuts;
 pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;
 mod tickets;
+mod verbs;
 
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
@@ -42,6 +44,7 @@ use show::{explain_text, plan_text, runs_text};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 pub use submit::RunArgs;
+pub use verbs::TaskVerb;
 
 pub(crate) const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
@@ -315,13 +318,14 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             report::show(&client, &task).await;
             return verdict(&task);
         }
-        TaskCommand::Retry { id, wait } => return arrays::retry(context, &id, wait).await,
+        TaskCommand::Retry { id, wait } => return retry::run(context, retry::RetryArgs::unchanged(id, wait)).await,
         TaskCommand::Status { id, wait: false } => {
             let client = TaskClient::open(context, &id)?;
             let mut task = client.status().await?;
             overview::complete(&client, &mut task).await;
             show_status(output, &task)?;
             report::show(&client, &task).await;
+            checkpoint::report_state(&client, &task).await;
             next_for(output, &task);
         }
         TaskCommand::Events { id, follow } => {
@@ -358,7 +362,9 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             output.refreshed().one(&task.json, STATUS, "id")?;
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
-        TaskCommand::Checkpoint { id, output: folder } => checkpoint::run(context, &id, folder.as_deref()).await?,
+        TaskCommand::Checkpoint { id, output: folder } => {
+            checkpoint::run(context, checkpoint::CheckpointArgs::latest(id, folder)).await?
+        }
         TaskCommand::Artifacts { id, name, output: folder } => {
             let task = TaskClient::open(context, &id)?;
             match folder {
@@ -472,7 +478,9 @@ fn verdict(task: &TaskView) -> Result<Exit, CliError> {
         return Ok(Exit::Ok);
     }
     let next_step = task.reason.as_ref().map_or("", |reason| &reason.next_step);
-    Err(CliError::TaskFailed(format!("{} {next_step}", end_text(task))))
+    let retry = retry::command_for(task).map(|command| format!(" To continue from its checkpoint: {command}"));
+    let retry = retry.unwrap_or_default();
+    Err(CliError::TaskFailed(format!("{} {next_step}{retry}", end_text(task))))
 }
 
 /// How a task ended: `the task ended as failed: The run used more memory than it asked for. (used 1 GiB of 1 GiB)`.

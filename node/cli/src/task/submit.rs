@@ -48,6 +48,8 @@ pub(super) struct SubmitOptions {
     pub output: Option<PathBuf>,
     #[command(flatten)]
     pub links: LinkArgs,
+    #[command(flatten)]
+    pub resume: super::retry::ResumeArgs,
     /// Validate and plan only; nothing is submitted.
     #[arg(long)]
     pub dry_run: bool,
@@ -84,6 +86,8 @@ pub(super) async fn submit(
     if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
         output.say(warning);
     }
+    arguments.resume.warn_if_unsaved(output, &spec);
+    let mut query = arguments.resume.query(context).await?;
     if arguments.dry_run {
         let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
         inputs.save_times(&plan.id, output);
@@ -91,8 +95,12 @@ pub(super) async fn submit(
         return Ok(Exit::Ok);
     }
     inputs.upload(&client, output).await?;
-    let key = arguments.idempotency_key.unwrap_or_else(|| new_key(origin.as_ref()));
-    let mut task = post_task(&client, &spec, arguments.plan, &key).await.inspect_err(|error| {
+    let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
+    let resumes = !query.is_empty();
+    query.push(("plan", arguments.plan.clone()));
+    let post = || post_task(&client, &spec, &query, &key);
+    let posted = if resumes { super::checkpoint::when_arrived(output, post).await } else { post().await };
+    let task = posted.inspect_err(|error| {
         if may_be_taken(error) {
             output.say(format!(
                 "the node may still have accepted the task: repeat the command with --idempotency-key {key} to find it; \
@@ -100,7 +108,18 @@ pub(super) async fn submit(
             ));
         }
     })?;
-    let id = task.id.clone();
+    follow_submitted(context, client, task, arguments, submitted).await
+}
+
+/// Prints an accepted task, or follows it and downloads its outputs. `submitted` is when its inputs were read, if known.
+pub(super) async fn follow_submitted(
+    context: &Context,
+    client: Client,
+    mut task: Reply<TaskView>,
+    arguments: SubmitOptions,
+    submitted: Option<SystemTime>,
+) -> Result<Exit, CliError> {
+    let (id, output) = (task.id.clone(), &context.output);
     super::purchase::announce(&client, output, &id).await;
     let client = TaskClient::new(client, output, &id);
     // The ticket is a secret, so it must not be printed with the task.
@@ -170,11 +189,11 @@ pub(crate) fn new_key(origin: Option<&MemberView>) -> String {
 async fn post_task(
     client: &Client,
     spec: &TaskDocument,
-    plan: Option<String>,
+    query: &[(&'static str, Option<String>)],
     key: &str,
 ) -> Result<Reply<TaskView>, CliError> {
     let extra = || Extra {
-        query: vec![("plan", plan.clone())],
+        query: query.to_vec(),
         headers: vec![("idempotency-key", key.to_owned()), (TICKET_HEADER, "true".to_owned())],
         ..Extra::json(spec)
     };

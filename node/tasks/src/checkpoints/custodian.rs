@@ -1,12 +1,13 @@
 //! A custodian's side: stores the bound run's checkpoints, and returns the latest to the next run or to a user.
 
+use super::history::{is_selected, not_kept};
 use super::protocol::{CheckpointRecord, CopyStatus, CustodianSet, Stage, best_stored};
-use super::{Request, TaskCheckpoints, blocking, view};
+use super::{Request, TaskCheckpoints, blocking, internal};
 use crate::negotiation::TaskEntry;
 use crate::run_peers::{RunStatus, decode, encode, not_bound};
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_core::negotiation::{Attempt, RunNote, read_document};
+use consensus_core::negotiation::{Attempt, RunNote, TaskState, read_document};
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
@@ -14,7 +15,6 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
-use node_api::tasks::checkpoint::TaskCheckpointView;
 use node_artifacts::{FetchError, PinOwner};
 use node_mesh::{FrameHandler, StreamClass};
 use node_runs::custodians::Checkpoint;
@@ -39,22 +39,15 @@ impl Transfers {
 
 impl TaskCheckpoints {
     /// Reads a task's record. An archive that has expired or was deleted does not count as stored.
-    fn record(&self, task: TaskId) -> Result<CheckpointRecord, String> {
-        let mut record =
-            self.peers.negotiation.read_model().records().checkpoints(task).map_err(|error| error.to_string())?;
+    pub(super) fn record(&self, task: TaskId) -> Result<CheckpointRecord, String> {
+        let mut record = self.records().checkpoints(task).map_err(|error| error.to_string())?;
         let store = self.fetcher.store();
         record.stored = record.stored.filter(|stored| store.has(&stored.digest));
         Ok(record)
     }
 
-    async fn write(&self, task: TaskId, record: &CheckpointRecord) -> Result<(), String> {
-        self.peers
-            .negotiation
-            .read_model()
-            .records()
-            .put_checkpoints(task, record)
-            .await
-            .map_err(|error| error.to_string())
+    pub(super) async fn write(&self, task: TaskId, record: &CheckpointRecord) -> Result<(), String> {
+        self.records().put_checkpoints(task, record).await.map_err(|error| error.to_string())
     }
 
     async fn offer(
@@ -82,6 +75,9 @@ impl TaskCheckpoints {
         record.offered(checkpoint, stage);
         if record != before {
             self.write(run.task, &record).await?;
+        }
+        if record.saved != before.saved {
+            self.change_history(run.task, |history| history.failure = None).await?;
         }
         drop(lock);
         // A provider that has restarted offers its last checkpoint again, with a later time.
@@ -145,7 +141,7 @@ impl TaskCheckpoints {
         if !record.wants(checkpoint) {
             return Ok(CopyStatus::Stored);
         }
-        let replaced = record.stored.map(|stored| stored.digest).filter(|old| *old != digest);
+        let replaced = record.stored.filter(|old| old.digest != digest);
         // The results of an ended task are in the same pin, and may have the same content.
         let released = replaced.filter(|_| !record.is_shared && task.custody.end.is_none());
         let is_same = record.stored.is_some() && replaced.is_none();
@@ -159,16 +155,16 @@ impl TaskCheckpoints {
             return Err("the provider replaced it during the transfer".to_owned());
         }
         if !is_same {
-            record.is_shared = was_pinned;
+            record.is_shared = was_pinned && self.history(id)?.earlier.iter().all(|earlier| earlier.digest != digest);
         }
         record.store(checkpoint);
         self.write(id, &record).await?;
         if let Some(project) = self.project_of(&task) {
             store.count_for(project, digest);
-            released.iter().for_each(|old| store.project_bytes().remove(project, old));
+            released.iter().for_each(|old| store.project_bytes().remove(project, &old.digest));
         }
         if let Some(old) = released
-            && let Err(error) = blocking(move || store.release(PinOwner::Task(id), &old)).await
+            && let Err(error) = self.retire(id, old, checkpoint).await
         {
             tracing::warn!(task_id = %id, error, "failed to delete a replaced checkpoint; it expires with the task's results");
         }
@@ -196,22 +192,32 @@ impl TaskCheckpoints {
         if may_read { Ok((self.record(id)?, CustodianSet::of(&custody))) } else { Err(not_bound()) }
     }
 
-    /// Returns the latest checkpoint that a reachable custodian stores, once its archive is at this node.
+    /// Returns the selected or else the latest checkpoint, once its archive is at this node. `None` if the task never had
+    /// one. With `accepts_earlier`, the latest that is available stands in for one that is not.
     ///
     /// # Errors
     /// `busy` while the archive is in transit.
-    pub(crate) async fn download(&self, task: &TaskEntry) -> Result<TaskCheckpointView, ApiError> {
-        let (id, me) = (task.record.task, self.peers.mesh.me());
-        let own = || self.record(id).map_err(|error| ApiError::new(Code::Internal, error));
-        let mut records = self.read_records(id, None, &mut CustodianSet::of(&task.custody), false).await;
-        records.insert(me, own()?);
-        let (Some(found), sources) = best_stored(&records) else {
-            return Err(match records.values().any(|record| record.latest.is_some()) {
-                true => {
-                    ApiError::new(Code::Gone, "the task's checkpoint has expired, or no reachable custodian stores it")
-                }
-                false => ApiError::not_found(format!("checkpoint of task {id}")),
-            });
+    pub(crate) async fn obtain(
+        &self,
+        task: &TaskEntry,
+        selector: Option<&str>,
+        accepts_earlier: bool,
+    ) -> Result<Option<Checkpoint>, ApiError> {
+        let (id, me, mut custodians) = (task.record.task, self.peers.mesh.me(), CustodianSet::of(&task.custody));
+        let mut records = self.read_records(id, None, &mut custodians, false).await;
+        records.insert(me, self.record(id).map_err(internal)?);
+        let (found, sources) = best_stored(&records);
+        if let Some(selector) = selector.filter(|selector| found.is_none_or(|found| !is_selected(&found, selector))) {
+            let kept = self.kept(id).map_err(internal)?.into_iter().find(|kept| is_selected(kept, selector));
+            return kept.map(Some).ok_or_else(|| not_kept(id, selector));
+        }
+        let Some(latest) = records.values().filter_map(|record| record.latest).max() else { return Ok(None) };
+        let Some(found) = found.filter(|found| *found >= latest || accepts_earlier || selector.is_some()) else {
+            let may_return =
+                !accepts_earlier && custodians.members().iter().any(|member| !records.contains_key(member));
+            let detail = "the task's checkpoint has expired, or no reachable custodian stores it";
+            return Err(ApiError::new(if may_return { Code::Unavailable } else { Code::Gone }, detail)
+                .hint("Try again later, choose an earlier checkpoint with --at, or retry the task with --fresh."));
         };
         if let Some(source) = sources.first().filter(|_| !sources.contains(&me)) {
             let region = self.peers.members.region(*source);
@@ -226,7 +232,7 @@ impl TaskCheckpoints {
                 }
             }
         }
-        Ok(view(&own()?.stored.unwrap_or(found), &self.peers.members))
+        Ok(Some(self.record(id).map_err(internal)?.stored.filter(|_| selector.is_none()).unwrap_or(found)))
     }
 }
 
@@ -239,6 +245,14 @@ impl FrameHandler for TaskCheckpoints {
             Request::Note { run, note } => {
                 let task = self.peers.task(run.task)?;
                 let is_bound = RunStatus::of(&task.custody, from, run.fence) == RunStatus::Bound;
+                // A run reports its restore before it starts, and only failures after that.
+                if let RunNote::Checkpoint(text) = &note
+                    && is_bound
+                    && task.summary.state == TaskState::Running
+                {
+                    let (_lock, text) = (self.records_lock.lock().await, format!("{text:.1000}"));
+                    self.change_history(run.task, |history| history.failure = Some(text)).await?;
+                }
                 Ok(encode(&(is_bound && self.peers.record(&task, from, run, note).await)))
             }
         }

@@ -5,19 +5,24 @@
 //! and expire with its results.
 //!
 //! ```text
-//! backend -> provider's store -- Offer --> custodians fetch it -> saved: an event; the previous archive is deleted
+//! backend -> provider's store -- Offer --> custodians fetch it -> saved: an event; the oldest archive is deleted
 //! next run -- Latest --> a majority of the custodians -> fetch from one that stores it -> RunOptions.archives
 //! ```
 
 mod custodian;
+mod history;
 mod protocol;
 mod restore;
+mod resume;
 mod save;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use history::CheckpointHistory;
 pub(crate) use protocol::CheckpointRecord;
+pub(crate) use resume::ResumeSource;
 
+use crate::records::TaskRecords;
 use crate::run_peers::{RunPeers, encode};
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
@@ -25,6 +30,7 @@ use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::Reason;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::TaskCheckpointView;
 use node_api::time::rfc3339;
 use node_artifacts::ArtifactFetcher;
@@ -69,6 +75,10 @@ impl TaskCheckpoints {
     /// Creates the service, which moves archives with `fetcher`.
     pub fn new(peers: RunPeers, fetcher: ArtifactFetcher) -> Self {
         Self { peers, fetcher, transfers: Arc::default(), records_lock: Arc::default() }
+    }
+
+    fn records(&self) -> &TaskRecords {
+        self.peers.negotiation.read_model().records()
     }
 
     async fn call<T: DeserializeOwned>(&self, to: MemberId, request: Request) -> Option<T> {
@@ -145,6 +155,10 @@ pub(crate) fn view(checkpoint: &Checkpoint, members: &KnownMembers) -> TaskCheck
         digest: checkpoint.digest.to_string(),
         size_bytes: checkpoint.size_bytes,
     }
+}
+
+pub(crate) fn internal(error: impl ToString) -> ApiError {
+    ApiError::new(Code::Internal, error.to_string())
 }
 
 /// Runs a blocking operation of the artifact store.

@@ -1,8 +1,8 @@
 //! The provider's driver before a run starts: finds and fetches the task's latest checkpoint.
 
-use super::protocol::{self, CustodianSet, Restore};
-use super::{TaskCheckpoints, blocking};
-use consensus_core::negotiation::RunNote;
+use super::protocol::{self, CheckpointRecord, CustodianSet, Restore};
+use super::{Request, ResumeSource, TaskCheckpoints, blocking};
+use consensus_core::negotiation::{RunNote, read_document};
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{FetchError, PinOwner};
 use node_runs::channel::RunLease;
@@ -11,24 +11,39 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an attempt waits for the custodians that have the latest checkpoint.
-const WAIT_MAX: Duration = Duration::from_secs(600);
+/// How long an attempt waits for the latest checkpoint, before it takes an earlier one or fails. Time spent in
+/// transfers does not count.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+/// A fetch that takes longer than this has made progress.
+const STALLED_FETCH_MAX: Duration = Duration::from_secs(180);
 /// A longer wait is shown as the task's reason.
 const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(2);
 /// First and longest pause between requests.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
 /// Returns the checkpoint to start from, stored and pinned for the run. If a later one is lost, that is recorded in the
-/// task's history.
+/// task's history. A task that has had a checkpoint never starts without one.
 pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Result<Option<Checkpoint>, Reason> {
     let (run, me) = (lease.key, service.peers.mesh.me());
     let mut custodians = CustodianSet::assumed(lease.readers());
-    let (begun, mut pause, mut is_shown) = (Instant::now(), PAUSE.0, false);
+    let (mut begun, mut pause, mut is_shown) = (Instant::now(), PAUSE.0, false);
     // Copies that turned out to be missing or damaged.
     let mut unusable = BTreeSet::new();
+    let source = read_document(&lease.document).ok().and_then(|spec| ResumeSource::of(&spec));
+    let source = source.filter(|source| source.digest.is_some());
+    let mut waits_for_all = false;
     loop {
         let has_waited = begun.elapsed() >= WAIT_MAX;
-        let mut records = service.read_records(run.task, Some(run.fence), &mut custodians, !unusable.is_empty()).await;
+        let mut records = service.read_records(run.task, Some(run.fence), &mut custodians, waits_for_all).await;
+        // A custodian that was replaced while it was away may have the only copy.
+        for member in
+            lease.readers().into_iter().filter(|member| waits_for_all && !custodians.members().contains(member))
+        {
+            let request = Request::Latest { task: run.task, fence: Some(run.fence) };
+            let response = service.call::<(CheckpointRecord, CustodianSet)>(member, request).await;
+            records.extend(response.map(|(record, _)| (member, record)));
+        }
+        waits_for_all = true;
         for (member, record) in &mut records {
             record.stored = record.stored.filter(|stored| !unusable.contains(&(*member, *stored)));
         }
@@ -41,18 +56,23 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             Restore::NoQuorum => "the task's custodians, which know its latest checkpoint".to_owned(),
             Restore::Wait(latest) => format!("the custodian that stores {}", service.describe(&latest)),
             Restore::Start { found: None, lost, .. } => {
-                if let Some(lost) = lost {
-                    let text = format!("starting without a checkpoint: {} is lost", service.describe(&lost));
-                    service.note(run, responders, RunNote::Checkpoint(text)).await;
+                let resumed = source.map(|source| format!("the checkpoint of task {}", source.task));
+                let Some(lost) = lost.map(|lost| service.describe(&lost)).or(resumed) else { return Ok(None) };
+                if has_waited {
+                    let detail =
+                        format!("no reachable custodian stores {lost}; `causeway task retry --fresh` starts over");
+                    return Err(Reason::new(ReasonCode::PeerUnreachable, detail));
                 }
-                return Ok(None);
+                format!("the custodian that stores {lost}")
             }
             Restore::Start { found: Some(found), mut sources, lost } => {
                 sources.sort_by_key(|member| *member != me);
                 for source in sources {
                     let fetch =
                         service.fetcher.fetch_for(lease.origin, source, run.task, found.digest, found.size_bytes);
-                    match fetch.await {
+                    let (asked, fetched) = (Instant::now(), fetch.await);
+                    begun += asked.elapsed().saturating_sub(STALLED_FETCH_MAX);
+                    match fetched {
                         Ok(_) => {
                             let store = service.fetcher.store().clone();
                             blocking(move || store.pin(PinOwner::Run(run), [found.digest], []))

@@ -7,6 +7,7 @@ use adapter_contract::job::CheckpointFound;
 use consensus_core::negotiation::RunNote;
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
+use cpi::reason::ReasonCode;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -25,9 +26,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// Attempts to read and store one checkpoint. The backend may replace it meanwhile.
 const TRIES: u32 = 3;
 /// How long the end of a run waits for unreachable custodians, if its last checkpoint is not saved without them.
-const END_WAIT_UNREACHABLE: Duration = Duration::from_secs(60);
-/// How long the end of a run waits at most.
+const END_WAIT_UNREACHABLE: Duration = Duration::from_secs(30 * 60);
+/// How long the end of a run waits at most, plus the time to copy its checkpoint at [`SLOW_BYTES_PER_S`].
 const END_WAIT_MAX: Duration = Duration::from_secs(3600);
+const SLOW_BYTES_PER_S: u64 = 2_000_000;
 
 type Offer<'a> = BoxFuture<'a, (MemberId, Stage, Option<(CopyStatus, CustodianSet)>)>;
 
@@ -38,6 +40,10 @@ struct Driver<'a> {
     offered_at: Instant,
     /// The sequence of the last checkpoint that was taken from the backend, or given up.
     sequence: u64,
+    /// When the checkpoint with that sequence was given up, if it was.
+    failed_at: Option<Instant>,
+    /// The last failure that was added to the history.
+    noted: String,
     /// Whether the failure to copy `current` is already recorded in the task's history.
     is_failure_shown: bool,
     /// The members that may fetch the run's pinned artifacts.
@@ -54,6 +60,8 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
         current: None,
         offered_at: Instant::now(),
         sequence: 0,
+        failed_at: None,
+        noted: String::new(),
         is_failure_shown: false,
         readers: BTreeSet::new(),
         in_flight: BTreeSet::new(),
@@ -66,6 +74,7 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
     let interval = (run.every / 4).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
     while !run.ended.is_cancelled() {
         if driver.current.as_ref().is_none_or(Replication::is_replaceable) {
+            driver.repeat_failed(REPEAT_INTERVAL);
             driver.poll_backend().await;
         }
         if driver.offered_at.elapsed() >= REPEAT_INTERVAL
@@ -77,12 +86,24 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
         let next_poll = Instant::now() + interval;
         while driver.step(next_poll, true).await {}
     }
+    driver.repeat_failed(Duration::ZERO);
     driver.poll_backend().await;
-    let ended = Instant::now();
+    let (ended, mut active) = (Instant::now(), Instant::now());
     while let Some(current) = &driver.current {
         let is_done = current.stage() == Stage::Saved || current.pending().is_empty();
-        let waited = ended.elapsed();
-        if (current.is_settled() && (is_done || waited >= END_WAIT_UNREACHABLE)) || waited >= END_WAIT_MAX {
+        let (waited, limit) =
+            (ended.elapsed(), END_WAIT_MAX + Duration::from_secs(current.checkpoint.size_bytes / SLOW_BYTES_PER_S));
+        if !current.is_settled() {
+            active = Instant::now();
+        }
+        if (current.is_settled() && (is_done || active.elapsed() >= END_WAIT_UNREACHABLE)) || waited >= limit {
+            if !is_done {
+                let text = format!(
+                    "failed to copy {}: the custodians did not take it in time",
+                    service.describe(&current.checkpoint)
+                );
+                driver.note(text).await;
+            }
             return;
         }
         driver.step(Instant::now() + RETRY_PAUSE, false).await;
@@ -103,7 +124,17 @@ impl Driver<'_> {
         self.in_flight.clear();
     }
 
+    /// Makes the next poll try again a checkpoint that was given up at least `ago`. There may be space for it now.
+    fn repeat_failed(&mut self, ago: Duration) {
+        if self.failed_at.take_if(|at| at.elapsed() >= ago).is_some() {
+            self.sequence = self.sequence.saturating_sub(1);
+        }
+    }
+
     async fn note(&mut self, text: String) {
+        if std::mem::replace(&mut self.noted, text.clone()) == text {
+            return;
+        }
         // Requests that are not polled meanwhile would only time out.
         self.offers.clear();
         self.in_flight.clear();
@@ -124,7 +155,7 @@ impl Driver<'_> {
                 }
                 Err(error) => {
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to poll a run's checkpoint");
-                    if run.ended.is_cancelled() {
+                    if run.ended.is_cancelled() || error.reason.code == ReasonCode::DiskFull {
                         self.note(format!("failed to read the run's last checkpoint: {error}")).await;
                     }
                     return;
@@ -132,9 +163,12 @@ impl Driver<'_> {
             };
             let sequence = found.sequence;
             match self.take(found).await {
-                Ok(()) => {}
+                Ok(()) => (self.failed_at, self.noted) = (None, String::new()),
                 Err(_) if attempt < TRIES => continue,
-                Err(why) => self.note(format!("failed to save checkpoint {sequence}: {why}")).await,
+                Err(why) => {
+                    self.failed_at = Some(Instant::now());
+                    self.note(format!("failed to save checkpoint {sequence}: {why}")).await;
+                }
             }
             self.sequence = sequence;
             return;

@@ -138,6 +138,13 @@ impl DeferredTask {
         element_id(self.row.id, self.indices.len(), position, round)
     }
 
+    /// The ids of the element with this index in all its rounds, newest first.
+    pub fn rounds_of(&self, index: u32) -> Vec<TaskId> {
+        let Some(position) = self.indices.position(index) else { return Vec::new() };
+        let rounds = (0..=self.schedule.element(position).round).rev();
+        rounds.map(|round| element_id(self.row.id, self.indices.len(), position, round)).collect()
+    }
+
     /// The highest id that an element can have.
     pub fn last_element_id(&self) -> TaskId {
         element_id(self.row.id, self.indices.len(), self.indices.len().saturating_sub(1) as u32, u8::MAX)

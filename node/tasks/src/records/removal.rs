@@ -59,6 +59,7 @@ impl TaskRecords {
             tables::OPEN_TASKS,
             tables::CUSTODIAN_TASKS,
             tables::TASK_CHECKPOINTS,
+            tables::TASK_CHECKPOINT_HISTORY,
         ] {
             batch.delete(table, &id);
         }

@@ -1,24 +1,47 @@
-//! `/v1/tasks/{id}/checkpoint`: a task's latest checkpoint.
+//! `/v1/tasks/{id}/checkpoint` and `/checkpoints`: a task's checkpoints.
 
 use super::tasks::task_id;
-use crate::checkpoints::TaskCheckpoints;
+use crate::checkpoints::{TaskCheckpoints, view};
 use crate::service::TaskService;
 use node_api::problem::ApiError;
-use node_api::tasks::checkpoint::TaskCheckpointView;
-use node_http::extract::{Json, Path, Service};
+use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
+use node_http::extract::{Json, Path, Query, Service};
 use std::sync::Arc;
 
-/// Returns a task's latest checkpoint; download its archive from `/v1/artifacts/{digest}`. If only another custodian
+/// Selects a checkpoint.
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct CheckpointQuery {
+    /// Its number, or at least 8 digits of its digest. Default: the latest.
+    checkpoint: Option<String>,
+}
+
+/// Returns a checkpoint of a task; download its archive from `/v1/artifacts/{digest}`. If only another custodian
 /// stores it, it is fetched first, and the response is `busy` until it has arrived.
 #[utoipa::path(get, path = "/v1/tasks/{id}/checkpoint", tag = "tasks",
-    params(("id" = String, Path, description = "The task's id")),
+    params(("id" = String, Path, description = "The task's id"), CheckpointQuery),
     responses((status = 200, description = "The checkpoint", body = TaskCheckpointView)))]
 pub async fn checkpoint(
     Service(tasks): Service<Arc<TaskService>>,
     Service(checkpoints): Service<TaskCheckpoints>,
     Path(id): Path<String>,
+    Query(query): Query<CheckpointQuery>,
 ) -> Result<Json<TaskCheckpointView>, ApiError> {
     let task = tasks.find(task_id(&id)?)?;
     tasks.check_not_deleted(task.record.task)?;
-    Ok(Json(checkpoints.download(&task).await?))
+    let found = checkpoints.obtain(&task, query.checkpoint.as_deref(), true).await?;
+    let found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
+    Ok(Json(view(&found, &tasks.parts.members)))
+}
+
+/// Lists the checkpoints that are kept of a task, and reports if none is being saved.
+#[utoipa::path(get, path = "/v1/tasks/{id}/checkpoints", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id")),
+    responses((status = 200, description = "The checkpoints", body = TaskCheckpointList)))]
+pub async fn checkpoints(
+    Service(tasks): Service<Arc<TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<TaskCheckpointList>, ApiError> {
+    let id = task_id(&id)?;
+    tasks.read_blocking(move |tasks| Ok(tasks.list_checkpoints(id))).await?.map(Json)
 }

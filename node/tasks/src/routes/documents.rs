@@ -187,5 +187,6 @@ pub async fn document(
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
     document.restore_task_variable(id);
+    let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();
     Ok(Json(DocumentView { yaml: yaml_of(&document), document }))
 }

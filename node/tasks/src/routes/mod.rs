@@ -1,6 +1,5 @@
 //! HTTP routes of tasks and plans, with their events and logs, and of quotas.
 
-mod arrays;
 mod checkpoint;
 mod documents;
 mod events;
@@ -10,6 +9,7 @@ mod merged_logs;
 mod purchase;
 mod quotas;
 mod reports;
+mod retry;
 mod storage;
 mod tasks;
 
@@ -32,10 +32,11 @@ pub fn router() -> OpenApiRouter<AppState> {
         .routes(routes!(tasks::places))
         .routes(routes!(tasks::datum_places))
         .routes(routes!(tasks::cancel))
-        .routes(routes!(arrays::retry))
+        .routes(routes!(retry::retry))
         .routes(routes!(tasks::ticket))
         .routes(routes!(tasks::artifacts))
         .routes(routes!(checkpoint::checkpoint))
+        .routes(routes!(checkpoint::checkpoints))
         .routes(routes!(events::events))
         .routes(routes!(reports::run_reports))
         .routes(routes!(logs::logs))

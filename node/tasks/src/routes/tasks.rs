@@ -38,6 +38,10 @@ pub fn task_id(text: &str) -> Result<TaskId, ApiError> {
 pub struct SubmitQuery {
     /// Id of a plan; the task is placed exactly as planned.
     pub plan: Option<String>,
+    /// A task of the same project, from whose checkpoint the new one starts.
+    pub resume: Option<String>,
+    /// With `resume`, the number or digest of the checkpoint. Default: the latest.
+    pub checkpoint: Option<String>,
     /// Validate only; nothing is submitted.
     #[serde(default)]
     pub dry_run: bool,
@@ -84,7 +88,7 @@ pub async fn submit(
     let owner = creator.owner(&state, Permission::Submit);
     let refused = |_: &ApiError| state.refusals().note(&headers, std::time::Instant::now());
     let slot = if query.dry_run { None } else { admit(&service, &owner).await.inspect_err(refused)? };
-    let spec = body.parse(&state)?;
+    let mut spec = body.parse(&state)?;
     let key = key_of(&headers)?;
     let plan: Option<PlanId> = query
         .plan
@@ -95,6 +99,15 @@ pub async fn submit(
     let owner = owner?;
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
+    }
+    match (&query.resume, query.checkpoint.as_deref()) {
+        (Some(_), _) if plan.is_some() => return Err(ApiError::parameter("resume", "cannot be combined with a plan")),
+        (Some(task), selector) => {
+            creator.caller.require(Permission::Outputs, Some(owner.project))?;
+            service.clone()?.0.resume(owner.project, task, selector, &mut spec).await?;
+        }
+        (None, Some(_)) => return Err(ApiError::parameter("checkpoint", "needs `resume`")),
+        (None, None) => {}
     }
     let owner = owner.to_string();
     if query.dry_run {

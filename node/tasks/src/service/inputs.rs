@@ -79,11 +79,14 @@ impl TaskService {
             let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), pinned, []));
             pinned.await.map_err(std::io::Error::other)??;
         }
+        self.keep_checkpoint(task, spec).await?;
         Ok(digests)
     }
 
     pub(super) async fn forget_inputs(&self, task: TaskId, spec: &TaskDocument) {
-        if spec.inputs.is_empty() && spec.job.folders.is_empty() {
+        if crate::checkpoints::ResumeSource::of(spec).is_some() {
+            self.read_model().records().forget_checkpoints(task);
+        } else if spec.inputs.is_empty() && spec.job.folders.is_empty() {
             return;
         }
         let store = self.parts.store.clone();

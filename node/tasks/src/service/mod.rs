@@ -26,10 +26,13 @@ pub(crate) mod render;
 mod repeats;
 mod reports;
 mod results;
+mod resume;
 pub mod retention;
+mod retry;
 pub mod storage;
 
 use crate::admission::Slot;
+use crate::checkpoints::{ResumeSource, TaskCheckpoints};
 use crate::negotiation::{HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
 use crate::records::idempotency_row;
 use arrivals::Arrivals;
@@ -111,6 +114,8 @@ pub struct TaskService {
     plan_locks: Vec<Arc<Mutex<()>>>,
     plan_owners: PlanOwners,
     places: Arc<Semaphore>,
+    checkpoints: Option<TaskCheckpoints>,
+    retry_lock: Mutex<()>,
 }
 
 /// A task that is on disk.
@@ -163,6 +168,8 @@ impl TaskService {
             plan_locks: striped_locks(),
             plan_owners: PlanOwners::default(),
             places,
+            checkpoints: None,
+            retry_lock: Mutex::default(),
         }
     }
 
@@ -371,7 +378,7 @@ impl TaskService {
         hidden: &[ContentDigest],
     ) -> Result<(Bytes, Need, Preferences), TaskError> {
         let dictionary = (self.parts.dictionary)();
-        validate_task(spec, &dictionary).map_err(TaskError::Invalid)?;
+        validate_task(&ResumeSource::removed_from(spec), &dictionary).map_err(TaskError::Invalid)?;
         if to_run {
             self.find_inputs(spec)?;
         }
@@ -437,8 +444,7 @@ impl TaskService {
     }
 
     pub(crate) fn view(&self, task: &TaskEntry) -> TaskView {
-        let stored = (task.custody.runs > 0).then(|| self.read_model().records().checkpoints(task.record.task));
-        let latest = stored.and_then(|stored| stored.ok()?.latest);
+        let latest = self.read_model().records().checkpoints(task.record.task).ok().and_then(|record| record.latest);
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
         TaskView {

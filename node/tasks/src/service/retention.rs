@@ -103,6 +103,7 @@ pub fn sweep(
     read_model.records().forget_gone(now_ms)?;
     let tasks_before = now_ms.saturating_sub(retention.tasks_ms);
     for id in read_model.deferred().forget(read_model.records(), tasks_before, retention.tasks_max) {
+        read_model.records().forget_checkpoints(id);
         store.unpin(PinOwner::Task(id))?;
         swept.removed += 1;
     }

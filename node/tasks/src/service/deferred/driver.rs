@@ -74,7 +74,7 @@ fn failure_of(error: TaskError) -> Failure {
 }
 
 /// Parses a stored document.
-pub(super) fn stored_document(json: &[u8]) -> Result<TaskDocument, TaskError> {
+pub(crate) fn stored_document(json: &[u8]) -> Result<TaskDocument, TaskError> {
     read_document(json).map_err(|error| {
         TaskError::Refused(Reason::new(ReasonCode::InvalidTask, format!("cannot parse a stored document: {error}")))
     })
@@ -194,6 +194,7 @@ impl TaskService {
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
             spec.env.insert(ARRAY_ID_VARIABLE.to_owned(), array.to_string());
+            self.resume_element(task, (array, index), &mut spec).await?;
         }
         let document = document_of(&spec)?;
         let need = self.with_shares(project, &spec, need, &wishes).await?;

@@ -1,0 +1,173 @@
+//! Chooses the checkpoint that a new task or a retried element starts from, within its project and its residency.
+
+use super::deferred::driver::stored_document;
+use super::{TaskError, TaskService};
+use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, view};
+use consensus_core::negotiation::TaskState;
+use cpi::ids::TaskId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::{Placement, TaskDocument};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::tasks::checkpoint::TaskCheckpointList;
+
+impl TaskService {
+    /// Lets new tasks start from the checkpoints of earlier ones.
+    #[must_use]
+    pub fn with_checkpoints(self, checkpoints: TaskCheckpoints) -> Self {
+        Self { checkpoints: Some(checkpoints), ..self }
+    }
+
+    pub(super) fn checkpoints(&self) -> Result<&TaskCheckpoints, TaskError> {
+        let unsupported = || Reason::new(ReasonCode::BackendUnsupported, "this node stores no checkpoints");
+        self.checkpoints.as_ref().ok_or_else(|| TaskError::Refused(unsupported()))
+    }
+
+    /// Lists a task's checkpoints. The latest may still be at another custodian.
+    pub(crate) fn list_checkpoints(&self, id: TaskId) -> Result<TaskCheckpointList, ApiError> {
+        let (checkpoints, spec) = (self.checkpoints()?, stored_document(&self.document(id)?)?);
+        let (history, mut kept) = (checkpoints.history(id).map_err(internal)?, checkpoints.kept(id).map_err(internal)?);
+        let record = self.read_model().records().checkpoints(id).map_err(TaskError::from)?;
+        let is_elsewhere = record.latest > record.stored && self.check_retention(id).is_ok();
+        kept.splice(..0, record.latest.filter(|_| is_elsewhere));
+        // While its command runs, a backend reports nothing but trouble with checkpoints. Uploads follow the command.
+        let is_running = self.find(id).is_ok_and(|task| task.summary.state == TaskState::Running);
+        let is_about_checkpoints = spec.job.checkpoint.is_some() && (spec.job.uploads.is_empty() || kept.is_empty());
+        let mut list = TaskCheckpointList::default();
+        list.items = kept.iter().map(|one| view(one, &self.parts.members)).collect();
+        list.warning = self.latest_report(id).filter(|_| is_running && is_about_checkpoints).or(history.failure);
+        list.resumed_from = ResumeSource::of(&spec).map(|source| source.task.to_string());
+        list.retried_as = history.retried_as.map(|retry| retry.to_string());
+        Ok(list)
+    }
+
+    /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for.
+    pub(crate) async fn resume(
+        &self,
+        project: &str,
+        name: &str,
+        selector: Option<&str>,
+        spec: &mut TaskDocument,
+    ) -> Result<(), ApiError> {
+        let project = project.to_owned();
+        let task = self.resolve(name, move |of| of == project).await?;
+        let source = stored_document(&self.document(task)?)?;
+        let missing = || ApiError::new(Code::NotFound, format!("task {task} has no checkpoint to resume from"));
+        spec.job.checkpoint.get_or_insert(source.job.checkpoint.clone().ok_or_else(missing)?);
+        inherit_residency(&mut spec.placement, &source.placement)?;
+        if source.job.array.is_none() {
+            self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
+        } else if spec.job.array.is_some() && selector.is_none() {
+            ResumeSource { task, digest: None }.add_to(spec);
+        } else {
+            return Err(ApiError::parameter(
+                "resume",
+                format!("task {task} is an array: name an element, as in {task}.0"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Brings the selected or else the latest checkpoint of `task` to this node. `None` if it never had one.
+    pub(super) async fn resume_source(
+        &self,
+        task: TaskId,
+        selector: Option<&str>,
+    ) -> Result<Option<ResumeSource>, ApiError> {
+        let Some(entry) = self.read_model().task(task).map_err(TaskError::from)? else {
+            // A task that never got past its dependencies has at most the checkpoint that it was given.
+            let given = self.checkpoints()?.kept(task).map_err(internal)?.pop();
+            return Ok(given.map(|given| ResumeSource { task, digest: Some(given.digest) }));
+        };
+        let found = self.checkpoints()?.obtain(&entry, selector, false).await?;
+        Ok(found.map(|found| ResumeSource { task, digest: Some(found.digest) }))
+    }
+
+    /// Makes the element `task` start from its previous round, or else from its index in the array that was resumed.
+    pub(super) async fn resume_element(
+        &self,
+        task: TaskId,
+        (array, index): (TaskId, u32),
+        spec: &mut TaskDocument,
+    ) -> Result<(), TaskError> {
+        let mut next = spec.job.checkpoint.is_some().then_some(array);
+        while let Some(array) = next {
+            let rounds = self.deferred().read(array, |array| array.rounds_of(index)).unwrap_or_default();
+            for earlier in rounds.into_iter().filter(|round| *round != task) {
+                let source = self.resume_source(earlier, None).await.map_err(|error| {
+                    let code = if error.code == Code::Gone { ReasonCode::InputLost } else { ReasonCode::Busy };
+                    TaskError::Refused(Reason::new(code, format!("element {index}: {}", error.detail)))
+                })?;
+                if let Some(source) = source {
+                    source.add_to(spec);
+                    return Ok(());
+                }
+            }
+            let source = self.document(array).ok().and_then(|json| ResumeSource::of(&stored_document(&json).ok()?));
+            if let Some(common) = source.filter(|source| source.digest.is_some()) {
+                // The array has its own copy, which lasts as long as it does.
+                ResumeSource { task: array, ..common }.add_to(spec);
+                return Ok(());
+            }
+            next = source.map(|source| source.task);
+        }
+        Ok(())
+    }
+
+    /// Pins and records the checkpoint that a new task starts from, if there is one.
+    pub(super) async fn keep_checkpoint(&self, id: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
+        let Some(ResumeSource { task, digest: Some(digest) }) = ResumeSource::of(spec) else { return Ok(()) };
+        if self.checkpoints()?.inherit(id, task, digest).await.map_err(std::io::Error::other)? {
+            return Ok(());
+        }
+        Err(TaskError::Refused(Reason::new(
+            ReasonCode::InputLost,
+            format!("the checkpoint of task {task} is no longer kept"),
+        )))
+    }
+}
+
+/// A checkpoint must stay where its task had to. A new task takes over those rules, and may only narrow them.
+fn inherit_residency(new: &mut Placement, source: &Placement) -> Result<(), ApiError> {
+    let refuse = |field, rule: String| {
+        Err(ApiError::field(FieldError::new(field, format!("the resumed task's checkpoint {rule}"))))
+    };
+    if new.residency.is_empty() {
+        new.residency.clone_from(&source.residency);
+    }
+    // A province's code begins with its country's.
+    let is_inside = |area: &String| source.residency.iter().any(|allowed| area.starts_with(allowed));
+    if !source.residency.is_empty() && !new.residency.iter().all(is_inside) {
+        return refuse("placement.residency", format!("must stay in {}", source.residency.join(", ")));
+    }
+    match &source.classification {
+        Some(name) if new.classification.get_or_insert_with(|| name.clone()) != name => {
+            refuse("placement.classification", format!("is classified as {name}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resumed_task_may_narrow_its_residency_but_not_widen_it() {
+        let placement = |areas: &str| Placement {
+            residency: areas.split_whitespace().map(str::to_owned).collect(),
+            ..Placement::default()
+        };
+        let cases = [
+            ("CN", "", Some("CN")),
+            ("CN", "CN-LN", Some("CN-LN")),
+            ("CN-LN", "CN", None),
+            ("CN", "CN DE", None),
+            ("", "DE", Some("DE")),
+        ];
+        for (source, new, expected) in cases {
+            let mut new = placement(new);
+            let inherited = inherit_residency(&mut new, &placement(source)).ok().map(|()| new.residency.join(" "));
+            assert_eq!(inherited.as_deref(), expected);
+        }
+    }
+}
