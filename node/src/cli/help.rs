@@ -4,7 +4,8 @@ use clap::Command;
 use std::fmt::Write as _;
 
 /// A submitter's commands, which are listed with their purposes.
-const DESCRIBED: [&str; 10] = ["run", "gpus", "ps", "logs", "status", "cancel", "task", "secret", "login", "portal"];
+const DESCRIBED: [&str; 11] =
+    ["run", "gpus", "ps", "logs", "status", "cancel", "task", "result", "secret", "login", "portal"];
 
 /// Commands that are in no group are listed under "Other".
 const GROUPS: [(&str, &[&str]); 7] = [
