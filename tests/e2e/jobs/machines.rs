@@ -195,6 +195,9 @@ async fn folders_secrets_and_checkpoints_travel_to_and_from_a_worker() {
     until(WAIT_TIMEOUT, is_saved).await.unwrap();
     ok(&ring, &format!("task checkpoint {id} --output saved"));
     assert_eq!(std::fs::read_to_string(folder.join("saved/words")).unwrap(), "one two");
+    let modified = |root: &std::path::Path| root.join("data/words").metadata().unwrap().modified().unwrap();
+    until(WAIT_TIMEOUT, || async { !machine.runs().is_empty() }).await.unwrap();
+    assert_eq!(modified(&machine.runs()[0]), modified(folder));
     release(&machine).await;
     succeeded(&ring, &id).await;
     assert_eq!(ok(&ring, &format!("task logs {id}")), "***\n");

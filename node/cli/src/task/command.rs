@@ -131,6 +131,7 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         dry_run,
         links: arguments.links,
         no_summary: true,
+        has_default_time_limit: arguments.max_runtime.is_none(),
         resume: arguments.resume,
         ..SubmitOptions::default()
     };

@@ -6,14 +6,16 @@ use super::follow::is_ended;
 use crate::Reply;
 use crate::billing::add_cost;
 use crate::exit::CliError;
-use crate::output::{Column, Format, Kind, Output, bytes, column, text_at, thousandths};
+use crate::output::{Column, Format, Kind, Output, bytes, column, items, text_at, thousandths};
 use cpi::task::script_of;
 use cpi::units::DurationText;
 use jiff::Timestamp;
 use node_api::tasks::{EventView, TaskView};
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
+use std::time::{Duration, Instant};
 
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_CHARS_MAX: usize = 200;
 /// The first rows of a status.
 const LEADING: &[Column] = &[
@@ -122,12 +124,20 @@ fn time_text(started: Timestamp, limit: Option<i64>, now: Timestamp) -> String {
 /// Reports where and how long an ended task ran, and its cost.
 pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
     let mut task = task.clone();
+    let is_metering = |task: &Value| items(&task["cost"]["totals"]).iter().any(|sum| sum["state"] == "running");
     add_cost(client, &mut task).await;
+    // The last receipt arrives just after the end. Scripts do not wait for it.
+    let deadline = Instant::now() + RECEIPT_TIMEOUT;
+    while client.output.draws() && is_metering(&task.json) && Instant::now() < deadline {
+        tokio::time::sleep(RECEIPT_TIMEOUT / 10).await;
+        add_cost(client, &mut task).await;
+    }
+    let label = if is_metering(&task.json) { "cost so far" } else { "cost" };
     let mut text = format!("{} {}", task.name, task.state);
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
-    client.output.say(if cost.is_empty() { text } else { format!("{text}; cost {cost}") });
+    client.output.say(if cost.is_empty() { text } else { format!("{text}; {label} {cost}") });
 }
 
 /// What a task is doing, according to its events.

@@ -60,6 +60,9 @@ pub(super) struct SubmitOptions {
     /// Leaves out the final table, so that standard output has only what the task wrote.
     #[arg(skip)]
     pub no_summary: bool,
+    /// Set by `causeway run` without `--time`.
+    #[arg(skip)]
+    pub has_default_time_limit: bool,
 }
 
 /// `task run`.
@@ -121,6 +124,9 @@ pub(super) async fn follow_submitted(
 ) -> Result<Exit, CliError> {
     let (id, output) = (task.id.clone(), &context.output);
     super::purchase::announce(&client, output, &id).await;
+    if arguments.has_default_time_limit {
+        output.say("the run is stopped at its time limit; raise it with --time, as in --time 12h");
+    }
     let client = TaskClient::new(client, output, &id);
     // The ticket is a secret, so it must not be printed with the task.
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
