@@ -5,8 +5,7 @@ use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit, unti
 use serde_json::{Value, json};
 
 /// Counts its runs in its checkpoint, and requests a retry until the sixth.
-const COUNTER: &str =
-    "mkdir -p state; n=$(($(cat state/n || echo 0) + 1)); echo $n > state/n; echo $n; [ $n -ge 6 ] || exit 75";
+const COUNTER: &str = "mkdir -p state; n=$(($(cat state/n 2>/dev/null || echo 0) + 1)); echo $n > state/n; echo $n; [ $n -ge 6 ] || exit 75";
 
 fn document(name: &str, script: &str, attempts: u32) -> Value {
     let mut task = shell_task(name, script, &[]);
@@ -25,7 +24,7 @@ async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint() {
     };
     let finish = async |id: &str| ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     let log_of = async |command: String| {
-        let id = ok(&ring, 0, &format!("{command} -o name"));
+        let id = ok(&ring, 0, &format!("{command} -q -o name"));
         finish(id.trim()).await;
         ok(&ring, 0, &format!("task logs {}", id.trim()))
     };

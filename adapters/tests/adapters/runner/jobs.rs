@@ -1,6 +1,7 @@
 //! Job options through the runner and its gateway.
 
 use super::{OWNER, code, end, is, log, open_gateway, request, start};
+use crate::common::eventually;
 use adapter_contract::job::{RunCheckpoint, RunOptions};
 use adapters::contract::{LogStream, RunOutput, RunState};
 use adapters::runner::proto::{self, desk_says, runner_says};
@@ -143,6 +144,26 @@ async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     runner.wait().await.unwrap();
     assert!(gateway.checkpoint(&asked.key, 0).is_some_and(|found| found.size_bytes > 900_000));
+}
+
+#[tokio::test]
+async fn a_missing_checkpoint_is_reported_and_a_torn_one_is_not_sent() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let script = "after() { until [ -e $0/$1 ]; do sleep 0.05; done; }; after save; mkdir state; \
+        echo complete > next; mv next state/last; after crash; echo co > state/last; exit 1";
+    let (asked, mut options) = (request(&["sh", "-c", script, dir.path().to_str().unwrap()]), RunOptions::default());
+    options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 200 });
+    gateway.accept_job(OWNER, &asked, &options).unwrap();
+    let _runner = start(&gateway, &asked.key, dir.path());
+    eventually("the warning", || gateway.progress(&asked.key).is_some_and(|text| text.contains("does not exist")))
+        .await;
+    std::fs::write(dir.path().join("save"), "").unwrap();
+    eventually("the checkpoint", || gateway.checkpoint(&asked.key, 0).is_some()).await;
+    std::fs::write(dir.path().join("crash"), "").unwrap();
+    assert_eq!(end(&gateway, &asked.key).await.exit_code, Some(1));
+    assert_eq!(gateway.checkpoint(&asked.key, 1), None);
+    assert!(log(&gateway, &asked.key, LogStream::Stderr).contains("\"last\" may be incomplete"));
 }
 
 #[tokio::test]
