@@ -17,7 +17,6 @@ mod orders;
 mod parts;
 pub mod placement;
 mod run_peers;
-mod storage;
 mod tickets;
 mod traces;
 
@@ -307,7 +306,7 @@ impl Node {
         tasks.spawn(parts::prune_uploads(project_artifacts.clone(), stop.clone()));
         let alerts = node_alerts::Alerts::open(&config, records.clone(), &metrics).context("reading alerts")?;
         tasks.spawn(alerts.clone().run(Arc::clone(plugins.vault()), stop.clone()));
-        tasks.spawn(storage::alert_if_full(placement.artifacts.store.clone(), alerts.clone(), stop.clone()));
+        tasks.spawn(placement::storage::alert_if_full(placement.artifacts.store.clone(), alerts.clone(), stop.clone()));
         let disputes = disputes::open(&placement, &records, &registry_client, &dictionary, &mesh, &alerts)?;
         late.registry.serve_supply(Arc::new(disputes.clone()));
         tasks.spawn(disputes.clone().run(stop.clone()));

@@ -122,7 +122,12 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
     let client = ring.client(1).unwrap();
     let task = submit(&client, &shell_task("open", "sleep 5; date +%N > out", &["r2"]), "open").await.unwrap();
     let id = task["id"].as_str().unwrap();
+    let mut array = shell_task("array", "touch out", &["r2"]);
+    (array["array"], array["after"]) = ("0-2%2".into(), id.into());
+    let array = submit(&client, &array, "array").await.unwrap();
+    let array = array["id"].as_str().unwrap();
     let file = back_up(&ring, 1, &[]);
+    ended(&client, array, WAIT_TIMEOUT).await.unwrap();
     let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded");
     let result = output(&client, &task, "out").await.unwrap();
@@ -133,6 +138,7 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
     let client = ring.client(1).unwrap();
     let again = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(again["state"], "succeeded", "{again}");
+    assert_eq!(ended(&client, array, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     let folder = ring.folder().join("fetched");
     succeed(&ring, 1, &["task", "artifacts", id, "--output", text(&folder)]);
     assert_eq!(std::fs::read(folder.join("out")).unwrap(), result);

@@ -30,7 +30,7 @@ pub struct SchedulingPolicy {
     pub accept_countries: Vec<String>,
     /// Longest time limit of a task that runs here, 1000 to 31536000000.
     pub runtime_ms_max: u64,
-    /// Largest total size of a task's inputs, 0 to 1099511627776.
+    /// Largest total size of a task's inputs, 0 to 1125899906842624 (1 PiB).
     pub input_bytes_max: u64,
     /// Tasks of all origins that run here at once, 1 to 10000000.
     pub leases_max: u32,

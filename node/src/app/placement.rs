@@ -4,6 +4,8 @@
 //! services and the mesh handlers: `frames` for the `Negotiation`, `Custody` and `RunEvents` classes, `logs` for
 //! `Logs`, `bulk` for bulk streams, and `digests` for `Digests` and gossip.
 
+pub(super) mod storage;
+
 use super::run_peers::RunServices;
 use adapter_builtin::local::OpenLocalError;
 use consensus_core::custody::CustodyConfig;
@@ -299,12 +301,7 @@ impl Placement {
             unpinned: Duration::from_secs(config.artifacts.unused_ttl_s),
             results: Duration::from_secs(config.artifacts.result_ttl_s),
         };
-        tasks.spawn(super::storage::collect(
-            store.clone(),
-            Arc::clone(negotiation.read_model()),
-            retention,
-            stop.clone(),
-        ));
+        tasks.spawn(storage::collect(store.clone(), Arc::clone(negotiation.read_model()), retention, stop.clone()));
         let kept = TaskRetention {
             results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
             tasks_ms: config.data.task_ttl_s.saturating_mul(1000),

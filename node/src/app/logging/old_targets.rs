@@ -41,7 +41,6 @@ const MOVED: &[(&str, &str)] = &[
     ("node::drivers::pending", "node_registry::pending"),
     ("node::drivers::pending::desk", "node_registry::pending::driver"),
     ("node::drivers::placement", "node::app::placement"),
-    ("node::drivers::placement", "node::app::storage"),
     ("node::drivers::recovery", "node_membership::epochs"),
     ("node::drivers::recovery::news", "node_membership::epochs::announcements"),
     ("node::drivers::refused", "node_registry::refused"),

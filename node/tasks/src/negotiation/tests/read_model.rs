@@ -266,3 +266,51 @@ fn copies_of_other_origins_have_a_limit_of_their_own() {
     let left: Vec<u64> = (1..=7).filter(|n| read_model.task(submission(*n).task).unwrap().is_some()).collect();
     assert_eq!(left, [1, 2, 6, 7]);
 }
+
+#[test]
+fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
+    use crate::deferred::{DeferredTask, Row};
+    use crate::service::retention::{TaskRetention, sweep};
+    use consensus_core::custody::{CustodyRecord, EndMark};
+    use consensus_core::negotiation::{FileRef, Record, RunOutcome, TaskRecord};
+    use consensus_core::time::Timestamp;
+    let dir = tempfile::tempdir().unwrap();
+    let read_model = TaskReadModel::new(TaskRecords::new(Records::open(&dir.path().join("records")).unwrap()));
+    let (Submission { need, document, principal, .. }, at) = (submission(1), Timestamp(0));
+    let row = Row {
+        id: cpi::ids::TaskId([0; 16]),
+        origin: MemberId(1),
+        principal: principal.clone(),
+        name: String::new(),
+        document: document.clone(),
+        prepared: None,
+        after: Vec::new(),
+        submitted: at,
+        started: None,
+        ended: Some(Timestamp(10_000)),
+        failure: None,
+        cancelled_by: None,
+        events: Vec::new(),
+    };
+    let mut job = cpi::task::job::JobOptions::default();
+    job.array = cpi::task::job::TaskArray::parse("0-1").ok();
+    let array = DeferredTask::new(row, job);
+    let (task, digest) = (array.element_id(0), cpi::ids::ContentDigest([1; 32]));
+    read_model.deferred().insert(read_model.records(), array, Default::default());
+    let outputs = vec![FileRef { path: "out".to_owned(), digest, size_bytes: 1 }];
+    let end = EndMark {
+        fence: None,
+        digest,
+        reason: None,
+        outcome: Some(RunOutcome { outputs, ..RunOutcome::default() }),
+        at,
+    };
+    let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
+    let custody = CustodyRecord { closed: true, state: TaskState::Succeeded, end: Some(end.into()), ..custody };
+    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
+    read_model.show(vec![Record::Task(Arc::new(record)), Record::Custody(Arc::new(custody))]);
+    let store = node_artifacts::ArtifactStore::open(dir.path().join("a"), &dir.path().join("a.key"), 0).unwrap();
+    let retention = TaskRetention { results_ms: 1_000, tasks_ms: 2_000, tasks_max: 10, keys_ms: 0 };
+    let removed = [10_999, 11_000].map(|now| sweep(&read_model, &store, retention, now).unwrap().removed);
+    assert_eq!(removed, [0, 1]);
+}

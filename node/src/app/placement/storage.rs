@@ -37,7 +37,7 @@ pub(super) async fn collect(
 }
 
 /// Raises `store_full` while the store is full, until `stop` is cancelled.
-pub(super) async fn alert_if_full(store: ArtifactStore, alerts: Alerts, stop: CancellationToken) {
+pub(crate) async fn alert_if_full(store: ArtifactStore, alerts: Alerts, stop: CancellationToken) {
     let mut raised: Option<Instant> = None;
     while stop.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await.is_some() {
         let store = store.clone();
