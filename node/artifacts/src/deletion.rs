@@ -73,6 +73,7 @@ impl ArtifactStore {
             pin.expendable.clear();
             pin.is_deleted = is_final;
         })?;
+        self.waiting_results(task).into_iter().for_each(|digest| self.note_refusal(Some(task), digest, None));
         let runs: Vec<_> = self.pins().of_task(task).filter(|pin| is_settled(pin)).filter_map(|pin| pin.run).collect();
         runs.into_iter().try_for_each(|run| self.unpin(PinOwner::Run(run)))
     }

@@ -125,6 +125,7 @@ impl ArtifactStore {
             self.inner.bytes.fetch_add(size, Ordering::Relaxed);
         }
         drop(pins);
+        self.note_refusal(None, *digest, None);
         File::open(folder)?.sync_all()
     }
 }

@@ -87,7 +87,10 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
                 results = arguments.request(&client, &ids, false).await?;
             }
             let items: Vec<_> = results.iter().map(|result| &result.json).collect();
-            output.list(&json!({ "items": items }), DELETED, "task")?;
+            output.list(&json!({ "items": items }), if arguments.waiting { &DELETED[..1] } else { DELETED }, "task")?;
+            if arguments.waiting && !arguments.dry_run {
+                output.say("the results that did not fit are given up; the task ends with the others in a few seconds");
+            }
             if results.iter().any(|result| result.input_bytes > 0) {
                 output.say("--inputs also deletes the uploaded inputs");
             }

@@ -46,7 +46,7 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     assert!(cli(&ring, 5, "result delete twins.1 --yes").contains("still needs"));
     cli(&ring, 0, "task cancel reader --yes");
     assert!(cli(&ring, 0, "result list").contains("twins"));
-    assert!(cli(&ring, 0, "result delete twins --inputs --yes -o json").contains(r#""freed_bytes": 0"#));
+    assert!(cli(&ring, 0, "result delete twins --inputs --yes -o json").contains(r#""shared_bytes": 600"#));
     assert_eq!(output(&client, &first, "large").await.unwrap().len(), 600_000);
     cli(&ring, 0, "result delete first --yes");
     assert!(cli(&ring, 3, "task logs first").contains("were deleted"));

@@ -306,8 +306,7 @@ async fn receive<T: Send + 'static>(
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
     if item.expired {
-        let why =
-            "has expired: the node keeps outputs for `artifacts.result_ttl_s` after a task ends; run the task again";
+        let why = "was deleted or has expired (`artifacts.result_ttl_s` after the task's end); run the task again";
         return Err(CliError::Failed { message: format!("output {:?} {why}", shown_name(item)), exit: Exit::NotFound });
     }
     let expected = item.digest.parse().map_err(|error| anyhow!("the node returned an invalid digest: {error}"))?;
