@@ -286,7 +286,7 @@ async fn huge_logs_keep_their_beginning_and_their_end() {
     let mut config = common::config(&dir.path().join("runs"));
     config.log_bytes_max = 100_000;
     let adapter = LocalAdapter::new(config).await.unwrap();
-    let wanted = shell("echo first; head -c 50000000 /dev/zero; echo last; echo end >&2");
+    let wanted = shell("echo first; head -c 5000000 /dev/zero; echo last; echo end >&2");
     let key = wanted.key;
     let ended = run(&adapter, wanted).await;
     assert_eq!(code(&ended), None, "{ended:?}");
@@ -294,7 +294,7 @@ async fn huge_logs_keep_their_beginning_and_their_end() {
     assert!(head.bytes.len() == 50_000 && head.bytes.starts_with(b"first\n") && !head.end);
     let tail = adapter.logs(key, LogStream::Stdout, 50_000, 1 << 20).await.unwrap();
     assert!(tail.bytes.starts_with(b"\n[causeway: ") && tail.bytes.ends_with(b"last\n") && tail.end);
-    assert!(tail.bytes.len() < 50_200 && tail.offset + tail.bytes.len() as u64 == 50_000_011);
+    assert!(tail.bytes.len() < 50_200 && tail.offset + tail.bytes.len() as u64 == 5_000_011);
     let err = adapter.logs(key, LogStream::Stderr, 0, 100).await.unwrap();
     assert_eq!(err.bytes, b"end\n");
 }

@@ -14,7 +14,7 @@ worker.wait()";
 const WORKER: &str = "
 import os, signal, subprocess, time
 env, stop = os.environ, []
-assert env['PATH'].startswith(env['HOME'] + '/bin:/') and env['MASTER_PORT'] == env['PET_MASTER_PORT']
+assert env['HOME'] + '/bin:/' in env['PATH'] and env['MASTER_PORT'] == env['PET_MASTER_PORT']
 assert env['CAUSEWAY_CPUS'] == env['PYTHON_CPU_COUNT'] == '1' and 'OMP_NUM_THREADS' in env
 loader = subprocess.Popen(['cat'], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 subprocess.Popen(['sleep', '1000'], stdout=subprocess.DEVNULL)

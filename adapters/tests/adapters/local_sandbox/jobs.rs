@@ -123,6 +123,9 @@ async fn checkpoints_are_whole_and_can_be_restored(machine: Machine) {
     let mut wanted = shell("trap 'sleep 0.2; mkdir ckpt; echo last > ckpt/state; exit' TERM; sleep 1000");
     wanted.max_runtime_ms = 1000;
     let key = wanted.key;
-    assert_eq!(run(&adapter, wanted, options(3_600_000)).await.reason.unwrap().code, ReasonCode::TimeLimit);
+    // The region's default of 0 does not apply to a run with a checkpoint.
+    let mut by_default = options(3_600_000);
+    by_default.grace_ms = None;
+    assert_eq!(run(&adapter, wanted, by_default).await.reason.unwrap().code, ReasonCode::TimeLimit);
     assert_eq!(restored(&adapter, key).await, "last\n");
 }
