@@ -51,7 +51,9 @@ impl Finisher {
         let mut is_executable = Vec::new();
         for output in end.outputs.iter().take(OUTPUTS_MAX) {
             let is_last = left_behind.is_none() && end.outputs.last() == Some(output);
-            match self.retry(|| self.put_output(&store, output, is_last)).await {
+            // A run that has stored one output must not wait for the space that this takes up.
+            let may_wait = outcome.outputs.is_empty();
+            match self.retry(|| self.put_output(&store, output, may_wait, is_last)).await {
                 Ok(Stored { digest, size_bytes }) => {
                     outcome.outputs.push(FileRef { path: output.path.clone(), digest, size_bytes });
                     is_executable
@@ -116,11 +118,19 @@ impl Finisher {
         }
     }
 
-    async fn put_output(&self, store: &ArtifactStore, output: &OutputFound, is_last: bool) -> Result<Stored, PutError> {
+    async fn put_output(
+        &self,
+        store: &ArtifactStore,
+        output: &OutputFound,
+        may_wait: bool,
+        is_last: bool,
+    ) -> Result<Stored, PutError> {
         let (from, here, digest) = (output.source.clone(), store.clone(), output.digest);
         let stored = match blocking(move || here.put_file(&from, digest)).await {
             // Waiting would not help, or would hold up a cancellation. The store exceeds its limit instead.
-            Err(PutError::StoreFull { bytes, bytes_max }) if bytes > bytes_max || self.stop.is_cancelled() => {
+            Err(PutError::StoreFull { bytes, bytes_max })
+                if !may_wait || bytes > bytes_max || self.stop.is_cancelled() =>
+            {
                 put_beyond_limit(store, output).await
             }
             // The limit on one object is for uploads: this one has been paid for.

@@ -120,8 +120,7 @@ impl Ending {
 
     /// Leaves out the outputs that exceed `sent_bytes_max`, and returns how much of it remains.
     fn fit(&self, all: &mut Collected, report: &mut Report) -> u64 {
-        let reserved = if self.wants(REPORT_OUTPUT) { REPORT_RESERVE_BYTES } else { 0 };
-        let (limit, mut bytes_left) = (self.sent_bytes_max, self.sent_bytes_max.saturating_sub(reserved));
+        let (limit, mut bytes_left) = (self.sent_bytes_max, self.sent_bytes_max.saturating_sub(REPORT_RESERVE_BYTES));
         for found in std::mem::take(&mut all.found) {
             if let Some(left) = bytes_left.checked_sub(found.size_bytes) {
                 bytes_left = left;

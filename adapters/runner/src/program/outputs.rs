@@ -3,6 +3,7 @@
 use crate::proto;
 use adapter_contract::contract::RunOutput;
 use adapter_contract::job::RunOptions;
+use adapter_files::outputs::report::REPORT_OUTPUT;
 use adapter_files::outputs::{Collected, Ending, is_result_of};
 use cpi::reason::{Reason, ReasonCode};
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,8 +18,8 @@ pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) 
     let wanted = order.outputs.iter().map(output).collect();
     let mut ending = Ending::new(folder.join("work"), folder.join("outputs"), wanted, options);
     ending.volumes = order.volumes.iter().map(|volume| volume.path.clone()).collect();
-    // The gateway of release 0.1.0 states no limit.
-    if order.output_bytes_max > 0 {
+    // A gateway that asks for no report may state no limit, and is left to enforce its own.
+    if order.outputs.iter().any(|output| output.path == REPORT_OUTPUT) {
         ending.sent_bytes_max = order.output_bytes_max;
     }
     ending

@@ -2,7 +2,7 @@
 
 use super::failover::TaskClient;
 use super::files::fetch_results;
-use crate::client::Client;
+use crate::client::{Client, encode};
 use crate::exit::CliError;
 use crate::output::bytes;
 use crate::terminal;
@@ -18,13 +18,31 @@ const NAMES_SHOWN: usize = 10;
 
 /// Prints the reports on standard error. Prints nothing if the node has none for this caller.
 pub(super) async fn show(client: &TaskClient<'_>, task: &TaskView) {
-    if task.ended_runs.is_empty() {
-        return;
+    let read = async |node: &Client| match &task.array {
+        Some(_) => array_lines(node, task).await,
+        None => task_lines(node, task).await,
+    };
+    if task.array.is_some() || !task.ended_runs.is_empty() {
+        client.call(read).await.unwrap_or_default().iter().for_each(|line| client.output.say(terminal::line(line)));
     }
-    let reports = client.call(async |node| list(node, client, None).await).await;
-    for line in reports.unwrap_or_default().iter().flat_map(|report| lines(report, task)) {
-        client.output.say(terminal::line(&line));
+}
+
+async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliError> {
+    Ok(list(node, &task.id, None).await?.iter().flat_map(|report| lines(report, task)).collect())
+}
+
+/// The reports of one ended element, as the elements of an array run the same command.
+async fn array_lines(node: &Client, array: &TaskView) -> Result<Vec<String>, CliError> {
+    let query = [("array", array.id.as_str()), ("state", "ended"), ("limit", "1")];
+    let query = query.map(|(name, value)| (name, Some(value.to_owned()))).to_vec();
+    let page = node.get_as::<Page<TaskView>>("/v1/tasks", query).await?;
+    let Some(task) = page.items.first() else { return Ok(Vec::new()) };
+    let mut lines = task_lines(node, task).await?;
+    if let Some(element) = task.element.as_ref().filter(|_| !lines.is_empty()) {
+        let (index, id) = (element.index, &array.short_id);
+        lines.insert(0, format!("element {index} (for the others: causeway task status {id}.INDEX):"));
     }
+    Ok(lines)
 }
 
 /// Downloads files left behind, if `name` is such an archive, a path below its name, or a file that its report names.
@@ -32,11 +50,11 @@ pub(super) async fn show(client: &TaskClient<'_>, task: &TaskView) {
 pub(super) async fn fetch(client: &TaskClient<'_>, name: Option<&str>, target: &Path) -> Result<bool, CliError> {
     let Some(name) = name else { return Ok(false) };
     let task = client.status().await?;
-    let outputs = task.artifacts.iter().map(|output| output.archive_of.as_ref().unwrap_or(&output.path));
-    if outputs.into_iter().any(|output| Path::new(name).starts_with(output)) {
+    let mut outputs = task.artifacts.iter().map(|output| output.archive_of.as_ref().unwrap_or(&output.path));
+    if outputs.any(|output| Path::new(name).starts_with(output)) {
         return Ok(false);
     }
-    let reports = match client.call(async |node| list(node, client, None).await).await {
+    let reports = match client.call(async |node| list(node, &task.id, None).await).await {
         Err(_) if !name.starts_with(LEFT_BEHIND) => return Ok(false),
         reports => reports?,
     };
@@ -53,7 +71,7 @@ pub(super) async fn fetch(client: &TaskClient<'_>, name: Option<&str>, target: &
     let download = async |node: &Client| {
         let mut has_waited = false;
         loop {
-            match list(node, client, Some(&archive.digest)).await {
+            match list(node, &task.id, Some(&archive.digest)).await {
                 Err(CliError::Problem(problem)) if problem.reason.as_deref() == Some(ReasonCode::Busy.code()) => {
                     if !std::mem::replace(&mut has_waited, true) {
                         client.output.say(&problem.detail);
@@ -69,9 +87,9 @@ pub(super) async fn fetch(client: &TaskClient<'_>, name: Option<&str>, target: &
     client.call(download).await.map(|_| true)
 }
 
-async fn list(node: &Client, task: &TaskClient<'_>, fetch: Option<&str>) -> Result<Vec<RunReportView>, CliError> {
+async fn list(node: &Client, id: &str, fetch: Option<&str>) -> Result<Vec<RunReportView>, CliError> {
     let query = vec![("fetch", fetch.map(str::to_owned))];
-    Ok(node.get_as::<Page<RunReportView>>(&task.path("/reports"), query).await?.items.clone())
+    Ok(node.get_as::<Page<RunReportView>>(&format!("/v1/tasks/{}/reports", encode(id)), query).await?.items.clone())
 }
 
 fn lines(report: &RunReportView, task: &TaskView) -> Vec<String> {

@@ -124,3 +124,17 @@ async fn results_wait_for_space_unless_the_run_is_cancelled() {
     let outcome = region.ended().await;
     assert!(outcome.is_success() && store.has_for(ORIGIN, &outcome.outputs[0].digest), "{outcome:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn outputs_that_exceed_the_whole_store_are_delivered_with_the_log() {
+    let mut region = Region::new();
+    let _store = region.store.clone().bounded(100, 5);
+    let lease = lease(1, r#"{"name":"t","command":["x"],"outputs":[{"path":"out"},{"path":"small"}]}"#);
+    let mut script = writes();
+    script.files.insert("small".to_owned(), "1".to_owned());
+    region.fake.script(lease.key.task, script);
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(start(lease.key)).await;
+    let outcome = region.ended().await;
+    assert!(outcome.is_success() && outcome.outputs.len() == 2 && !outcome.logs.is_empty(), "{outcome:?}");
+}

@@ -21,7 +21,7 @@ impl TaskService {
         id: TaskId,
         fetch: Option<ContentDigest>,
     ) -> Result<Vec<RunReportView>, TaskError> {
-        if self.deferred().contains(id) {
+        if self.deferred().contains(id) || self.parts.store.is_deleted(id) {
             return Ok(Vec::new());
         }
         let (task, mut views) = (self.find(id)?, Vec::new());
