@@ -27,17 +27,22 @@ export function createStore<T>(initial: T, onChange?: (value: T) => void): Store
   return { get, set, use: useValue };
 }
 
+/** Returns `undefined` if the browser's storage is blocked or full. */
+export function withStorage<R>(
+  kind: 'localStorage' | 'sessionStorage',
+  action: (storage: Storage) => R,
+): R | undefined {
+  try {
+    return action(window[kind]);
+  } catch {
+    return undefined;
+  }
+}
+
 /** A choice that the browser remembers, unless its storage is blocked. */
 export function createPreference<T extends string>(name: string, choices: readonly T[], fallback: T): Store<T> {
   const key = `causeway.${name}`;
-  const withStorage = <R>(action: (storage: Storage) => R): R | undefined => {
-    try {
-      return action(localStorage);
-    } catch {
-      return undefined;
-    }
-  };
-  const stored = withStorage((storage) => storage.getItem(key));
+  const stored = withStorage('localStorage', (storage) => storage.getItem(key));
   const initial = choices.find((choice) => choice === stored) ?? fallback;
-  return createStore(initial, (value) => withStorage((storage) => storage.setItem(key, value)));
+  return createStore(initial, (value) => withStorage('localStorage', (storage) => storage.setItem(key, value)));
 }

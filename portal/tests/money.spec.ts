@@ -16,6 +16,19 @@ test('an invoice shows the signed total, on its page and for printing', async ({
   await expect((await popup).locator('body')).toContainText(total);
 });
 
+test('an invoice that is too small to pay is carried forward, as in the balance', async ({ page }) => {
+  const [invoice] = (await call('GET', '/v1/invoices')).items;
+  const items = [9999, 10_000].map((micro) => ({
+    ...invoice,
+    number: `n${micro}`,
+    state: 'open',
+    outstanding_micro: micro,
+  }));
+  await page.route('**/v1/invoices?*', (route) => route.fulfill({ json: { items } }));
+  await openAs(page, 'finance', '/billing/invoices');
+  await expect(page.locator('tbody .status')).toHaveText(['Carried forward', 'Unpaid']);
+});
+
 test("the analysis exports the node's figures as CSV", async ({ page }) => {
   await openAs(page, 'finance', '/analysis?tab=spend&by=project&interval=month');
   const download = page.waitForEvent('download');

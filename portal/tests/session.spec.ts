@@ -80,4 +80,12 @@ test('a lost connection is shown, and the page catches up by itself', async ({ p
   await context.setOffline(false);
   await expect(page.getByRole('link', { name: 'while-offline' })).toBeVisible();
   await expect(page.getByText('The connection to the node was lost.')).toBeHidden();
+
+  expectedErrors.push(/dynamically imported module|preload CSS/);
+  await context.setOffline(true);
+  await expect(page.getByText('The connection to the node was lost.')).toBeVisible({ timeout: 60_000 });
+  await page.getByRole('link', { name: 'Resources', exact: true }).click();
+  await expect(page.getByText('This page could not be shown')).toBeVisible();
+  await context.setOffline(false);
+  await expect(page.getByRole('heading', { name: 'Capacity' })).toBeVisible();
 });

@@ -9,8 +9,14 @@ import type { components, paths } from './schema';
 
 export type Schema = components['schemas'];
 
+/** Whether someone has been signed in on this page, and has not signed out. */
+export const hadSession = createStore(false);
+
 /** Who is signed in: `undefined` until that is known, `null` if nobody is. */
-export const identity = createStore<Schema['Identity'] | null | undefined>(undefined);
+export const identity = createStore<Schema['Identity'] | null | undefined>(
+  undefined,
+  (me) => me && hadSession.set(true),
+);
 
 /** Like `fetch`, with the session's CSRF token. Throws `ApiError` unless the response is a success. */
 export async function send(input: Request | string, init?: RequestInit): Promise<Response> {

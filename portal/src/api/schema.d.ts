@@ -1413,6 +1413,22 @@ export interface paths {
 		};
 		post: operations["settlement_close"];
 	};
+	"/v1/storage": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["artifacts_storage"];
+	};
+	"/v1/storage/tasks": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["artifacts_largest"];
+	};
 	"/v1/tariffs": {
 		parameters: {
 			query?: never;
@@ -1471,6 +1487,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["tasks_checkpoint"];
+	};
+	"/v1/tasks/{id}/checkpoints": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_checkpoints"];
 	};
 	"/v1/tasks/{id}/cost": {
 		parameters: {
@@ -1535,6 +1559,30 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["tasks_places"];
+	};
+	"/v1/tasks/{id}/purchase": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_purchase"];
+	};
+	"/v1/tasks/{id}/reports": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_run_reports"];
+	};
+	"/v1/tasks/{id}/results": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["tasks_delete_results"];
 	};
 	"/v1/tasks/{id}/retry": {
 		parameters: {
@@ -2283,6 +2331,12 @@ export interface components {
 			definition: components["schemas"]["PoolDefinition"];
 			revision?: number | null;
 		};
+		DeletedResults: {
+			freed_bytes: number;
+			input_bytes: number;
+			shared_bytes: number;
+			task: string;
+		};
 		Description: {
 			attributes: components["schemas"]["Attributes"];
 			capabilities: components["schemas"]["Capabilities"];
@@ -2597,6 +2651,25 @@ export interface components {
 			number: number;
 			source: string;
 			written_at: string;
+		};
+		LeftBehindView: {
+			bytes_max: number;
+			files: number;
+			kept_bytes: number;
+			kept_files: number;
+			largest: components["schemas"]["LeftFileView"][];
+			problem?: string | null;
+			size_bytes: number;
+		};
+		LeftFileView: {
+			kept: boolean;
+			path: string;
+			size_bytes: number;
+		};
+		LimitHitView: {
+			limit: string;
+			message: string;
+			value?: number | null;
 		};
 		LimitView: {
 			limit?: number | null;
@@ -2985,6 +3058,11 @@ export interface components {
 			optional?: boolean;
 			path: string;
 			to?: string;
+		};
+		OutputNoteView: {
+			detail: string;
+			kind: string;
+			path: string;
 		};
 		Page_AdapterView: {
 			items: {
@@ -3676,6 +3754,19 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_RunReportView: {
+			items: {
+				kept: components["schemas"]["ArtifactView"][];
+				kept_until?: string | null;
+				left_behind?: components["schemas"]["LeftBehindView"] | null;
+				limits: components["schemas"]["LimitHitView"][];
+				outputs: components["schemas"]["OutputNoteView"][];
+				region: string;
+				run: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_SecretView: {
 			items: {
 				name: string;
@@ -3732,6 +3823,18 @@ export interface components {
 				};
 				identifiers: number;
 				servers: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_StoredTaskView: {
+			items: {
+				id: string;
+				name: string;
+				project: string;
+				short_id: string;
+				state: string;
+				stored_bytes: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4254,6 +4357,9 @@ export interface components {
 			currency: string;
 			memory_gib_hour_micro?: number;
 		};
+		PricedPlanView: components["schemas"]["PlanView"] & {
+			purchase?: components["schemas"]["PurchaseView"] | null;
+		};
 		ProbeResources: {
 			chip_model?: string | null;
 			chips?: number | null;
@@ -4303,6 +4409,25 @@ export interface components {
 			round: number;
 			side: string;
 			text: string;
+		};
+		PurchasePrice: {
+			currency: string;
+			hour_micro: number;
+			max_micro: number;
+		};
+		PurchaseView: {
+			chip_milli: number;
+			chip_model?: string | null;
+			cpu_milli: number;
+			defaults: string[];
+			max_runtime_s: number;
+			memory_bytes: number;
+			placed: boolean;
+			price?: components["schemas"]["PurchasePrice"] | null;
+			ranks: number;
+			refusal?: components["schemas"]["ReasonView"] | null;
+			region?: string | null;
+			storage_bytes: number;
 		};
 		Quantity: {
 			chip_milli: number;
@@ -4532,6 +4657,13 @@ export interface components {
 			max_attempts?: number;
 			on_exit?: number[];
 		};
+		RetryRequest: {
+			checkpoint?: string | null;
+			fresh?: boolean;
+			max_runtime?: string | null;
+			memory?: string | null;
+			storage?: string | null;
+		};
 		RevisionView: {
 			change: string;
 			committed_at: string;
@@ -4565,6 +4697,15 @@ export interface components {
 		RotateKeysRequest: {
 			force?: boolean;
 			signing_key: string;
+		};
+		RunReportView: {
+			kept: components["schemas"]["ArtifactView"][];
+			kept_until?: string | null;
+			left_behind?: components["schemas"]["LeftBehindView"] | null;
+			limits: components["schemas"]["LimitHitView"][];
+			outputs: components["schemas"]["OutputNoteView"][];
+			region: string;
+			run: number;
 		};
 		RunView: {
 			ended_at: string;
@@ -4772,6 +4913,20 @@ export interface components {
 			scripted: number;
 			step: components["schemas"]["OrderStep"];
 		};
+		StorageView: {
+			free_bytes: number;
+			full?: string | null;
+			limit_bytes: number;
+			used_bytes: number;
+		};
+		StoredTaskView: {
+			id: string;
+			name: string;
+			project: string;
+			short_id: string;
+			state: string;
+			stored_bytes: number;
+		};
 		StoredView: {
 			digest: string;
 			size_bytes: number;
@@ -4825,6 +4980,12 @@ export interface components {
 			concurrency?: number | null;
 			indices: string;
 		};
+		TaskCheckpointList: {
+			items: components["schemas"]["TaskCheckpointView"][];
+			resumed_from?: string | null;
+			retried_as?: string | null;
+			warning?: string | null;
+		};
 		TaskCheckpointView: {
 			digest: string;
 			fence: string;
@@ -4860,12 +5021,14 @@ export interface components {
 		};
 		TaskSpec: {
 			after?: string[];
+			after_any?: string[];
 			array?: components["schemas"]["TaskArray"] | null;
 			budget?: components["schemas"]["Budget"] | null;
 			checkpoint?: components["schemas"]["Checkpoint"] | null;
 			command?: string[];
 			deadline?: components["schemas"]["DurationText"] | null;
 			durability?: components["schemas"]["Durability"] | null;
+			element_inputs?: string | null;
 			env?: {
 				[key: string]: string;
 			};
@@ -4873,6 +5036,7 @@ export interface components {
 			image?: string | null;
 			image_pull_secret?: string | null;
 			inputs?: components["schemas"]["InputFile"][];
+			max_failures?: number | null;
 			max_runtime?: components["schemas"]["DurationText"];
 			name: string;
 			objective?: components["schemas"]["Objective"];
@@ -4920,6 +5084,9 @@ export interface components {
 			submitted_at: string;
 			ticket?: components["schemas"]["TicketView"] | null;
 			usage?: components["schemas"]["UsageView"] | null;
+		};
+		TaskWithWarnings: components["schemas"]["TaskView"] & {
+			warnings?: string[];
 		};
 		TasksRow: {
 			cancelled: number;
@@ -5039,6 +5206,9 @@ export interface components {
 			errors: components["schemas"]["DocumentError"][];
 			valid: boolean;
 			yaml?: string | null;
+		};
+		ValidationWithWarnings: components["schemas"]["Validation"] & {
+			warnings?: string[];
 		};
 		Variant: {
 			command?: string[];
@@ -9712,7 +9882,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["PlanView"];
+					"application/json": components["schemas"]["PricedPlanView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -12189,6 +12359,56 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	artifacts_storage: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["StorageView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	artifacts_largest: {
+		parameters: {
+			query?: {
+				limit?: number;
+				project?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_StoredTaskView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tariffs_list: {
 		parameters: {
 			query?: {
@@ -12349,6 +12569,8 @@ export interface operations {
 		parameters: {
 			query?: {
 				plan?: string;
+				resume?: string;
+				checkpoint?: string;
 				dry_run?: boolean;
 			};
 			header?: {
@@ -12376,7 +12598,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["TaskView"];
+					"application/json": components["schemas"]["TaskWithWarnings"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -12493,7 +12715,9 @@ export interface operations {
 	};
 	tasks_checkpoint: {
 		parameters: {
-			query?: never;
+			query?: {
+				checkpoint?: string;
+			};
 			header?: never;
 			path: {
 				id: string;
@@ -12507,6 +12731,35 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["TaskCheckpointView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_checkpoints: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskCheckpointList"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -12777,6 +13030,101 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_purchase: {
+		parameters: {
+			query?: {
+				quote?: boolean;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PurchaseView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_run_reports: {
+		parameters: {
+			query?: {
+				fetch?: string;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_RunReportView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_delete_results: {
+		parameters: {
+			query?: {
+				inputs?: boolean;
+				waiting?: boolean;
+				dry_run?: boolean;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DeletedResults"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_retry: {
 		parameters: {
 			query?: never;
@@ -12787,7 +13135,7 @@ export interface operations {
 		};
 		requestBody: {
 			content: {
-				"application/json": components["schemas"]["Nothing"];
+				"application/json": components["schemas"]["RetryRequest"];
 			};
 		};
 		responses: {
@@ -12925,7 +13273,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Validation"];
+					"application/json": components["schemas"]["ValidationWithWarnings"];
 				};
 			};
 			400: components["responses"]["E400"];

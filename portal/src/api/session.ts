@@ -1,6 +1,7 @@
 /** Signing in and out, and the permissions of the signed-in user. */
 
-import { body, http, identity, queries, send, type Schema } from './client';
+import { withStorage } from '@/store';
+import { body, hadSession, http, identity, queries, send, type Schema } from './client';
 import { ApiError } from './error';
 
 export type Permission = Schema['Permission'];
@@ -33,6 +34,9 @@ export async function redeem(code: string): Promise<void> {
 
 export async function signOut(): Promise<void> {
   await http.DELETE('/v1/sessions/current');
+  // Drafts may contain credentials.
+  withStorage('sessionStorage', (storage) => storage.clear());
+  hadSession.set(false);
   identity.set(null);
 }
 

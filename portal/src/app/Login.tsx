@@ -1,7 +1,7 @@
 import { Alert, Button, Divider, Form, Input } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { useLocation } from 'react-router';
-import { api } from '@/api/client';
+import { api, hadSession } from '@/api/client';
 import { ApiError } from '@/api/error';
 import { signIn } from '@/api/session';
 import { texts } from '@/i18n';
@@ -21,6 +21,7 @@ const t = texts({
   or: ['or', '或'],
   wrong: ['The user name or the password is wrong.', '用户名或密码错误。'],
   linkRefused: ['This login link has expired or was already used.', '该登录链接已过期或已被使用。'],
+  ended: ['Your session has ended. Sign in again to continue.', '会话已结束，请重新登录以继续。'],
   link: ['For a one-time login link, run', '如需一次性登录链接，请运行'],
 });
 
@@ -30,6 +31,7 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
   const { pathname, search } = useLocation();
   const [error, setError] = useState<unknown>();
   const [pending, setPending] = useState(false);
+  const hasEnded = hadSession.use();
   useTitle(t.signIn);
 
   const submit = ({ user, password }: { user: string; password: string }): void => {
@@ -52,7 +54,8 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
           <h1>{t.title}</h1>
           <p className="muted">{region ? t.region(region) : '\u00a0'}</p>
         </header>
-        {linkRefused && !error && <Alert type="warning" showIcon title={t.linkRefused} />}
+        {hasEnded && !error && <Alert type="info" showIcon title={t.ended} />}
+        {linkRefused && !hasEnded && !error && <Alert type="warning" showIcon title={t.linkRefused} />}
         {wrong ? <Alert type="error" showIcon title={t.wrong} /> : <ErrorAlert error={error} />}
         {methods?.sso_url && (
           <Button block size="large" href={`${methods.sso_url}?return_to=${encodeURIComponent(pathname + search)}`}>

@@ -24,6 +24,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   pool_submitted: ['A pool awaits review', '资源池待审核'],
   probe_shortfall: ['A probe found less than was declared', '探测结果低于申报值'],
   statement_disputed: ['A statement is disputed', '对账单存在争议'],
+  store_full: ['The store of inputs and results is full', '输入与结果的存储已满'],
   token_guessing: ['Token guessing', '疑似猜测令牌'],
 };
 

@@ -14,7 +14,7 @@ import { Panel, Stat } from '@/ui/Page';
 import { actionsColumn } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
-import { Totals } from './amounts';
+import { PAYABLE_MICRO_MIN, Totals } from './amounts';
 import { RecordPayment } from './RecordPayment';
 
 const t = texts({
@@ -40,9 +40,6 @@ const t = texts({
 });
 
 type Balance = Schema['PartnerBalance'];
-
-/** A smaller remainder is carried forward. */
-const PAYABLE_MICRO_MIN = 10_000;
 
 function useBalances(): UseQueryResult<Balance[]> {
   return useQuery({

@@ -11,7 +11,7 @@ import { Loaded } from '@/ui/states';
 import { ExportCharges } from './ExportCharges';
 import { FreeTime, Lines, Sums } from './Lines';
 import { dayIn, monthName } from './months';
-import { invoiceStates, w } from './words';
+import { invoiceStatus, isCarried, w } from './words';
 
 const t = texts({
   title: ['Invoice', '账单'],
@@ -90,7 +90,7 @@ function Details({ invoice }: { invoice: View }): ReactNode {
   return (
     <Page
       title={`${t.title} ${number}`}
-      badge={invoiceStates.status(state)}
+      badge={invoiceStatus(invoice)}
       back={{ to: '/billing/invoices', label: t.all }}
       actions={
         <>
@@ -125,7 +125,7 @@ function Details({ invoice }: { invoice: View }): ReactNode {
             <Facts
               items={[
                 [w.issued, dayIn(terms.time_zone, terms.issued_at)],
-                [w.due, payable && dayIn(terms.time_zone, terms.due_at)],
+                [w.due, payable && !isCarried(invoice) && dayIn(terms.time_zone, terms.due_at)],
                 [t.zone, terms.time_zone],
                 [w.statement, <Link to={`/billing/statements/${encodeURIComponent(statement)}`}>{statement}</Link>],
               ]}

@@ -11,7 +11,7 @@ import { Notice } from '@/ui/states';
 import { usePaging, useQueryParams } from '@/ui/url';
 import { ExportCharges } from './ExportCharges';
 import { dayIn, monthName, SettlementFilters } from './months';
-import { invoiceStates, sides, w } from './words';
+import { invoiceStates, invoiceStatus, isCarried, sides, w } from './words';
 
 const t = texts({
   title: ['Invoices', '账单'],
@@ -42,7 +42,7 @@ export default function Invoices(): ReactNode {
     { params: { query } },
     { placeholderData: keepPreviousData, ...POLL },
   );
-  const unpaid = (row: Invoice): boolean => row.state === 'open' || row.state === 'overdue';
+  const unpaid = (row: Invoice): boolean => (row.state === 'open' && !isCarried(row)) || row.state === 'overdue';
   const none = (
     <Notice title={t.empty} action={<Link to="/billing/statements">{t.statements}</Link>}>
       {t.emptyHint}
@@ -63,7 +63,7 @@ export default function Invoices(): ReactNode {
               title: t.number,
               cell: ({ number }) => <Link to={`/billing/invoices/${encodeURIComponent(number)}`}>{number}</Link>,
             },
-            { title: common.state, cell: (row) => invoiceStates.status(row.state) },
+            { title: common.state, cell: invoiceStatus },
             { title: w.month, secondary: true, cell: (row) => monthName(row.period) },
             { title: w.provider, cell: (row) => row.provider },
             { title: w.buyer, cell: (row) => row.buyer },

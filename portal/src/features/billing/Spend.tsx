@@ -26,7 +26,10 @@ import { w } from './words';
 
 const t = texts({
   title: ['Spend and income', '收支概览'],
-  about: ['Amounts that both parties have signed, before tax and rebates.', '双方已签名确认的金额，不含税费和返利。'],
+  about: [
+    'Amounts that both parties have signed, before tax and rebates. Use of this region’s own pools counts as both spend and income.',
+    '双方已签名确认的金额，不含税费和返利。使用本区域自有资源池的金额同时计入支出和收入。',
+  ],
   range: ['Period', '时间范围'],
   by: ['Group by', '分组'],
   share: ['Share', '占比'],

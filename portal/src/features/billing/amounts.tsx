@@ -11,6 +11,9 @@ const t = texts({
   tooLarge: ['This amount is too large.', '金额过大。'],
 });
 
+/** A smaller remainder is carried forward. */
+export const PAYABLE_MICRO_MIN = 10_000;
+
 /** Reads `1,250.50` as millionths. Text that is not an amount gives `NaN`. */
 export function parseMicro(text: string): number {
   const plain = text.normalize('NFKC').trim().replace('。', '.');
@@ -33,6 +36,11 @@ export function exact(micro: number, currency: string): string {
   return currency === 'XXX' ? amount : `${amount} ${currency}`;
 }
 
+function rounded(micro: number): string {
+  if (micro > 0 && micro < PAYABLE_MICRO_MIN) return `< ${money(PAYABLE_MICRO_MIN, null)}`;
+  return money(Math.round(micro / PAYABLE_MICRO_MIN) * PAYABLE_MICRO_MIN, null);
+}
+
 /** One total for each currency, since currencies are never added. */
 export function Totals({ amounts }: { amounts: [currency: string, micro: number][] }): ReactNode {
   const totals = new Map<string, number>();
@@ -41,8 +49,8 @@ export function Totals({ amounts }: { amounts: [currency: string, micro: number]
   return (
     <span className="amounts">
       {[...totals].sort().map(([currency, micro]) => (
-        <span key={currency}>
-          {money(micro, null)} <small>{currency}</small>
+        <span key={currency} title={exact(micro, currency)}>
+          {rounded(micro)} <small>{currency}</small>
         </span>
       ))}
     </span>

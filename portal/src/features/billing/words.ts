@@ -1,7 +1,10 @@
 /** The terms and states of billing. */
 
+import type { ReactNode } from 'react';
+import type { Schema } from '@/api/client';
 import { labels, texts } from '@/i18n';
 import { enumeration } from '@/ui/enumeration';
+import { PAYABLE_MICRO_MIN } from './amounts';
 
 export const w = texts({
   amount: ['Amount', '金额'],
@@ -47,6 +50,17 @@ export const invoiceStates = enumeration({
   credit_note: ['Credit note', '贷项通知单'],
   internal: ['Internal', '内部使用'],
 });
+
+const remainders = enumeration({ carried: ['Carried forward', '已结转'] });
+
+/** Whether what is left of an invoice is too small to pay. */
+export function isCarried({ state, outstanding_micro }: Schema['InvoiceView']): boolean {
+  return state === 'open' && outstanding_micro < PAYABLE_MICRO_MIN;
+}
+
+export function invoiceStatus(invoice: Schema['InvoiceView']): ReactNode {
+  return isCarried(invoice) ? remainders.status('carried') : invoiceStates.status(invoice.state);
+}
 
 export const receiptKind = labels({
   task: ['Task', '任务'],

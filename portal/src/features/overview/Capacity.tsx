@@ -74,7 +74,7 @@ function Precisions({ pools, chips }: { pools: Pool[]; chips: Entry[] }): ReactN
 export function Capacity(): ReactNode {
   const chips = useTable('chips').data ?? [];
   return (
-    <Panel title={t.title} actions={<Link to="/resources">{t.all}</Link>}>
+    <Panel title={t.title} actions={<Link to="/resources?tab=pools">{t.all}</Link>}>
       <Loaded query={usePools()}>
         {(pools) =>
           pools.length === 0 ? (

@@ -4,12 +4,12 @@ import { useLayoutEffect, useMemo, useRef, useState, type ReactNode } from 'reac
 import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
 import { nameOf, type Entry } from '@/features/resources/codes';
-import type { Pool } from '@/features/resources/usage';
+import { acceptsWork, type Pool } from '@/features/resources/usage';
 import { labels, texts } from '@/i18n';
 import { duration, MISSING, milli } from '@/ui/format';
 import type { Tone } from '@/ui/Status';
 import { arc, boxOf, CROWD, GRID, labelOn, layOut, type Arc, type Box, type Point } from './layout';
-import { acceptsWork, loadOf } from './load';
+import { loadOf } from './load';
 
 const t = texts({
   label: ['Regions and their links', '区域及其连接'],
@@ -73,7 +73,7 @@ function Region({ member, pools, city, at, withRoundTrip }: RegionProps): ReactN
   ];
   return (
     <Link
-      to={`/resources?q=${encodeURIComponent(member.region)}`}
+      to={`/resources?tab=pools&region=${encodeURIComponent(member.region)}`}
       className={`region tone-${tone}${member.connection === 'self' ? ' self' : ''}`}
     >
       <title>{facts.filter(Boolean).join(' · ')}</title>

@@ -5,11 +5,12 @@ import { Link } from 'react-router';
 import { api, type Schema } from '@/api/client';
 import { usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
+import { acceptsWork } from '@/features/resources/usage';
 import { ACTIVE, countOf } from '@/features/tasks/task';
 import { texts } from '@/i18n';
 import { duration, milli, MISSING, number, percent } from '@/ui/format';
 import type { Tone } from '@/ui/Status';
-import { acceptsWork, loadOf } from './load';
+import { loadOf } from './load';
 
 const t = texts({
   utilisation: ['Utilisation', '利用率'],
@@ -25,6 +26,7 @@ const t = texts({
     (part: string, all: string) => `${part} / ${all} 核`,
   ],
   byHour: [(what: string) => `${what} in each of the last 24 hours`, (what: string) => `最近 24 小时每小时的${what}`],
+  mean: [(amount: string) => `${amount} on average`, (amount: string) => `平均 ${amount}`],
   meanWait: ['Mean wait', '平均等待时间'],
   now: ['now', '当前'],
   hour: ['mean of this hour', '本小时均值'],
@@ -121,7 +123,7 @@ function CapacityFigures(): ReactNode {
   return (
     <>
       <Figure
-        to="/resources"
+        to="/resources?tab=pools"
         label={t.utilisation}
         period={t.now}
         value={percent(load.total > 0 ? load.share : null)}
@@ -133,7 +135,7 @@ function CapacityFigures(): ReactNode {
         label={t.pooling}
         period={t.hour}
         value={percent(last && rate(last))}
-        note={last && t[resource](number(pooled, 0), number(connected, 0))}
+        note={last && t.mean(t[resource](number(pooled, 0), number(connected, 0)))}
         series={hourly(rows, rate)}
       />
     </>

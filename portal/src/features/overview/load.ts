@@ -18,7 +18,3 @@ export function loadOf(pools: Pool[], of?: Load['resource']): Load {
   const allocated = total - sum(classes, 'free', resource);
   return { resource, total, allocated, share: total > 0 ? allocated / total : 0 };
 }
-
-export function acceptsWork(pool: Pool): boolean {
-  return !pool.stale && !pool.down && !pool.draining && !pool.cordoned;
-}

@@ -1,4 +1,4 @@
-/** All regions and their pools, with what is free. */
+/** The federation's price list, and all regions' pools. */
 
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
@@ -8,18 +8,22 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
 import { SearchFilter, SelectFilter } from '@/ui/filters';
-import { money, number, percent } from '@/ui/format';
+import { money, number } from '@/ui/format';
 import { Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Chip } from '@/ui/Status';
+import { TabLinks } from '@/ui/TabLinks';
 import { useQueryParams } from '@/ui/url';
 import { className, classOptions, useNames } from './codes';
+import { offersOf } from './offers';
+import { PriceList } from './PriceList';
 import './resources.css';
-import { amount, fragmentation, poolPath, PoolState, sum, Usage, words, type Pool } from './usage';
+import { acceptsWork, amount, poolPath, PoolState, sum, Usage, words, type Pool } from './usage';
 
 const t = texts({
   title: ['Capacity', '算力容量'],
-  description: ['Every region and its pools, with what is free now.', '各区域的资源池及其当前空闲算力。'],
+  description: ['What you can run on, when it can start, and what it costs.', '可用的算力、启动时间及价格。'],
+  prices: ['Prices', '价格'],
   search: ['Pool or chip', '资源池或芯片'],
   pools: ['Pools', '资源池'],
   inRegions: [
@@ -41,6 +45,7 @@ function chipModels(pool: Pool): string[] {
 
 function Totals({ pools }: { pools: Pool[] }): ReactNode {
   const classes = pools.flatMap((pool) => pool.classes);
+  const open = pools.filter(acceptsWork).flatMap((pool) => pool.classes);
   return (
     <div className="stats">
       <Stat
@@ -54,7 +59,7 @@ function Totals({ pools }: { pools: Pool[] }): ReactNode {
           key={resource}
           label={words[resource]}
           value={amount(resource, sum(classes, 'total', resource))}
-          note={t.free(amount(resource, sum(classes, 'free', resource)))}
+          note={t.free(amount(resource, sum(open, 'free', resource)))}
         />
       ))}
     </div>
@@ -75,22 +80,32 @@ export default function Capacity(): ReactNode {
   const query = usePools();
   const chipName = useNames('chips');
   const { region: home } = useAccess();
-  const [{ q = '', region, class: wanted }] = useQueryParams();
+  const [{ q = '', region, class: wanted, tab }] = useQueryParams();
   const regions = [...new Set(query.data?.map((pool) => pool.region))].sort();
+  const has = (text: string): boolean => text.toLowerCase().includes(q.trim().toLowerCase());
+  const isSought = (model: string): boolean => has(model) || has(chipName(model));
   const matches = (pool: Pool): boolean =>
     (!region || pool.region === region) &&
     (!wanted || pool.class === wanted) &&
-    [pool.name, ...chipModels(pool).flatMap((code) => [code, chipName(code)])].some((text) =>
-      text.toLowerCase().includes(q.trim().toLowerCase()),
-    );
+    (has(pool.name) || chipModels(pool).some(isSought));
   const pools = (query.data ?? [])
     .filter(matches)
     .sort((a, b) => Number(b.region === home) - Number(a.region === home) || a.region.localeCompare(b.region));
   const firsts = new Set(pools.filter((pool, index) => pools[index - 1]?.region !== pool.region));
+  const offers = offersOf(
+    pools.map((pool) => ({
+      ...pool,
+      classes: pool.classes.filter((one) => has(pool.name) || isSought(one.chip_model ?? '')),
+    })),
+  );
+  const view = tab === 'pools' ? 'pools' : 'prices';
+  const tabs = (['prices', 'pools'] as const).map((key) => ({ key, label: t[key] }));
+  const empty = <Notice title={t.none}>{t.noneHelp}</Notice>;
 
   return (
     <Page title={t.title} description={t.description}>
-      {query.data && <Totals pools={pools} />}
+      <TabLinks label={t.title} current={view} tabs={tabs} />
+      {view === 'pools' && query.data && <Totals pools={pools} />}
       <Panel flush>
         <div className="toolbar">
           <SearchFilter name="q" label={t.search} />
@@ -102,59 +117,55 @@ export default function Capacity(): ReactNode {
           <SelectFilter name="class" label={words.class} options={classOptions()} />
         </div>
         <Loaded query={query}>
-          {() => (
-            <Rows
-              label={t.pools}
-              rows={pools}
-              rowKey={(pool) => `${pool.region}/${pool.name}`}
-              empty={<Notice title={t.none}>{t.noneHelp}</Notice>}
-              columns={[
-                {
-                  title: common.region,
-                  cell: (pool) =>
-                    firsts.has(pool) ? (
+          {() =>
+            view === 'prices' ? (
+              <PriceList offers={offers} empty={empty} />
+            ) : (
+              <Rows
+                label={t.pools}
+                rows={pools}
+                rowKey={(pool) => `${pool.region}/${pool.name}`}
+                empty={empty}
+                columns={[
+                  {
+                    title: common.region,
+                    cell: (pool) =>
+                      firsts.has(pool) ? (
+                        <span className="two-lines">
+                          <strong>{pool.region}</strong>
+                          {pool.region === home && <small className="muted">{t.here}</small>}
+                        </span>
+                      ) : (
+                        <span className="muted">{pool.region}</span>
+                      ),
+                  },
+                  {
+                    title: common.pool,
+                    cell: (pool) => (
                       <span className="two-lines">
-                        <strong>{pool.region}</strong>
-                        {pool.region === home && <small className="muted">{t.here}</small>}
+                        <Link to={poolPath(pool.region, pool.name)}>{pool.name}</Link>
+                        <small className="muted">{className(pool.class)}</small>
                       </span>
-                    ) : (
-                      <span className="muted">{pool.region}</span>
                     ),
-                },
-                {
-                  title: common.pool,
-                  cell: (pool) => (
-                    <span className="two-lines">
-                      <Link to={poolPath(pool.region, pool.name)}>{pool.name}</Link>
-                      <small className="muted">{className(pool.class)}</small>
-                    </span>
-                  ),
-                },
-                { title: common.state, cell: (pool) => <PoolState pool={pool} /> },
-                {
-                  title: words.chip_milli,
-                  cell: (pool) => (
-                    <span className="row">
-                      <Usage classes={pool.classes} resource="chip_milli" />
+                  },
+                  { title: common.state, cell: (pool) => <PoolState pool={pool} /> },
+                  {
+                    title: words.chip_milli,
+                    cell: (pool) => (
                       <span className="two-lines">
                         {chipModels(pool).map((code) => (
                           <Chip key={code}>{chipName(code)}</Chip>
                         ))}
+                        <Usage classes={pool.classes} resource="chip_milli" />
                       </span>
-                    </span>
-                  ),
-                },
-                { title: words.cpu_milli, cell: (pool) => <Usage classes={pool.classes} resource="cpu_milli" /> },
-                {
-                  title: words.fragmentation,
-                  align: 'right',
-                  secondary: true,
-                  cell: (pool) => percent(fragmentation(pool.classes)),
-                },
-                { title: t.price, align: 'right', cell: (pool) => <Price pool={pool} /> },
-              ]}
-            />
-          )}
+                    ),
+                  },
+                  { title: words.cpu_milli, cell: (pool) => <Usage classes={pool.classes} resource="cpu_milli" /> },
+                  { title: t.price, align: 'right', cell: (pool) => <Price pool={pool} /> },
+                ]}
+              />
+            )
+          }
         </Loaded>
       </Panel>
     </Page>

@@ -85,11 +85,14 @@ function PoolPage({ pool }: { pool: Pool }): ReactNode {
       pool.backend
     );
   return (
-    <Page title={pool.name} badge={<PoolState pool={pool} />} back={{ to: '/resources', label: t.back }}>
+    <Page title={pool.name} badge={<PoolState pool={pool} />} back={{ to: '/resources?tab=pools', label: t.back }}>
       <Panel>
         <Facts
           items={[
-            [common.region, <Link to={`/resources?region=${encodeURIComponent(pool.region)}`}>{pool.region}</Link>],
+            [
+              common.region,
+              <Link to={`/resources?tab=pools&region=${encodeURIComponent(pool.region)}`}>{pool.region}</Link>,
+            ],
             [words.class, className(pool.class)],
             [t.mode, pool.access_mode && accessModeName(pool.access_mode)],
             [t.backend, backend],

@@ -3,7 +3,7 @@
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
-import { bytes, milli, MISSING } from '@/ui/format';
+import { bytes, duration, milli, MISSING } from '@/ui/format';
 import { Meter } from '@/ui/Page';
 import { Status } from '@/ui/Status';
 
@@ -29,6 +29,7 @@ export const words = texts({
     (free: string, total: string) => `空闲 ${free} / ${total}`,
   ],
   open: ['Open', '可调度'],
+  readyIn: [(time: string) => `Ready in ${time}`, (time: string) => `${time}后就绪`],
   cordoned: ['Cordoned', '已停止调度'],
   draining: ['Draining', '排空中'],
   diskFull: ['Disk full', '磁盘已满'],
@@ -62,6 +63,10 @@ export function fragmentation(classes: ServerClass[]): number | null {
   return servers ? weighted / servers : null;
 }
 
+export function acceptsWork(pool: Pool): boolean {
+  return !pool.stale && !pool.down && !pool.disk_full && !pool.draining && !pool.cordoned;
+}
+
 export function poolPath(region: string, pool: string): string {
   return `/resources/pools/${encodeURIComponent(region)}/${encodeURIComponent(pool)}`;
 }
@@ -84,5 +89,7 @@ export function PoolState({ pool }: { pool: Pool }): ReactNode {
   if (pool.disk_full) return <Status tone="danger">{words.diskFull}</Status>;
   if (pool.down) return <Status tone="danger">{words.down}</Status>;
   if (pool.draining) return <Status tone="warning">{words.draining}</Status>;
-  return <Status tone={pool.cordoned ? 'warning' : 'success'}>{pool.cordoned ? words.cordoned : words.open}</Status>;
+  if (pool.cordoned) return <Status tone="warning">{words.cordoned}</Status>;
+  if (pool.ready_in_s) return <Status tone="warning">{words.readyIn(duration(pool.ready_in_s * 1000))}</Status>;
+  return <Status tone="success">{words.open}</Status>;
 }

@@ -1,6 +1,7 @@
 /** Changes to tasks, and who may make them. */
 
 import { body, http, type Schema } from '@/api/client';
+import { ApiError } from '@/api/error';
 import type { Access } from '@/api/session';
 import { hasEnded, type Task } from './task';
 
@@ -17,20 +18,57 @@ export function cancel(task: Task): Promise<unknown> {
   return http.POST('/v1/tasks/{id}/cancel', { params: { path: { id: task.id } }, body: {} });
 }
 
-/** Runs an array's failed and cancelled elements again. */
-export function retry(task: Task, key: string): Promise<unknown> {
-  const headers = { 'Idempotency-Key': key };
-  return http.POST('/v1/tasks/{id}/retry', { params: { path: { id: task.id } }, headers, body: {} });
+const FETCH_POLL_MS = 1000;
+
+/** Repeats a request while the node is fetching what it needs from another region. */
+export async function whenFetched<T>(request: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await request();
+    } catch (error) {
+      if (!(error instanceof ApiError && error.problem.reason === 'busy')) throw error;
+      await new Promise((resolve) => setTimeout(resolve, FETCH_POLL_MS));
+    }
+  }
 }
 
-/** Calls with the same `key` create one task. */
-export function submit(document: Schema['TaskSpec'], project: string, key: string, plan?: string): Promise<Task> {
+/** Runs an array's failed and cancelled elements again, or a single task as a new one. */
+export function retry(task: Task, key: string, changes: Schema['RetryRequest'] = {}): Promise<Task> {
+  const request = { params: { path: { id: task.id } }, headers: { 'Idempotency-Key': key }, body: changes };
+  return whenFetched(() => body(http.POST('/v1/tasks/{id}/retry', request)));
+}
+
+export type Submitted = Task & { warnings?: string[] };
+
+/** Calls with the same `key` create one task. `resume` names the task from whose checkpoint it starts. */
+export function submit(
+  document: Schema['TaskSpec'],
+  project: string,
+  key: string,
+  query: { plan?: string; resume?: string; checkpoint?: string },
+): Promise<Submitted> {
   const headers = { 'X-Project': project, 'Idempotency-Key': key };
   // Only a dry run has another response.
-  return body(http.POST('/v1/tasks', { params: { query: { plan } }, headers, body: document })) as Promise<Task>;
+  const post = (): Promise<Submitted> =>
+    body(http.POST('/v1/tasks', { params: { query }, headers, body: document })) as Promise<Submitted>;
+  return query.resume ? whenFetched(post) : post();
 }
 
-export async function rerun(task: Task, key: string): Promise<Task> {
+/** Where a task that runs again starts: at the beginning, at the latest checkpoint, or at the one with this digest. */
+export type Start = 'fresh' | 'latest' | `sha256:${string}`;
+
+export function defaultStart(task: Task): Start {
+  return task.state === 'succeeded' ? 'fresh' : 'latest';
+}
+
+/** An array's checkpoints are those of its elements. */
+export function canResume(task: Task, document?: Schema['TaskSpec']): boolean {
+  return Boolean((task.array ? document : task)?.checkpoint);
+}
+
+export async function rerun(task: Task, key: string, start = defaultStart(task)): Promise<Task> {
   const { document } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id: task.id } } }));
-  return submit(document, task.project ?? 'default', `${key}-${task.id}`);
+  const resumes = start !== 'fresh' && canResume(task, document);
+  const query = resumes ? { resume: task.id, checkpoint: start === 'latest' ? undefined : start } : {};
+  return submit(document, task.project ?? 'default', `${key}-${task.id}`, query);
 }

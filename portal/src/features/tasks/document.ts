@@ -23,10 +23,15 @@ const LAUNCHER = [
   'run',
 ];
 
+/** The script of a document that was written with `run`. */
+export function scriptOf({ command = [] }: Schema['TaskSpec']): string | undefined {
+  return JSON.stringify(command.slice(0, -1)) === JSON.stringify(LAUNCHER) ? command.at(-1) : undefined;
+}
+
 function withScript(document: Schema['TaskSpec']): object {
-  const { name, command = [], ...rest } = document;
-  const isScript = JSON.stringify(command.slice(0, -1)) === JSON.stringify(LAUNCHER);
-  return isScript ? { name, run: command.at(-1), ...rest } : { name, command: document.command, ...rest };
+  const { name, command, ...rest } = document;
+  const run = scriptOf(document);
+  return run === undefined ? { name, command, ...rest } : { name, run, ...rest };
 }
 
 /** In the largest unit that loses nothing. */
@@ -41,14 +46,15 @@ function readable(key: string, value: unknown): unknown {
   return key === 'placement' && JSON.stringify(value) === '{}' ? undefined : value;
 }
 
-export function useDocument(id: string): Query<string> {
+export function toYaml(document: Schema['TaskSpec']): string {
+  // The node's parser reads words such as `no` and `on` as booleans, as YAML 1.1 does.
+  return stringify(withScript(document), readable, { ...YAML_STYLE, compat: 'yaml-1.1' });
+}
+
+export function useSpec(id: string): Query<Schema['TaskSpec']> {
   return useQuery({
     queryKey: ['task-document', { id }],
-    queryFn: async () => {
-      const { document } = await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }));
-      // The node's parser reads words such as `no` and `on` as booleans, as YAML 1.1 does.
-      return stringify(withScript(document), readable, { ...YAML_STYLE, compat: 'yaml-1.1' });
-    },
+    queryFn: async () => (await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }))).document,
     staleTime: Infinity,
   });
 }

@@ -19,6 +19,12 @@ export const tasks: Section = {
       component: lazy(() => import('./submit/NewTask')),
     },
     {
+      path: '/tasks/storage',
+      label: ['Storage', '存储'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./storage/Storage')),
+    },
+    {
       path: '/tasks/:id',
       allowed: (access) => access.canAnywhere('view'),
       component: lazy(() => import('./detail/TaskPage')),

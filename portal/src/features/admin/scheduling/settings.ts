@@ -102,7 +102,7 @@ export const SETTINGS: Record<Key, Setting> = {
   input_bytes_max: {
     name: ['Largest inputs', '输入文件上限'],
     about: ['The total for one task.', '单个任务的输入总量。'],
-    range: [0, 2 ** 40],
+    range: [0, 2 ** 50],
     unit: [['GiB', 'GiB'], 2 ** 30],
   },
   leases_max: {

@@ -14,7 +14,7 @@ import { Panel, Stat } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { usePaging, useQueryParams } from '@/ui/url';
 import { Elapsed, nameOf, stateLabel, taskPath, TaskStatus, type Task } from '../task';
-import { About } from './Summary';
+import { About, Program } from './Summary';
 import { Timeline } from './Timeline';
 
 const t = texts({
@@ -66,7 +66,7 @@ function Elements({ task, array }: ArrayProps): ReactNode {
             title: t.runTime,
             align: 'right',
             secondary: true,
-            cell: ({ started_at, ended_at }) => (started_at ? <Elapsed from={started_at} to={ended_at} /> : MISSING),
+            cell: (element) => <Elapsed task={element} />,
           },
         ]}
       />
@@ -85,6 +85,7 @@ export function ArraySummary({ task, array }: ArrayProps): ReactNode {
       </div>
       <div className="with-aside">
         <div className="stack">
+          <Program task={task} />
           <Elements task={task} array={array} />
           <Timeline task={task} />
         </div>

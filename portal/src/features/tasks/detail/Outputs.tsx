@@ -1,50 +1,45 @@
-import { DownloadOutlined } from '@ant-design/icons';
-import { Button } from 'antd';
 import type { ReactNode } from 'react';
-import { send, type Schema } from '@/api/client';
+import { api, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { useAction } from '@/ui/actions';
 import { CopyButton } from '@/ui/Copy';
 import { Rows } from '@/ui/DataTable';
 import { bytes } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import type { Task } from '../task';
+import { Download } from './Download';
 
 const t = texts({
   title: ['Outputs', '输出文件'],
   file: ['File', '文件'],
   digest: ['SHA-256', 'SHA-256'],
   archive: ['tar archive', 'tar 归档'],
-  expired: ['Expired', '已过期'],
   size: ['Size', '大小'],
   missing: ['Optional, and not returned:', '未返回的可选输出：'],
 });
 
-type Output = Schema['ArtifactView'];
-
-/** The browser streams the file to disk. It would not say why a download failed, so the file is requested first. */
-async function save({ path, digest, archive_of }: Output): Promise<void> {
-  const url = `/v1/artifacts/${encodeURIComponent(digest)}`;
-  await (await send(url)).body?.cancel();
-  const link = document.createElement('a');
-  link.href = url;
+function fileName({ path, archive_of }: Schema['ArtifactView']): string {
   const name = path.split('/').at(-1) ?? path;
-  link.download = archive_of ? name.replace(/\.causeway\.tar$/, '.tar') : name;
-  link.click();
+  return archive_of ? name.replace(/\.causeway\.tar$/, '.tar') : name;
 }
 
 export function Outputs({ task }: { task: Task }): ReactNode {
   const { can } = useAccess();
-  const download = useAction(save, { quiet: true });
+  // Only this list says which outputs are gone.
+  const listed = api.useQuery(
+    'get',
+    '/v1/tasks/{id}/artifacts',
+    { params: { path: { id: task.id } } },
+    { enabled: task.artifacts.length > 0 },
+  );
   const missing = task.missing_outputs?.map(({ path }) => path) ?? [];
   if (task.artifacts.length + missing.length === 0) return null;
   return (
     <Panel title={t.title} description={missing.length > 0 && `${t.missing} ${missing.join(', ')}`} flush>
       <Rows
         label={t.title}
-        rows={task.artifacts}
+        rows={listed.data?.items ?? task.artifacts}
         rowKey={(output) => output.path}
         empty={null}
         columns={[
@@ -69,17 +64,13 @@ export function Outputs({ task }: { task: Task }): ReactNode {
           can('outputs', task.project) && {
             title: common.actions,
             align: 'right',
-            width: 120,
             cell: (output) => (
-              <Button
-                size="small"
-                icon={<DownloadOutlined aria-hidden />}
-                aria-label={`${common.download} ${output.archive_of ?? output.path}`}
-                disabled={output.expired}
-                onClick={() => download.run(output)}
-              >
-                {output.expired ? t.expired : common.download}
-              </Button>
+              <Download
+                digest={output.digest}
+                label={output.archive_of ?? output.path}
+                fileName={fileName(output)}
+                expired={output.expired}
+              />
             ),
           },
         ]}

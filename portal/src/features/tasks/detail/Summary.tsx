@@ -1,30 +1,40 @@
-/** The first tab of a task: where it runs, what it used and cost, and what came of it. */
+/** The first tab of a task: what it runs and where, what it used and cost, and what came of it. */
 
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { api, POLL } from '@/api/client';
+import { api, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { Totals } from '@/features/billing/amounts';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { bytes, dateTime, duration, MISSING, money, number } from '@/ui/format';
+import { CodeBlock } from '@/ui/Copy';
+import { bytes, dateTime, duration, MISSING, number } from '@/ui/format';
 import { Facts, Panel, Stat } from '@/ui/Page';
+import { Loaded, type Query } from '@/ui/states';
 import { Reason } from '@/ui/Status';
+import { scriptOf, useSpec } from '../document';
 import { LogTail } from '../logs/LogTail';
-import { Elapsed, hasEnded, PoolLink, taskPath, type Task } from '../task';
+import { Purchase } from '../Purchase';
+import { hasEnded, isDeferred, PoolLink, taskPath, useNow, type Task } from '../task';
+import { joinWords } from '../words';
+import { CheckpointNotes, Checkpoints } from './Checkpoints';
 import { Outputs } from './Outputs';
-import { Timeline } from './Timeline';
+import { Reports } from './Reports';
+import { Timeline, useEvents } from './Timeline';
 
 const t = texts({
   notPlaced: ['Not placed', '未调度'],
   wait: ['Wait', '等待时间'],
-  decided: [(time: string) => `Placed in ${time}`, (time: string) => `调度耗时 ${time}`],
+  program: ['Program', '程序'],
+  left: ['Time left', '剩余时间'],
+  untilLimit: ['Until the time limit', '距运行时限'],
+  allRuns: ['Of all runs', '历次运行合计'],
+  lostFree: ['Lost runs are free', '丢失的运行不计费'],
   runTime: ['Duration', '运行时长'],
   exitCode: [(code: number) => `Exit code ${code}`, (code: number) => `退出码 ${code}`],
   signal: [(signal: number) => `Signal ${signal}`, (signal: number) => `信号 ${signal}`],
   cost: ['Cost', '费用'],
   costSoFar: ['Cost so far', '当前费用'],
-  price: ['Price', '单价'],
-  perHour: [(price: string) => `${price} / h`, (price: string) => `${price} / 小时`],
   lastLines: ['Last log lines', '最新日志'],
   submitted: ['Submitted', '提交时间'],
   started: ['Started', '开始时间'],
@@ -35,7 +45,6 @@ const t = texts({
   custodians: ['Stored in', '托管区域'],
   holder: ['Managed by', '当前管理方'],
   inputs: ['Inputs', '输入文件'],
-  checkpoint: ['Latest checkpoint', '最新检查点'],
   usage: ['Usage', '资源用量'],
   wall: ['Program time', '程序运行时间'],
   cpu: ['Processor time', 'CPU 时间'],
@@ -81,12 +90,59 @@ function Cost({ task }: { task: Task }): ReactNode {
     },
   );
   const totals = data?.totals ?? [];
+  const notes = new Set(totals.map((total) => costState(total.state)));
+  if (task.ended_runs?.some(({ logs, reason }) => !logs && reason?.code !== 'cancelled')) notes.add(t.lostFree);
   return (
     <Stat
       label={hasEnded(task) ? t.cost : t.costSoFar}
-      value={totals.map((total) => money(total.amount_micro, total.currency)).join(' + ') || MISSING}
-      note={[...new Set(totals.map((total) => costState(total.state)))].join(', ')}
+      value={
+        totals.length > 0 ? <Totals amounts={totals.map((total) => [total.currency, total.amount_micro])} /> : MISSING
+      }
+      note={[...notes].join(' · ')}
     />
+  );
+}
+
+function usePurchase({ id }: Task): Query<Schema['PurchaseView']> {
+  return api.useQuery('get', '/v1/tasks/{id}/purchase', { params: { path: { id } } });
+}
+
+export function Program({ task }: { task: Task }): ReactNode {
+  const [spec, purchase] = [useSpec(task.id), usePurchase(task)];
+  const command = spec.data && (scriptOf(spec.data)?.trimEnd() ?? joinWords(spec.data.command ?? []));
+  return (
+    <Panel title={t.program} description={spec.data?.image}>
+      <div className="stack task-program">
+        {command && <CodeBlock text={command} />}
+        <Loaded query={purchase}>{(bought) => <Purchase purchase={bought} />}</Loaded>
+      </div>
+    </Panel>
+  );
+}
+
+/** Sums the times from the task's events, because it may wait and run several times. */
+function Times({ task }: { task: Task }): ReactNode {
+  const [events = [], limitS] = [useEvents(task.id).data, usePurchase(task).data?.max_runtime_s];
+  const now = useNow(!hasEnded(task));
+  const show = (ms: number): string => duration(Math.max(0, ms < 1000 ? ms : Math.round(ms / 1000) * 1000));
+  const timeIn = (...states: string[]): string => {
+    const spans = events.flatMap(({ at, state }, index) => {
+      const end = events[index + 1]?.at ?? task.ended_at;
+      return states.includes(state) ? [(end ? Date.parse(end) : now) - Date.parse(at)] : [];
+    });
+    return spans.length > 0 ? show(spans.reduce((sum, ms) => sum + ms)) : MISSING;
+  };
+  const started = task.state === 'running' && events[events.findLastIndex(({ state }) => state !== 'running') + 1];
+  // The end of a short run can be the first report of it.
+  const runTime = task.runs === 1 && task.usage ? duration(task.usage.wall_ms) : timeIn('running');
+  return (
+    <>
+      <Stat label={t.wait} value={timeIn('pending', 'placing', 'staging')} />
+      <Stat label={t.runTime} value={runTime} note={exit(task) ?? (task.runs > 1 && t.allRuns)} />
+      {started && limitS !== undefined && (
+        <Stat label={t.left} value={show(Date.parse(started.at) + limitS * 1000 - now)} note={t.untilLimit} />
+      )}
+    </>
   );
 }
 
@@ -100,23 +156,14 @@ function Figures({ task }: { task: Task }): ReactNode {
         value={place?.region ?? MISSING}
         note={place ? <PoolLink {...place} /> : t.notPlaced}
       />
-      <Stat
-        label={t.wait}
-        value={<Elapsed from={task.submitted_at} to={task.started_at ?? task.ended_at} />}
-        note={task.decided_ms != null && t.decided(duration(task.decided_ms))}
-      />
-      <Stat
-        label={t.runTime}
-        value={task.started_at ? <Elapsed from={task.started_at} to={task.ended_at} /> : MISSING}
-        note={exit(task)}
-      />
+      <Times task={task} />
       {task.origin === region && can('cost', task.project) && <Cost task={task} />}
     </div>
   );
 }
 
 export function About({ task }: { task: Task }): ReactNode {
-  const { place, checkpoint, project = '' } = task;
+  const { place, project = '' } = task;
   return (
     <Panel title={common.details}>
       <Facts
@@ -129,14 +176,9 @@ export function About({ task }: { task: Task }): ReactNode {
           [t.origin, task.origin],
           [t.serverClass, place?.class],
           [t.variant, place?.variant || null],
-          [t.price, place && t.perHour(money(place.price_hour_micro, place.currency))],
           [t.custodians, task.custodians.join(', ')],
           [t.holder, task.holder !== task.origin && task.holder],
           [t.inputs, task.inputs_kept !== 'none' && inputsKept(task.inputs_kept)],
-          [
-            t.checkpoint,
-            checkpoint && [dateTime(checkpoint.saved_at), bytes(checkpoint.size_bytes), checkpoint.region].join(' · '),
-          ],
         ]}
       />
     </Panel>
@@ -187,17 +229,22 @@ function Runs({ task }: { task: Task }): ReactNode {
 
 export function Summary({ task }: { task: Task }): ReactNode {
   const { can } = useAccess();
+  const hasResults = can('outputs', task.project) && !isDeferred(task);
   return (
     <>
+      <CheckpointNotes task={task} />
+      <Program task={task} />
       <Figures task={task} />
       <div className="with-aside">
         <div className="stack">
           <Outputs task={task} />
+          {hasResults && Boolean(task.ended_runs?.length) && <Reports task={task} />}
           {task.runs > 0 && can('logs', task.project) && (
             <Panel title={t.lastLines}>
               <LogTail task={task} />
             </Panel>
           )}
+          {hasResults && <Checkpoints task={task} />}
           <Timeline task={task} />
         </div>
         <div className="stack">

@@ -7,7 +7,7 @@ import { CodeBlock } from '@/ui/Copy';
 import { download } from '@/ui/download';
 import { Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
-import { useDocument } from '../document';
+import { toYaml, useSpec } from '../document';
 import type { Task } from '../task';
 
 const t = texts({
@@ -16,19 +16,20 @@ const t = texts({
 });
 
 export function TaskDocument({ task }: { task: Task }): ReactNode {
-  const query = useDocument(task.id);
+  const query = useSpec(task.id);
+  const yaml = query.data ? toYaml(query.data) : '';
   const save = (
     <Button
       icon={<DownloadOutlined aria-hidden />}
       disabled={!query.data}
-      onClick={() => download(`${task.id}.yaml`, query.data ?? '', 'application/yaml')}
+      onClick={() => download(`${task.id}.yaml`, yaml, 'application/yaml')}
     >
       {common.download}
     </Button>
   );
   return (
     <Panel title={t.title} description={t.stored} actions={save}>
-      <Loaded query={query}>{(yaml) => <CodeBlock text={yaml} />}</Loaded>
+      <Loaded query={query}>{() => <CodeBlock text={yaml} />}</Loaded>
     </Panel>
   );
 }

@@ -1,7 +1,6 @@
-import { Button } from 'antd';
-import { useState, type ReactNode } from 'react';
-import { Link, useNavigate, useParams } from 'react-router';
-import { api, idempotencyKey } from '@/api/client';
+import type { ReactNode } from 'react';
+import { Link, useParams } from 'react-router';
+import { api } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { CopyButton } from '@/ui/Copy';
@@ -10,14 +9,17 @@ import { Page } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
-import { cancel, mayCancel, mayRerun, rerun, retry } from '../commands';
+import { cancel, mayCancel, mayRerun } from '../commands';
 import { Logs } from '../logs/Logs';
 import { Placement } from '../placement/Placement';
 import { ReasonAlert } from '../ReasonAlert';
-import { isDeferred, nameOf, taskPath, TaskStatus, type Task } from '../task';
+import { DeleteResults } from '../storage/DeleteResults';
+import { WaitingResults } from '../storage/FullStore';
+import { hasEnded, isDeferred, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { ArraySummary } from './ArraySummary';
 import './detail.css';
 import { Residency } from './Residency';
+import { RunAgain } from './RunAgain';
 import { Summary } from './Summary';
 import { TaskDocument } from './TaskDocument';
 
@@ -34,45 +36,16 @@ const t = texts({
     '程序将被终止，已使用的时间照常计费。此操作无法撤销。',
   ],
   cancelled: ['Cancellation requested', '已请求取消'],
-  rerun: ['Rerun', '重新运行'],
-  rerunWhat: [
-    'A new task is submitted in the same project, with the same document and inputs, and is charged at current prices.',
-    '将以相同的文档和输入在原项目中提交一个新任务，并按当前价格计费。',
-  ],
-  retry: ['Retry elements', '重试子任务'],
-  retryWhat: ['The failed and cancelled elements run again.', '失败和已取消的子任务将重新运行。'],
-  submitted: ['Task submitted', '任务已提交'],
-  edit: ['Edit and rerun', '修改后运行'],
   why: ['See why it is not placed', '查看未能调度的原因'],
 });
 
 function Actions({ task }: { task: Task }): ReactNode {
   const access = useAccess();
-  const navigate = useNavigate();
-  const [key] = useState(idempotencyKey);
-  const edit = `/tasks/new?${new URLSearchParams({ from: task.id, project: task.project ?? '' })}`;
+  const hasResults = hasEnded(task) && (task.runs > 0 || Boolean(task.array)) && task.origin === access.region;
   return (
     <>
-      {mayRerun(access, task) && Boolean(task.array?.states.failed ?? task.array?.states.cancelled) && (
-        <DialogButton
-          label={t.retry}
-          title={t.retry}
-          description={t.retryWhat}
-          onSubmit={() => retry(task, idempotencyKey())}
-        />
-      )}
-      {mayRerun(access, task) && (
-        <>
-          <Button onClick={() => void navigate(edit)}>{t.edit}</Button>
-          <DialogButton
-            label={t.rerun}
-            title={t.rerun}
-            description={t.rerunWhat}
-            done={t.submitted}
-            onSubmit={async () => navigate(taskPath((await rerun(task, key)).id))}
-          />
-        </>
-      )}
+      {mayRerun(access, task) && <RunAgain task={task} />}
+      {hasResults && access.can('cancel', task.project) && <DeleteResults id={task.id} name={nameOf(task)} />}
       {mayCancel(access, task) && (
         <DialogButton
           danger
@@ -90,7 +63,9 @@ function Actions({ task }: { task: Task }): ReactNode {
 function Details({ task }: { task: Task }): ReactNode {
   const { can } = useAccess();
   const [{ tab }] = useQueryParams();
-  const isUnplaced = !isDeferred(task) && (task.runs === 0 || task.state === 'pending');
+  // A task that waits for its project's quota has not been offered to any region.
+  const isUnplaced =
+    !isDeferred(task) && task.reason?.code !== 'quota_exceeded' && (task.runs === 0 || task.state === 'pending');
   // Also true of a task that was cancelled while it waited for others, which has no residency record.
   const neverLeft = task.runs === 0 && task.durability === 'local' && task.inputs_kept === 'origin_only';
   const summary = task.array ? <ArraySummary task={task} array={task.array} /> : <Summary task={task} />;
@@ -114,6 +89,9 @@ function Details({ task }: { task: Task }): ReactNode {
             </Link>
           )}
         </ReasonAlert>
+      )}
+      {task.state === 'finishing' && task.reason?.code === 'disk_full' && (
+        <WaitingResults detail={task.reason.detail} />
       )}
       <UrlTabs
         tabs={[

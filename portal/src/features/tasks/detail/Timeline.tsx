@@ -8,7 +8,7 @@ import { allPages } from '@/api/lists';
 import { labels, texts } from '@/i18n';
 import { dateTime, duration } from '@/ui/format';
 import { Panel } from '@/ui/Page';
-import { Loaded } from '@/ui/states';
+import { Loaded, type Query } from '@/ui/states';
 import { Reason, type Tone } from '@/ui/Status';
 import { detailOf } from '../advice';
 import { stateLabel, type Task } from '../task';
@@ -31,6 +31,7 @@ const kindLabel = labels({
   staged: ['Inputs in place', '输入文件已就绪'],
   started: ['Program started', '程序已启动'],
   progress: ['Progress', '进度'],
+  checkpoint: ['Checkpoint', '检查点'],
   frozen: ['Run frozen', '运行已冻结'],
   run_ended: ['Program ended', '程序已结束'],
   collected: ['Results collected', '结果已取回'],
@@ -59,6 +60,14 @@ async function eventPage(id: string, query: { limit: number; page_token?: string
   const { data } = await http.GET('/v1/tasks/{id}/events', { params: { path: { id }, query } });
   // Only a request for an event stream gets text.
   return { data: data as Exclude<typeof data, string> };
+}
+
+export function useEvents(id: string): Query<Event[]> {
+  return useQuery({
+    // The path makes a task's event refresh this query.
+    queryKey: ['all', '/v1/tasks/{id}/events', id],
+    queryFn: () => allPages((query) => eventPage(id, query)),
+  });
 }
 
 function Step({ event, previous }: { event: Event; previous?: Event }): ReactNode {
@@ -94,11 +103,7 @@ function Step({ event, previous }: { event: Event; previous?: Event }): ReactNod
 
 export function Timeline({ task: { id } }: { task: Task }): ReactNode {
   const [shown, setShown] = useState(SHOWN_AT_ONCE);
-  const events = useQuery({
-    // The path makes a task's event refresh this query.
-    queryKey: ['all', '/v1/tasks/{id}/events', id],
-    queryFn: () => allPages((query) => eventPage(id, query)),
-  });
+  const events = useEvents(id);
   const hidden = Math.max(0, (events.data?.length ?? 0) - shown);
   const more = hidden > 0 && (
     <Button size="small" onClick={() => setShown(shown * 4)}>

@@ -20,8 +20,8 @@ const t = texts({
     '程序将被终止，已使用的时间照常计费。此操作无法撤销。',
   ],
   rerunWhat: [
-    'Each is submitted as a new task in its project, with the same document and inputs, and is charged at current prices.',
-    '每个任务将以相同的文档和输入在原项目中重新提交，并按当前价格计费。',
+    'Each is submitted as a new task in its project, with the same document and inputs, and is charged at current prices. One that has not succeeded starts from its checkpoint.',
+    '每个任务将以相同的文档和输入在原项目中重新提交，并按当前价格计费。未成功的任务将从其检查点继续。',
   ],
   cancelDone: [(count: number) => `Cancelled ${tasks(count)}`, (count: number) => `已取消 ${count} 个任务`],
   rerunDone: [(count: number) => `Submitted ${tasks(count)}`, (count: number) => `已提交 ${count} 个任务`],

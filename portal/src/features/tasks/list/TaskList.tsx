@@ -91,7 +91,7 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
       title: t.runTime,
       align: 'right',
       secondary: true,
-      cell: (task) => (task.started_at ? <Elapsed from={task.started_at} to={task.ended_at} /> : MISSING),
+      cell: (task) => <Elapsed task={task} />,
     },
     { title: t.submitted, align: 'right', secondary: true, cell: (task) => <Time value={task.submitted_at} /> },
   ];

@@ -7,13 +7,14 @@ import { taskPath, type Task } from '../task';
 import { LogRows } from './LogRows';
 import './logs.css';
 import { streamLabel, t } from './texts';
-import { isLost, useLogSize, useTail, type LogSource } from './useLog';
+import { isGone, isLost, useLogSize, useTail, type LogSource } from './useLog';
 
 const TAIL_ROWS = 12;
 
 function StreamTail({ source, size }: { source: LogSource; size: number }): ReactNode {
   const query = useTail(source, size);
   const label = streamLabel(source.stream);
+  if (isGone(query.error)) return <p className="muted">{t.deleted}</p>;
   return (
     <div className="log-tail">
       <div className="row">
@@ -32,11 +33,14 @@ function StreamTail({ source, size }: { source: LogSource; size: number }): Reac
   );
 }
 
-function RunTail({ task, run }: { task: string; run: number }): ReactNode {
+function RunTail({ task, run, lost }: { task: string; run: number; lost: boolean }): ReactNode {
+  const query = useLogSize(task, run);
+  if (isGone(query.error)) return <p className="muted">{lost ? t.lostWhy : t.deleted}</p>;
   return (
-    <Loaded query={useLogSize(task, run)}>
+    <Loaded query={query}>
       {({ stdout_bytes, stderr_bytes, complete }) => (
         <div className="stack">
+          {lost && <p className="muted">{t.copy}</p>}
           {stderr_bytes > 0 && <StreamTail source={{ task, run, stream: 'stderr' }} size={stderr_bytes} />}
           {stdout_bytes > 0 && <StreamTail source={{ task, run, stream: 'stdout' }} size={stdout_bytes} />}
           {stdout_bytes + stderr_bytes === 0 && <p className="muted">{complete ? t.empty : t.emptyYet}</p>}
@@ -48,6 +52,5 @@ function RunTail({ task, run }: { task: string; run: number }): ReactNode {
 
 /** For a task that has had a run. */
 export function LogTail({ task }: { task: Task }): ReactNode {
-  if (isLost(task, task.runs)) return <p className="muted">{t.lostWhy}</p>;
-  return <RunTail key={task.runs} task={task.id} run={task.runs} />;
+  return <RunTail key={task.runs} task={task.id} run={task.runs} lost={isLost(task, task.runs)} />;
 }

@@ -1,7 +1,7 @@
 /** The logs of a task. The run, stream, part and search are in the address. */
 
 import { DownloadOutlined, DownOutlined, UpOutlined, VerticalAlignBottomOutlined } from '@ant-design/icons';
-import { Button, Segmented, Select } from 'antd';
+import { Alert, Button, Segmented, Select } from 'antd';
 import { useState, type KeyboardEvent, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { common } from '@/i18n/common';
@@ -15,7 +15,7 @@ import type { Task } from '../task';
 import './logs.css';
 import { LogScreen } from './LogScreen';
 import { streamLabel, t } from './texts';
-import { isLost, logUrl, useLog, useLogSize, useTail, type LogSource, type Stream } from './useLog';
+import { isGone, isLost, logUrl, useLog, useLogSize, useTail, type LogSource, type Stream } from './useLog';
 import { useSearch } from './useSearch';
 
 /** The most that the page holds in memory. It is above the node's default limit for a log. */
@@ -191,10 +191,16 @@ function Streams({
 
 function RunLogs(props: { task: Task; run: number; runs: ReactNode }): ReactNode {
   const query = useLogSize(props.task.id, props.run);
+  const [lost, gone] = [isLost(props.task, props.run), isGone(query.error)];
   return (
     <>
-      {!query.data && props.runs && <div className="toolbar">{props.runs}</div>}
-      <Loaded query={query}>{(size) => <Streams {...props} size={size} />}</Loaded>
+      {(!query.data || gone) && props.runs && <div className="toolbar">{props.runs}</div>}
+      {lost && !gone && query.data && <Alert banner type="warning" title={t.copy} />}
+      {gone ? (
+        <Notice title={t.lost}>{lost ? t.lostWhy : t.deleted}</Notice>
+      ) : (
+        <Loaded query={query}>{(size) => <Streams {...props} size={size} />}</Loaded>
+      )}
     </>
   );
 }
@@ -215,13 +221,7 @@ export function Logs({ task }: { task: Task }): ReactNode {
   return (
     <Panel flush>
       {run === 0 && <Notice title={t.notStarted} />}
-      {run > 0 && !isLost(task, run) && <RunLogs key={run} task={task} run={run} runs={runs} />}
-      {run > 0 && isLost(task, run) && (
-        <>
-          {runs && <div className="toolbar">{runs}</div>}
-          <Notice title={t.lost}>{t.lostWhy}</Notice>
-        </>
-      )}
+      {run > 0 && <RunLogs key={run} task={task} run={run} runs={runs} />}
     </Panel>
   );
 }

@@ -23,6 +23,11 @@ export const t = texts({
   notStarted: ['There is no log, because the task has not run', '任务未曾运行，没有日志'],
   lost: ["This run's log is not available", '该次运行的日志不可用'],
   lostWhy: ['The run was lost or stopped before its log was collected.', '该次运行在日志回收之前已丢失或被终止。'],
+  deleted: ['The log has expired or was deleted.', '日志已过期或已被删除。'],
+  copy: [
+    'The run was lost. This copy of its log may lack the last lines.',
+    '该次运行已丢失。这份日志副本可能缺少最后几行。',
+  ],
   empty: ['The program wrote nothing here', '程序没有输出任何内容'],
   emptyYet: ['Waiting for output', '正在等待输出'],
   whole: ['Whole log', '完整日志'],

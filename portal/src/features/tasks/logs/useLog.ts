@@ -27,9 +27,14 @@ export function logUrl({ task, run, stream }: LogSource): string {
   return `/v1/tasks/${encodeURIComponent(task)}/logs?stream=${stream}&run=${run}`;
 }
 
+/** Whether a run ended without its log. The node may still have a copy. */
 export function isLost(task: Task, run: number): boolean {
   const ended = task.ended_runs?.findLast((candidate) => candidate.run === run);
   return ended ? !ended.logs : run < task.runs || Boolean(task.ended_at);
+}
+
+export function isGone(error: unknown): boolean {
+  return error instanceof ApiError && error.code === 'not_found';
 }
 
 export function useLogSize(task: string, run: number): Query<Schema['LogSizes']> {
@@ -37,7 +42,10 @@ export function useLogSize(task: string, run: number): Query<Schema['LogSizes']>
     'get',
     '/v1/tasks/{id}/logs:size',
     { params: { path: { id: task }, query: { run } } },
-    { refetchInterval: ({ state }) => (state.data?.complete ? false : state.error ? RETRY_MS : POLL_MS) },
+    {
+      refetchInterval: ({ state }) =>
+        state.data?.complete || isGone(state.error) ? false : state.error ? RETRY_MS : POLL_MS,
+    },
   );
 }
 

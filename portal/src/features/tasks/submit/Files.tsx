@@ -1,22 +1,40 @@
-/** The form's fields for input and output files. */
+/** The form's fields for input files, output files and checkpoints. */
 
-import { CloseOutlined, DeleteOutlined, PlusOutlined, UploadOutlined } from '@ant-design/icons';
+import { CloseOutlined, DeleteOutlined, FolderOutlined, PlusOutlined, UploadOutlined } from '@ant-design/icons';
 import { Button, Checkbox, Input } from 'antd';
-import type { ReactNode } from 'react';
+import { useRef, type ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { bytes } from '@/ui/format';
 import { Meter, Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
-import { Problems, useEditor } from './fields';
+import { Problems, TextField, useEditor } from './fields';
 import type { Uploads } from './useUploads';
 
 const t = texts({
   inputs: ['Input files', '输入文件'],
   inputsAre: ["Copied into the run's directory.", '将复制到运行目录中。'],
   outputs: ['Output files', '输出文件'],
-  outputsAre: ['Returned to this region when the program ends.', '程序结束后将取回到本区域。'],
+  outputsAre: [
+    'Returned to this region when the program ends. Write a folder as results/.',
+    '程序结束后将取回到本区域。文件夹请写作 results/。',
+  ],
   choose: ['Choose files, or drop them here', '选择文件，或将文件拖到此处'],
+  code: ['Choose the code folder', '选择代码文件夹'],
+  data: ['Add a data folder', '添加数据文件夹'],
+  folder: ['Folder', '文件夹'],
+  workdir: ["Run's directory", '运行目录'],
+  ignored: [
+    (count: number) => `Left out by ignore rules (${count}):`,
+    (count: number) => `已按忽略规则排除 ${count} 项：`,
+  ],
+  checkpoints: ['Checkpoints', '检查点'],
+  checkpointsAre: [
+    'The folder in which the program saves its progress. It is copied regularly, and put back before the task runs again.',
+    '程序保存进度的文件夹。系统会定期复制，并在任务再次运行前恢复。',
+  ],
+  checkpointPath: ['Checkpoint folder', '检查点文件夹'],
+  every: ['Copy every', '复制间隔'],
   inputPath: ['Path of the input', '输入文件路径'],
   outputPath: ['Path of the output', '输出文件路径'],
   from: ['From', '来源：'],
@@ -50,12 +68,16 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
             value={path}
             onChange={(event) => set(`${field}.path`, event.target.value || (remote ? undefined : ''))}
           />
-          <Checkbox
-            checked={draft.string([list, index, flag]) === 'true'}
-            onChange={(event) => set(`${field}.${flag}`, event.target.checked || undefined)}
-          >
-            {t[flag]}
-          </Checkbox>
+          {draft.string([list, index, 'folder']) === 'true' ? (
+            <small className="muted">{path === '.' ? t.workdir : t.folder}</small>
+          ) : (
+            <Checkbox
+              checked={draft.string([list, index, flag]) === 'true'}
+              onChange={(event) => set(`${field}.${flag}`, event.target.checked || undefined)}
+            >
+              {t[flag]}
+            </Checkbox>
+          )}
           <Button
             type="text"
             icon={<DeleteOutlined aria-hidden />}
@@ -72,6 +94,30 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
       </div>
     );
   });
+}
+
+const IGNORED_SHOWN = 12;
+
+function FolderButton({ label, onChoose }: { label: string; onChoose: (files: File[]) => void }): ReactNode {
+  const { draft } = useEditor();
+  const picker = useRef<HTMLInputElement>(null);
+  return (
+    <>
+      <Button icon={<FolderOutlined aria-hidden />} disabled={!draft.editable} onClick={() => picker.current?.click()}>
+        {label}
+      </Button>
+      <input
+        ref={picker}
+        type="file"
+        hidden
+        {...{ webkitdirectory: '' }}
+        onChange={({ target }) => {
+          onChoose([...(target.files ?? [])]);
+          target.value = '';
+        }}
+      />
+    </>
+  );
 }
 
 export function Inputs({ uploads }: { uploads: Uploads }): ReactNode {
@@ -102,6 +148,16 @@ export function Inputs({ uploads }: { uploads: Uploads }): ReactNode {
             )}
           </div>
         ))}
+        {uploads.ignored.length > 0 && (
+          <small className="muted error-detail">
+            {t.ignored(uploads.ignored.length)} {uploads.ignored.slice(0, IGNORED_SHOWN).join(', ')}
+            {uploads.ignored.length > IGNORED_SHOWN && ', …'}
+          </small>
+        )}
+        <div className="row">
+          <FolderButton label={t.code} onChoose={(files) => uploads.addFolder(files, false)} />
+          <FolderButton label={t.data} onChoose={(files) => uploads.addFolder(files, true)} />
+        </div>
         <label className="file-picker">
           <UploadOutlined aria-hidden /> {t.choose}
           <input
@@ -115,6 +171,17 @@ export function Inputs({ uploads }: { uploads: Uploads }): ReactNode {
             }}
           />
         </label>
+      </div>
+    </Panel>
+  );
+}
+
+export function Checkpoint(): ReactNode {
+  return (
+    <Panel title={t.checkpoints} description={t.checkpointsAre}>
+      <div className="task-fields">
+        <TextField field="checkpoint.path" label={t.checkpointPath} placeholder={common.none} />
+        <TextField numeric field="checkpoint.every" label={t.every} placeholder="30m" />
       </div>
     </Panel>
   );

@@ -1,24 +1,32 @@
-/** Writes a task by form or as YAML. `?from=ID` starts from another task's document. */
+/**
+ * Writes a task by form or as YAML. `?from=ID` starts from another task's document, and `?chip=MODEL&regions=A,B` enters
+ * a choice from the price list.
+ */
 
-import { DownOutlined, FolderOpenOutlined } from '@ant-design/icons';
-import { Alert, App, Button, Dropdown, Segmented } from 'antd';
+import { FolderOpenOutlined } from '@ant-design/icons';
+import { Alert, App, Button, Segmented } from 'antd';
 import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { useNavigate } from 'react-router';
+import { api } from '@/api/client';
 import { useAccess } from '@/api/session';
-import { pick, texts } from '@/i18n';
+import { texts } from '@/i18n';
+import { withStorage } from '@/store';
 import { Page } from '@/ui/Page';
 import { Loaded, NoPermission } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { useProjects } from '../choices';
-import { useDocument } from '../document';
+import { canResume, type Submitted } from '../commands';
+import { toYaml, useSpec } from '../document';
+import { FullStore } from '../storage/FullStore';
 import { taskPath, type Task } from '../task';
 import { DOCUMENT_BYTES_MAX, Draft, readText } from './draft';
 import { EditorContext, isWithin } from './fields';
-import { Inputs, Outputs } from './Files';
+import { Checkpoint, Inputs, Outputs } from './Files';
 import { Program } from './Program';
-import { Constraints, Resources } from './Requirements';
+import { CHIP_KEYS, Constraints, Resources } from './Requirements';
 import { Review } from './Review';
 import './submit.css';
+import { TemplateMenu } from './TemplateMenu';
 import { TEMPLATES } from './templates';
 import { useUploads } from './useUploads';
 import { documentTexts, useValidation, type Problem } from './useValidation';
@@ -29,7 +37,6 @@ const t = texts({
   tasks: ['Tasks', '任务'],
   editor: ['Editor', '编辑方式'],
   form: ['Form', '表单'],
-  templates: ['Templates', '模板'],
   open: ['Open file', '打开文件'],
   notText: ['This file is not text in UTF-8 or UTF-16.', '该文件不是 UTF-8 或 UTF-16 编码的文本。'],
   replaced: ['Your earlier document was replaced.', '之前的文档已被替换。'],
@@ -37,18 +44,52 @@ const t = texts({
   noForm: ['The form is available once the text is valid YAML.', '文本成为有效的 YAML 之后才能使用表单。'],
 });
 
-/** Unsubmitted texts by user and source. They outlive a change of page or language, but are never stored. */
+/** Unsubmitted texts by user and source, for a browser that blocks its storage. */
 const drafts = new Map<string, string>();
 
-function Composer({ initial, projects }: { initial: string; projects: string[] }): ReactNode {
+/** A draft lasts as long as its tab. `undefined` removes it. */
+function keep(key: string, text: string | undefined): void {
+  if (text === undefined) drafts.delete(key);
+  else drafts.set(key, text);
+  withStorage('sessionStorage', (storage) =>
+    text === undefined ? storage.removeItem(key) : storage.setItem(key, text),
+  );
+}
+
+/** An empty `model` stands for no chips. */
+function withChip(draft: Draft, model?: string, regions?: string): Draft {
+  if (model === undefined || !draft.editable) return draft;
+  const count = Number(draft.string(['resources', 'chips', 'count'])) || 1;
+  const chosen = CHIP_KEYS.reduce((before, key) => before.with(['resources', key], undefined), draft).with(
+    ['resources', 'chips'],
+    model ? { model, count } : undefined,
+  );
+  return chosen.with(['placement', 'regions'], regions ? regions.split(',') : undefined);
+}
+
+interface ComposerProps {
+  initial: string;
+  projects: string[];
+  /** The task from whose checkpoint the new one can start. */
+  earlier?: Task;
+}
+
+function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
   const navigate = useNavigate();
-  const { message } = App.useApp();
+  const { message, notification } = App.useApp();
   const [params, change] = useQueryParams();
-  const key = `${useAccess().user} ${params.from ?? ''}`;
-  const [draft, setDraft] = useState(() => new Draft(drafts.get(key) ?? initial));
+  const key = `causeway.draft ${useAccess().user} ${params.from ?? ''}`;
+  const [draft, setDraft] = useState(() => {
+    const text = drafts.get(key) ?? withStorage('sessionStorage', (storage) => storage.getItem(key)) ?? initial;
+    return withChip(new Draft(text), params.chip, params.regions);
+  });
   const [replaced, setReplaced] = useState<Draft>();
   const picker = useRef<HTMLInputElement>(null);
-  useEffect(() => void drafts.set(key, draft.text), [key, draft]);
+  useEffect(() => keep(key, draft.text), [key, draft]);
+  // A reload must not enter the choice again.
+  useEffect(() => {
+    if (params.chip !== undefined) change({ chip: null, regions: null });
+  });
 
   const project = [params.project, 'default'].find((name) => name && projects.includes(name)) ?? projects[0] ?? '';
   const validation = useValidation(draft);
@@ -79,8 +120,10 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
     change({ project: name });
     uploads.moveTo(name);
   };
-  const show = (task: Task): void => {
-    drafts.delete(key);
+  const show = (task: Submitted): void => {
+    keep(key, undefined);
+    for (const title of task.warnings ?? [])
+      if (!validation.warnings.includes(title)) notification.warning({ title, duration: 0 });
     void navigate(taskPath(task.id));
   };
   const undo = (before: Draft): void => {
@@ -92,11 +135,6 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
     { value: 'form', label: t.form, disabled: !draft.editable, title: draft.editable ? undefined : t.noForm },
     { value: 'yaml', label: 'YAML' },
   ];
-  const templates = TEMPLATES.map(({ label, text }) => ({
-    key: label[0],
-    label: pick(label),
-    onClick: () => replace(text),
-  }));
   const actions = (
     <>
       <Segmented
@@ -105,11 +143,7 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
         value={asYaml ? 'yaml' : 'form'}
         onChange={(mode) => change({ mode: mode === 'yaml' ? mode : null })}
       />
-      <Dropdown trigger={['click']} autoFocus menu={{ items: templates }}>
-        <Button icon={<DownOutlined aria-hidden />} iconPlacement="end" aria-haspopup="menu">
-          {t.templates}
-        </Button>
-      </Dropdown>
+      <TemplateMenu draft={draft} onChoose={replace} />
       <Button icon={<FolderOpenOutlined aria-hidden />} onClick={() => picker.current?.click()}>
         {t.open}
       </Button>
@@ -127,6 +161,7 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
   );
   return (
     <Page title={t.title} back={{ to: '/tasks', label: t.tasks }} actions={actions}>
+      <FullStore />
       {replaced && (
         <Alert
           type="info"
@@ -147,6 +182,7 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
             {!asYaml && <Resources />}
             <Inputs uploads={uploads} />
             {!asYaml && <Outputs />}
+            {!asYaml && <Checkpoint />}
             {!asYaml && <Constraints />}
           </div>
         </EditorContext>
@@ -154,6 +190,7 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
           projects={projects}
           project={project}
           onProject={chooseProject}
+          earlier={earlier}
           validation={validation}
           uploading={uploads.open.some(({ error }) => !error)}
           onLocate={locate}
@@ -165,7 +202,22 @@ function Composer({ initial, projects }: { initial: string; projects: string[] }
 }
 
 function Copy({ from, projects }: { from: string; projects: string[] }): ReactNode {
-  return <Loaded query={useDocument(from)}>{(text) => <Composer initial={text} projects={projects} />}</Loaded>;
+  const task = api.useQuery('get', '/v1/tasks/{id}', { params: { path: { id: from } } });
+  return (
+    <Loaded query={useSpec(from)}>
+      {(spec) => (
+        <Loaded query={task}>
+          {(earlier) => (
+            <Composer
+              initial={toYaml(spec)}
+              projects={projects}
+              earlier={canResume(earlier, spec) ? earlier : undefined}
+            />
+          )}
+        </Loaded>
+      )}
+    </Loaded>
+  );
 }
 
 export default function NewTask(): ReactNode {

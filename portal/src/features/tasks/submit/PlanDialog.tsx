@@ -9,12 +9,14 @@ import { texts } from '@/i18n';
 import { bytes, duration, money, number } from '@/ui/format';
 import { Facts } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
-import { submit } from '../commands';
+import { submit, type Submitted } from '../commands';
 import { Ranking } from '../placement/Ranking';
 import { Refusals } from '../placement/Refusals';
 import { firmnessLabel } from '../placement/texts';
+import { Purchase } from '../Purchase';
 import { ReasonAlert } from '../ReasonAlert';
-import { useNow, type Task } from '../task';
+import { useNow } from '../task';
+import { Cautions } from './Cautions';
 
 const t = texts({
   title: [(name: string) => `Offers for ${name}`, (name: string) => `${name} 的报价`],
@@ -33,7 +35,11 @@ const t = texts({
   atMost: ['Costs at most', '最高费用'],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
-  decided: ['Offers collected in', '询价耗时'],
+  all: ['All offers and refusals', '全部报价与拒绝原因'],
+  resumed: [
+    'The task starts from the checkpoint. These offers are not held: it is placed when you submit it.',
+    '任务将从检查点继续。以下报价不作保留，提交时将重新调度。',
+  ],
   startsIn: [(time: string) => `starts in ${time}`, (time: string) => `${time}后启动`],
   roundTrip: [(time: string) => `round trip ${time}`, (time: string) => `往返 ${time}`],
   moves: [(size: string) => `${size} to send`, (size: string) => `需传输 ${size}`],
@@ -45,9 +51,12 @@ const t = texts({
 });
 
 export interface Proposal {
-  plan: Schema['PlanView'];
+  plan: Schema['PricedPlanView'];
   document: Schema['TaskSpec'];
   project: string;
+  /** The task from whose checkpoint it starts. */
+  resume?: string;
+  warnings: string[];
   /** By the browser's clock, which may differ from the node's. */
   receivedAt: number;
   /** The idempotency key of its submission. */
@@ -60,7 +69,7 @@ function costAtMost({ retry, budget }: Schema['TaskSpec'], offer: Schema['OfferV
   return Math.min(offer.cost_max_micro * runs, budget ? budget.amount_minor * 10_000 : Infinity);
 }
 
-function Offers({ plan, document }: Pick<Proposal, 'plan' | 'document'>): ReactNode {
+function Offers({ proposal: { plan, document, warnings } }: { proposal: Proposal }): ReactNode {
   const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
   const candidates = plan.offers.map((offer) => ({
     ...offer,
@@ -82,14 +91,20 @@ function Offers({ plan, document }: Pick<Proposal, 'plan' | 'document'>): ReactN
           items={[
             [t.best, <strong>{best.region}</strong>],
             [t.atMost, <strong>{money(costAtMost(document, best), best.currency)}</strong>],
-            [t.start, best.start_in_ms > 0 ? duration(best.start_in_ms) : t.atOnce],
-            [t.decided, duration(plan.took_ms)],
+            [t.start, best.start_in_ms >= 1000 ? duration(best.start_in_ms) : t.atOnce],
           ]}
         />
       )}
-      <Ranking candidates={candidates} weights={plan.weights} />
-      <Refusals refusals={plan.refusals} clauses={plan.clauses} />
-      {Boolean(plan.unasked) && <small className="muted">{t.unasked(plan.unasked ?? 0)}</small>}
+      {plan.purchase && <Purchase purchase={plan.purchase} />}
+      <Cautions document={document} warnings={warnings} />
+      <details className="plan-details" open={!best}>
+        <summary>{t.all}</summary>
+        <div className="stack">
+          <Ranking candidates={candidates} weights={plan.weights} />
+          <Refusals refusals={plan.refusals} clauses={plan.clauses} />
+          {Boolean(plan.unasked) && <small className="muted">{t.unasked(plan.unasked ?? 0)}</small>}
+        </div>
+      </details>
     </>
   );
 }
@@ -99,19 +114,22 @@ interface PlanDialogProps {
   /** The state of the request for a new plan. */
   asking: { isPending: boolean; error: unknown };
   onAskAgain: () => void;
-  onSubmitted: (task: Task) => void;
+  onSubmitted: (task: Submitted) => void;
   onClose: () => void;
 }
 
 export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
-  const { plan, document, project, key } = proposal;
+  const { plan, document, project, resume, key } = proposal;
   // No offer is held for an array, or for a task that waits for others.
   const isDeferred = Boolean(
-    document.array || document.after?.length || document.inputs?.some(({ from }) => from?.startsWith('task:')),
+    document.array ||
+    document.after?.length ||
+    document.after_any?.length ||
+    document.inputs?.some(({ from }) => from?.startsWith('task:')),
   );
-  const best = !isDeferred && plan.feasible && plan.offers.find((offer) => offer.chosen);
+  const best = !isDeferred && !resume && plan.feasible && plan.offers.find((offer) => offer.chosen);
   const run = useMutation({
-    mutationFn: (id: string) => submit(document, project, key, best ? id : undefined),
+    mutationFn: (id: string) => submit(document, project, key, best ? { plan: id } : { resume }),
     onSuccess: onSubmitted,
     onError: () => void (sent.current = false),
   });
@@ -161,7 +179,8 @@ export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose 
         <ErrorAlert error={asking.error ?? error} />
         {hasExpired && <Alert type="warning" showIcon title={t.expired} />}
         {isDeferred && <Alert type="info" showIcon title={t.deferred} />}
-        <Offers plan={plan} document={document} />
+        {resume && <Alert type="info" showIcon title={t.resumed} />}
+        <Offers proposal={proposal} />
       </div>
     </Modal>
   );

@@ -6,9 +6,9 @@ import { useState, type ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Panel } from '@/ui/Page';
+import { joinWords, splitWords } from '../words';
 import type { Draft } from './draft';
 import { Field, Problems, TextField, useEditor, useTyped } from './fields';
-import { joinWords, splitWords } from './words';
 
 const t = texts({
   title: ['Program', '程序'],
@@ -17,7 +17,10 @@ const t = texts({
   kind: ['Kind of command', '命令形式'],
   script: ['Shell script', 'Shell 脚本'],
   command: ['Command', '命令'],
-  scriptHint: ['Runs in a directory that holds the input files.', '工作目录中只有输入文件。'],
+  scriptHint: [
+    'Runs in a directory that holds the input files, and stops at the first command that fails.',
+    '在包含输入文件的目录中运行，任一命令失败即停止。',
+  ],
   commandHint: [
     'Runs without a shell. Quote arguments that contain spaces; call an input file as ./name.',
     '不经过 Shell 直接执行。含空格的参数请加引号；调用输入文件请写作 ./文件名。',
@@ -35,19 +38,20 @@ function wordsOf(draft: Draft): string[] {
   return script ? ['sh', '-ec', script] : draft.strings(['command']);
 }
 
-function Command({ asScript }: { asScript: boolean }): ReactNode {
+/** `onType` fixes the kind, so that emptying a command does not turn its box into a script's. */
+function Command({ asScript, onType }: { asScript: boolean; onType: () => void }): ReactNode {
   const { draft, edit } = useEditor();
   const words = wordsOf(draft);
-  // A script stays in the field that has it, because only `run` stops at the first failure.
-  const field = asScript && draft.keys(['command']).length === 0 ? 'run' : 'command';
+  const field = asScript ? 'run' : 'command';
   const [text, setText] = useTyped(asScript ? (words[2] ?? '') : joinWords(words), (typed) =>
     asScript ? typed : joinWords(splitWords(typed)),
   );
   const type = (typed: string): void => {
+    onType();
     setText(typed);
-    const value = field === 'run' ? typed : asScript ? ['sh', '-c', typed] : splitWords(typed);
+    const value = asScript ? typed : splitWords(typed);
     edit((before) =>
-      before.with([field], typed === '' ? undefined : value).with([field === 'run' ? 'command' : 'run'], undefined),
+      before.with([field], typed === '' ? undefined : value).with([asScript ? 'command' : 'run'], undefined),
     );
   };
   return (
@@ -118,14 +122,16 @@ function Environment(): ReactNode {
 }
 
 export function Program(): ReactNode {
-  const { draft, set } = useEditor();
+  const { draft, edit } = useEditor();
   const words = draft.strings(['command']);
-  const isScript = words.length === 0 || (words.length === 3 && words[0] === 'sh' && words[1] === '-c');
-  const [prefersScript, setPrefersScript] = useState(isScript);
+  const isScript = words.length === 0;
+  const [prefersScript, setPrefersScript] = useState(true);
   const asScript = prefersScript && isScript;
   const choose = (script: boolean): void => {
     setPrefersScript(script);
-    if (script && !isScript) set('command', ['sh', '-c', joinWords(words)]);
+    if (!script || isScript) return;
+    const isWrapped = words.length === 3 && /^(ba)?sh -e?c$/.test(`${words[0]} ${words[1]}`);
+    edit((before) => before.with(['run'], isWrapped ? words[2] : joinWords(words)).with(['command'], undefined));
   };
   const kinds = [
     { value: true, label: t.script },
@@ -141,7 +147,7 @@ export function Program(): ReactNode {
           <TextField field="name" label={common.name} />
           <TextField field="image" label={t.image} placeholder={t.optional} />
         </div>
-        <Command key={`${asScript}`} asScript={asScript} />
+        <Command key={`${asScript}`} asScript={asScript} onType={() => setPrefersScript(asScript)} />
         {draft.isFlat(['env']) ? <Environment /> : <small className="muted">{t.inYaml}</small>}
       </div>
     </Panel>

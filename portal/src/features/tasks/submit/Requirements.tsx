@@ -4,7 +4,9 @@ import { Input, Select } from 'antd';
 import type { ReactNode } from 'react';
 import { usePools } from '@/api/lists';
 import { useNames } from '@/features/resources/codes';
+import { offersOf, priceRange, startOf } from '@/features/resources/offers';
 import { labels, texts } from '@/i18n';
+import { milli as chipCount } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
@@ -12,6 +14,16 @@ import { Field, ListField, SelectField, TextField, useEditor, useTyped } from '.
 const t = texts({
   resources: ['Resources', '资源'],
   perServer: ['For each server.', '每台服务器的申请量。'],
+  byChips: [
+    'For each server. Amounts that you leave empty are in proportion to the chips, and the offer shows them.',
+    '每台服务器的申请量。留空的项按加速卡数量等比例分配，具体数值见报价。',
+  ],
+  automatic: ['Automatic', '自动'],
+  terms: [
+    (price: string, free: string) => `${price} / h · ${free} free`,
+    (price: string, free: string) => `${price} / 小时 · 空闲 ${free}`,
+  ],
+  limitHint: ['Such as 90m, 12h or 14d.', '例如 90m、12h 或 14d。'],
   cpu: ['Cores', 'CPU 核数'],
   memory: ['Memory', '内存'],
   storage: ['Scratch storage', '临时存储'],
@@ -39,10 +51,16 @@ const t = texts({
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
   more: [
-    'Arrays, secrets, checkpoints and the other fields are set in YAML. The form keeps them.',
-    '任务数组、密钥、检查点等其他字段请在 YAML 中设置，表单会保留这些字段。',
+    'Arrays, secrets and the other fields are set in YAML. The form keeps them.',
+    '任务数组、密钥等其他字段请在 YAML 中设置，表单会保留这些字段。',
   ],
 });
+
+/** The chip kinds whose code is cut to three letters. */
+const kindLabel = labels({ FPG: ['FPGA', 'FPGA'], ASC: ['ASIC', 'ASIC'] });
+
+/** The names under which `resources` can have chips. */
+export const CHIP_KEYS = ['gpus', 'accelerators', 'chips'];
 
 const objectiveLabel = labels({
   balanced: ['A balance', '综合均衡'],
@@ -99,8 +117,9 @@ function DecimalField(props: {
 function Chips(): ReactNode {
   const { draft, edit, set } = useEditor();
   const chipName = useNames('chips');
-  const classes = usePools().data?.flatMap((pool) => pool.classes) ?? [];
-  const key = ['gpus', 'accelerators'].find((name) => draft.keys(['resources', name]).length > 0) ?? 'chips';
+  const pools = usePools().data ?? [];
+  const [classes, offers] = [pools.flatMap((pool) => pool.classes), offersOf(pools)];
+  const key = CHIP_KEYS.find((name) => draft.keys(['resources', name]).length > 0) ?? 'chips';
   const [model = '', kind = '', count = '', milli = ''] = ['model', 'kind', 'count', 'milli'].map((name) =>
     draft.string(['resources', key, name]),
   );
@@ -110,7 +129,7 @@ function Chips(): ReactNode {
     ...offered(
       kind,
       classes.map((one) => one.chip_kind),
-    ).map((code) => ({ value: `kind ${code}`, label: t.anyOf(code) })),
+    ).map((code) => ({ value: `kind ${code}`, label: t.anyOf(kindLabel(code)) })),
     ...offered(
       model,
       classes.map((one) => one.chip_model),
@@ -139,6 +158,18 @@ function Chips(): ReactNode {
             popupMatchSelectWidth={false}
             placeholder={t.noChip}
             options={options}
+            optionRender={({ label, value }) => (
+              <span className="two-lines">
+                {label}
+                {offers
+                  .filter((offer) => `model ${offer.model}` === value)
+                  .map((offer) => (
+                    <small key={offer.key} className="muted">
+                      {t.terms(priceRange(offer.prices, offer.currency), chipCount(offer.freeMilli))} · {startOf(offer)}
+                    </small>
+                  ))}
+              </span>
+            )}
             value={model ? `model ${model}` : kind ? `kind ${kind}` : undefined}
             onChange={choose}
           />
@@ -160,14 +191,17 @@ function Chips(): ReactNode {
 export function Resources(): ReactNode {
   const { draft } = useEditor();
   // As in `gpus: "A100:2"`.
-  const short = ['gpus', 'accelerators', 'chips'].find((key) => draft.string(['resources', key]));
+  const short = CHIP_KEYS.find((key) => draft.string(['resources', key]));
+  const hasChips = draft.keys(['resources']).some((key) => CHIP_KEYS.includes(`${key}`));
+  const fallback = (amount: string): string => (hasChips ? t.automatic : amount);
   return (
-    <Panel title={t.resources} description={t.perServer}>
+    <Panel title={t.resources} description={hasChips ? t.byChips : t.perServer}>
       <div className="task-fields">
-        <TextField numeric field="resources.cpu" label={t.cpu} placeholder="1" />
-        <TextField numeric field="resources.memory" label={t.memory} placeholder="256 MiB" />
-        <TextField numeric field="resources.storage" label={t.storage} placeholder="1 GiB" />
         {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
+        <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder="1h" hint={t.limitHint} />
+        <TextField numeric field="resources.cpu" label={t.cpu} placeholder={fallback('1')} />
+        <TextField numeric field="resources.memory" label={t.memory} placeholder={fallback('256 MiB')} />
+        <TextField numeric field="resources.storage" label={t.storage} placeholder={fallback('1 GiB')} />
         <TextField numeric field="ranks" label={t.ranks} placeholder="1" />
       </div>
     </Panel>
@@ -222,7 +256,6 @@ export function Constraints(): ReactNode {
         <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
         <TextField field="placement.filter" label={t.filter} placeholder={t.none} />
         <TextField numeric field="priority" label={t.priority} placeholder="50" />
-        <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder="1h" />
         <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
         <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
         <Budget />

@@ -2,15 +2,18 @@
 
 import { CheckCircleFilled } from '@ant-design/icons';
 import { useMutation } from '@tanstack/react-query';
-import { Button, Select } from 'antd';
+import { Button, Checkbox, Select } from 'antd';
 import { useId, useState, type ReactNode } from 'react';
 import { body, http, idempotencyKey, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
+import { duration } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
+import { defaultStart, type Submitted } from '../commands';
 import type { Task } from '../task';
+import { Cautions } from './Cautions';
 import { PlanDialog, type Proposal } from './PlanDialog';
 import type { Problem, Validation } from './useValidation';
 
@@ -19,6 +22,8 @@ const t = texts({
   valid: ['The document is valid.', '任务文档有效。'],
   checking: ['Checking…', '正在校验…'],
   line: [(line: number) => `Line ${line}`, (line: number) => `第 ${line} 行`],
+  limit: [(time: string) => `The run is stopped after ${time}.`, (time: string) => `运行 ${time}后将被终止。`],
+  resume: ["Start from the earlier task's checkpoint", '从原任务的检查点继续'],
   offers: ['Get offers', '获取报价'],
   nothingYet: ['You see the offers and their prices before anything runs.', '确认报价和价格之后，任务才会运行。'],
 });
@@ -27,16 +32,18 @@ interface ReviewProps {
   projects: string[];
   project: string;
   onProject: (project: string) => void;
+  earlier?: Task;
   validation: Validation;
   uploading: boolean;
   onLocate: (problem: Problem) => void;
-  onSubmitted: (task: Task) => void;
+  onSubmitted: (task: Submitted) => void;
 }
 
 export function Review({
   projects,
   project,
   onProject,
+  earlier,
   validation,
   uploading,
   onLocate,
@@ -44,12 +51,15 @@ export function Review({
 }: ReviewProps): ReactNode {
   const id = useId();
   const [params] = useQueryParams();
-  const { problems, document } = validation;
+  const { problems, document, warnings } = validation;
+  const [resumes, setResumes] = useState(earlier && defaultStart(earlier) !== 'fresh');
+  // A checkpoint stays in its project.
+  const resume = resumes && earlier?.project === project ? earlier.id : undefined;
   const [proposal, setProposal] = useState<Proposal>();
   const asking = useMutation({
     mutationFn: async (spec: Schema['TaskSpec']): Promise<Proposal> => {
       const plan = await body(http.POST('/v1/plans', { headers: { 'X-Project': project }, body: spec }));
-      return { plan, document: spec, project, receivedAt: Date.now(), key: idempotencyKey() };
+      return { plan, document: spec, project, resume, warnings, receivedAt: Date.now(), key: idempotencyKey() };
     },
     onSuccess: setProposal,
   });
@@ -70,6 +80,15 @@ export function Review({
             onChange={onProject}
           />
         </div>
+        {earlier && (
+          <Checkbox
+            checked={Boolean(resume)}
+            disabled={earlier.project !== project}
+            onChange={(event) => setResumes(event.target.checked)}
+          >
+            {t.resume}
+          </Checkbox>
+        )}
         <div className="problems" role="status">
           {problems.map((problem, index) => (
             <button key={index} type="button" className="tone-danger" onClick={() => onLocate(problem)}>
@@ -93,6 +112,8 @@ export function Review({
           {t.offers}
         </Button>
         <small className="muted">{t.nothingYet}</small>
+        {typeof document?.max_runtime === 'number' && <strong>{t.limit(duration(document.max_runtime * 1000))}</strong>}
+        {document && <Cautions document={document} warnings={warnings} />}
       </div>
       {proposal && (
         <PlanDialog

@@ -39,6 +39,7 @@ function expand(document: Document): void {
     if (!isNode(node) || (isScalar(node) && node.value === null)) return;
     document.setIn(path, Object.assign(document.createNode(around(node)), { range: node.range }));
   };
+  if (isScalar(document.get('checkpoint', true))) wrap(['checkpoint'], (path) => ({ path }));
   for (const [field, key] of LISTS) {
     const path = pathOf(field);
     detach(document, path);
@@ -114,6 +115,13 @@ export class Draft {
       const field = typeof key === 'number' ? `${prefix}[${key}]` : `${prefix}${prefix && '.'}${key}`;
       return [...(this.lineOf(path) === line ? [field] : []), ...this.fieldsOn(line, path, field)];
     });
+  }
+
+  /** Removes the entries of a list that match. `value` reads a field of the entry. */
+  without(list: string, matches: (value: (key: string) => string) => boolean): Draft {
+    return this.keys([list])
+      .filter((index) => matches((key) => this.string([list, index, key])))
+      .reduceRight<Draft>((draft, index) => draft.with([list, index], undefined), this);
   }
 
   /** Sets a field. `undefined` removes it, and the collections that this leaves empty. */

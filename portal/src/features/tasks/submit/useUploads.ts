@@ -1,9 +1,12 @@
-/** Uploads input files, and enters them in the document. */
+/** Uploads input files and folders, and enters them in the document. */
 
 import { useEffect, useRef, useState } from 'react';
 import { identity, type Schema } from '@/api/client';
 import { ApiError } from '@/api/error';
 import type { Draft } from './draft';
+import { packFolder } from './folder';
+
+const REMOTE = /^(task:|\w+:\/\/)/;
 
 type Stored = Pick<Schema['ArtifactView'], 'digest' | 'size_bytes'>;
 
@@ -38,7 +41,7 @@ function post(file: File, project: string, signal: AbortSignal, onProgress: (sen
 function enter(draft: Draft, name: string, { digest, size_bytes }: Stored): Draft {
   const inputs = draft.keys(['inputs']);
   const value = (at: string | number, key: string): string => draft.string(['inputs', at, key]);
-  const local = inputs.filter((at) => !/^(task:|\w+:\/\/)/.test(value(at, 'from')) && value(at, 'folder') !== 'true');
+  const local = inputs.filter((at) => !REMOTE.test(value(at, 'from')) && value(at, 'folder') !== 'true');
   const index =
     local.find((at) => value(at, 'from').split(/[/\\]/).at(-1) === name) ??
     inputs.find((at) => value(at, 'path') === name);
@@ -51,10 +54,25 @@ function enter(draft: Draft, name: string, { digest, size_bytes }: Stored): Draf
   return value(index, 'path') ? entered.with(['inputs', index, 'from'], undefined) : entered;
 }
 
+/** Replaces the folders at `path`. The one at `.` stands for `workdir`. */
+function enterFolder(draft: Draft, path: string, { digest, size_bytes }: Stored): Draft {
+  const isRemote = (from: string): boolean => path === '.' && REMOTE.test(from);
+  const rest = draft.without(
+    'inputs',
+    (value) => (value('path') || value('from')).replace(/\/$/, '') === path && !isRemote(value('from')),
+  );
+  const entered = rest.with(['inputs', rest.keys(['inputs']).length], { path, folder: true, digest, size_bytes });
+  return path === '.' ? entered.with(['workdir'], undefined) : entered;
+}
+
 export interface Uploads {
   /** Those in flight, and those that failed. */
   open: Upload[];
   add: (files: File[]) => void;
+  /** A code folder becomes the run's directory, and a data folder keeps its name. */
+  addFolder: (files: File[], isData: boolean) => void;
+  /** What ignore rules left out of the last folder. */
+  ignored: string[];
   dismiss: (upload: Upload) => void;
   /** A project can use only the files that were uploaded to it, so they are sent again. */
   moveTo: (project: string) => void;
@@ -62,6 +80,7 @@ export interface Uploads {
 
 export function useUploads(project: string, draft: Draft, setDraft: (draft: Draft) => void): Uploads {
   const [open, setOpen] = useState<Upload[]>([]);
+  const [ignored, setIgnored] = useState<string[]>([]);
   const stored = useRef(new Map<string, File>());
   const running = useRef(new Set<AbortController>());
   useEffect(() => {
@@ -70,9 +89,9 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
   }, []);
 
   // Stored files wait here while the text is not valid YAML.
-  const [arrived, setArrived] = useState<[name: string, stored: Stored][]>([]);
+  const [arrived, setArrived] = useState<((draft: Draft) => Draft)[]>([]);
   if (arrived.length > 0 && draft.editable) {
-    setDraft(arrived.reduce((before, [name, file]) => enter(before, name, file), draft));
+    setDraft(arrived.reduce((before, edit) => edit(before), draft));
     setArrived([]);
   }
 
@@ -81,26 +100,47 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
     running.current.delete(stop);
     setOpen((all) => all.filter((upload) => upload.stop !== stop));
   };
-  const start = async (file: File, to: string, isNew: boolean): Promise<void> => {
+  /** With `pack`, `chosen` only names the upload. */
+  const start = async (
+    chosen: File,
+    to: string,
+    onStored?: (draft: Draft, stored: Stored) => Draft,
+    pack?: () => Promise<Blob>,
+  ): Promise<void> => {
     const stop = new AbortController();
     const update = (change: Partial<Upload>): void =>
       setOpen((all) => all.map((upload) => (upload.stop === stop ? { ...upload, ...change } : upload)));
     running.current.add(stop);
-    setOpen((all) => [...all, { file, sent: 0, stop }]);
+    setOpen((all) => [...all, { file: chosen, sent: 0, stop }]);
     try {
+      const file = pack ? new File([await pack()], chosen.name) : chosen;
+      stop.signal.throwIfAborted();
+      update({ file });
       const result = await post(file, to, stop.signal, (sent) => update({ sent }));
       stored.current.set(result.digest, file);
-      if (isNew) setArrived((all) => [...all, [file.name, result]]);
+      if (onStored) setArrived((all) => [...all, (before) => onStored(before, result)]);
       dismiss({ stop });
     } catch (error) {
       update({ error });
     }
   };
+  const addFolder = (files: File[], isData: boolean): void => {
+    const [name] = files[0]?.webkitRelativePath.split('/') ?? [];
+    if (!name) return;
+    const pack = async (): Promise<Blob> => {
+      const packed = await packFolder(files, isData);
+      setIgnored(packed.ignored);
+      return packed.archive;
+    };
+    void start(new File([], name), project, (before, result) => enterFolder(before, isData ? name : '.', result), pack);
+  };
   return {
     open,
+    ignored,
+    addFolder,
     dismiss,
-    add: (files) => files.forEach((file) => void start(file, project, true)),
-    moveTo: (to) =>
-      stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, to, false)),
+    add: (files) =>
+      files.forEach((file) => void start(file, project, (before, result) => enter(before, file.name, result))),
+    moveTo: (to) => stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, to)),
   };
 }

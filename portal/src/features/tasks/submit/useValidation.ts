@@ -22,6 +22,7 @@ export interface Problem {
 
 export interface Validation {
   problems: Problem[];
+  warnings: string[];
   /** Set if the current text is valid. */
   document?: Schema['TaskSpec'];
   /** Whether the result is still that of an earlier text. */
@@ -52,9 +53,16 @@ export function useValidation(draft: Draft): Validation {
     enabled: fits,
     gcTime: 0,
   });
-  if (!fits) return { problems: [{ field: '', message: documentTexts.tooLarge }], pending: false, error: null };
+  if (!fits)
+    return { problems: [{ field: '', message: documentTexts.tooLarge }], warnings: [], pending: false, error: null };
 
   const pending = text !== draft.text || isPlaceholderData || (!data && !error);
   const problems = (data?.errors ?? []).map((found) => describe(found, draft));
-  return { problems, document: (!pending && data?.valid && data.document) || undefined, pending, error };
+  return {
+    problems,
+    warnings: data?.warnings ?? [],
+    document: (!pending && data?.valid && data.document) || undefined,
+    pending,
+    error,
+  };
 }

@@ -1,0 +1,71 @@
+/** The federation's price list, derived from its pools. */
+
+import { texts } from '@/i18n';
+import { duration, money } from '@/ui/format';
+import { acceptsWork, type Pool } from './usage';
+
+const t = texts({
+  now: ['Now', '立即'],
+  queued: ['When one is free', '需排队'],
+  closed: ['Unavailable', '暂不可用'],
+  after: [(time: string) => `In ${time}`, (time: string) => `${time}后`],
+});
+
+/** The pools that sell one chip model in one currency with the same lead time. */
+export interface Offer {
+  key: string;
+  /** Empty for servers without chips, which are counted and priced by the core. */
+  model: string;
+  currency: string;
+  isOpen: boolean;
+  readyInS: number;
+  regions: string[];
+  freeMilli: number;
+  /** Of each server class, by the hour. */
+  prices: number[];
+  /** The same, with a chip's share of its server's cores and memory. */
+  fullPrices: number[];
+}
+
+/** Open offers come first, then by model and lead time. */
+export function offersOf(pools: Pool[]): Offer[] {
+  const offers = new Map<string, Offer>();
+  for (const pool of pools) {
+    for (const { chip_model, free, per_server: server } of pool.classes) {
+      const terms = {
+        model: (server.chip_milli > 0 && chip_model) || '',
+        currency: pool.currency,
+        isOpen: acceptsWork(pool),
+        readyInS: pool.ready_in_s ?? 0,
+      };
+      const key = JSON.stringify(terms);
+      const offer: Offer = offers.get(key) ?? { key, ...terms, regions: [], freeMilli: 0, prices: [], fullPrices: [] };
+      offers.set(key, offer);
+      if (!offer.regions.includes(pool.region)) offer.regions.push(pool.region);
+      if (offer.isOpen) offer.freeMilli += offer.model ? free.chip_milli : free.cpu_milli;
+      offer.prices.push(offer.model ? pool.chip_hour_micro : pool.cpu_core_hour_micro);
+      const host =
+        (server.cpu_milli / 1000) * pool.cpu_core_hour_micro +
+        (server.memory_bytes / 2 ** 30) * pool.memory_gib_hour_micro;
+      if (offer.model) offer.fullPrices.push(pool.chip_hour_micro + (host * 1000) / server.chip_milli);
+    }
+  }
+  return [...offers.values()].sort(
+    (a, b) =>
+      Number(b.isOpen) - Number(a.isOpen) ||
+      Number(!a.model) - Number(!b.model) ||
+      a.model.localeCompare(b.model) ||
+      a.readyInS - b.readyInS,
+  );
+}
+
+export function priceRange(prices: number[], currency: string): string {
+  const [low, high] = [Math.min(...prices), Math.max(...prices)];
+  return `${low < high ? `${money(low, null)} – ` : ''}${money(high, currency)}`;
+}
+
+export function startOf({ isOpen, freeMilli, readyInS }: Offer): string {
+  if (!isOpen) return t.closed;
+  if (freeMilli < 1000) return t.queued;
+  return readyInS > 0 ? t.after(duration(readyInS * 1000)) : t.now;
+}

@@ -1,0 +1,40 @@
+/** What a run buys: its chips, cores, memory and storage, its time limit and its price. */
+
+import type { ReactNode } from 'react';
+import type { Schema } from '@/api/client';
+import { useNames } from '@/features/resources/codes';
+import { words } from '@/features/resources/usage';
+import { texts } from '@/i18n';
+import { bytes, duration, milli, money } from '@/ui/format';
+import { Facts } from '@/ui/Page';
+
+const t = texts({
+  each: [(count: number) => `${count}, each with:`, (count: number) => `${count} 台，每台配置如下`],
+  automatic: ['automatic', '自动'],
+  limit: ['Time limit', '运行时限'],
+  price: ['Price', '单价'],
+  perHour: [(price: string) => `${price} / h`, (price: string) => `${price} / 小时`],
+});
+
+export function Purchase({ purchase }: { purchase: Schema['PurchaseView'] }): ReactNode {
+  const chipName = useNames('chips');
+  const { chip_milli, chip_model, ranks, defaults, price } = purchase;
+  const amount = (name: string, text: string): ReactNode => (
+    <>
+      {text} {defaults.includes(name) && <small className="muted">{t.automatic}</small>}
+    </>
+  );
+  return (
+    <Facts
+      items={[
+        [words.servers, ranks > 1 && t.each(ranks)],
+        [words.chip_milli, chip_milli > 0 && `${milli(chip_milli)}${chip_model ? ` × ${chipName(chip_model)}` : ''}`],
+        [words.cpu_milli, amount('cpu', milli(purchase.cpu_milli))],
+        [words.memory_bytes, amount('memory', bytes(purchase.memory_bytes))],
+        [words.storage_bytes, amount('storage', bytes(purchase.storage_bytes))],
+        [t.limit, duration(purchase.max_runtime_s * 1000)],
+        [t.price, price && t.perHour(money(price.hour_micro, price.currency))],
+      ]}
+    />
+  );
+}

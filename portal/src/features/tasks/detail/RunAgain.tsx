@@ -1,0 +1,104 @@
+/** The buttons that run a task again. Unless it succeeded, each starts from its checkpoint by default. */
+
+import { Button, Form, Input, Select } from 'antd';
+import { useState, type ReactNode } from 'react';
+import { useNavigate } from 'react-router';
+import { idempotencyKey } from '@/api/client';
+import { texts } from '@/i18n';
+import { DialogButton } from '@/ui/Dialog';
+import { bytes, dateTime } from '@/ui/format';
+import { useCheckpoints } from '../choices';
+import { canResume, defaultStart, rerun, retry, type Start } from '../commands';
+import { useSpec } from '../document';
+import { isDeferred, taskPath, type Task } from '../task';
+
+const t = texts({
+  rerun: ['Rerun', '重新运行'],
+  retry: ['Retry', '重试'],
+  what: [
+    'A new task is submitted in the same project, with the same document and inputs, and is charged at current prices.',
+    '将以相同的文档和输入在原项目中提交一个新任务，并按当前价格计费。',
+  ],
+  elements: ['Retry elements', '重试子任务'],
+  elementsWhat: [
+    'The failed and cancelled elements run again, from their checkpoints if they have any.',
+    '失败和已取消的子任务将重新运行；如有检查点，则从检查点继续。',
+  ],
+  submitted: ['Task submitted', '任务已提交'],
+  edit: ['Edit and rerun', '修改后运行'],
+  start: ['Start from', '起点'],
+  latest: ['The latest checkpoint', '最新检查点'],
+  fresh: ['The beginning', '从头开始'],
+  max_runtime: ['Time limit', '运行时限'],
+  memory: ['Memory', '内存'],
+  storage: ['Scratch storage', '临时存储'],
+  same: [(example: string) => `As before, or such as ${example}`, (example: string) => `保持不变，或填写如 ${example}`],
+});
+
+const LIMITS = [
+  ['max_runtime', '48h'],
+  ['memory', '64 GiB'],
+  ['storage', '500 GiB'],
+] as const;
+
+type Values = { start?: Start } & Partial<Record<(typeof LIMITS)[number][0], string>>;
+
+function StartField({ task }: { task: Task }): ReactNode {
+  const older = useCheckpoints(task).data?.items.slice(1) ?? [];
+  const spec = useSpec(task.id).data;
+  if (!canResume(task, spec)) return null;
+  const options = [
+    { value: 'latest', label: t.latest },
+    ...older.map((one) => ({ value: one.digest, label: `${dateTime(one.saved_at)} · ${bytes(one.size_bytes)}` })),
+    { value: 'fresh', label: t.fresh },
+  ];
+  return (
+    <Form.Item name="start" label={t.start} initialValue={defaultStart(task)}>
+      <Select options={options} />
+    </Form.Item>
+  );
+}
+
+export function RunAgain({ task }: { task: Task }): ReactNode {
+  const navigate = useNavigate();
+  const [key] = useState(idempotencyKey);
+  const edit = `/tasks/new?${new URLSearchParams({ from: task.id, project: task.project ?? '' })}`;
+  const isRetry = !isDeferred(task) && task.runs > 0 && ['failed', 'cancelled'].includes(task.state);
+  const submit = async ({ start, ...limits }: Values): Promise<void> => {
+    const changes = {
+      ...Object.fromEntries(Object.entries(limits).filter(([, value]) => value?.trim())),
+      ...(start === 'fresh' ? { fresh: true } : start !== 'latest' && { checkpoint: start }),
+    };
+    const next = await (isRetry ? retry(task, key, changes) : rerun(task, key, start));
+    await navigate(taskPath(next.id));
+  };
+  return (
+    <>
+      {Boolean(task.array?.states.failed ?? task.array?.states.cancelled) && (
+        <DialogButton
+          label={t.elements}
+          title={t.elements}
+          description={t.elementsWhat}
+          onSubmit={() => retry(task, idempotencyKey())}
+        />
+      )}
+      <Button onClick={() => void navigate(edit)}>{t.edit}</Button>
+      <DialogButton
+        label={isRetry ? t.retry : t.rerun}
+        title={isRetry ? t.retry : t.rerun}
+        button={{ type: isRetry ? 'primary' : 'default' }}
+        description={t.what}
+        done={t.submitted}
+        onSubmit={submit}
+      >
+        <StartField task={task} />
+        {isRetry &&
+          LIMITS.map(([name, example]) => (
+            <Form.Item key={name} name={name} label={t[name]}>
+              <Input autoComplete="off" placeholder={t.same(example)} />
+            </Form.Item>
+          ))}
+      </DialogButton>
+    </>
+  );
+}
