@@ -24,8 +24,8 @@ const VERSION: u8 = 1;
 const INDEX_VERSION: u8 = 2;
 /// The same for an unknown run and an unauthorized reader, so that existence is not revealed.
 const UNKNOWN_RUN: &str = "no such run here, or this member may not read it";
-/// Maximum log bytes per frame; well below the stream class's limit.
-pub const CHUNK_BYTES_MAX: usize = 256 << 10;
+/// Maximum log bytes per frame. With its encoding, a chunk must fit the stream class's limit of 256 KiB.
+pub const CHUNK_BYTES_MAX: usize = 255 << 10;
 /// Maximum time one request waits for new output, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 10_000;
 /// Interval for polling the log while a reader waits.

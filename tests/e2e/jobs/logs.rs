@@ -154,17 +154,20 @@ async fn a_follower_that_is_behind_receives_every_run(ring: &Ring) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
     let mut ring = Ring::start(super::secrets::impatient_ring()).await.unwrap();
-    let mut task = task("echo one; await a; echo two >&2; await b");
+    let mut task = task("seq 60000; echo one; await a; echo two >&2; await b");
     task["max_runtime"] = json!("10m");
     let client = ring.client(0).unwrap();
     let id = submit(&client, &task, "lost").await.unwrap()["id"].as_str().unwrap().to_owned();
     until_shown(&ring, &id, "one\n").await;
+    // It is longer than one frame between regions.
+    let stdout = (1..=60_000).map(|line| format!("{line}\n")).collect::<String>() + "one\n";
+    assert_eq!(cli(&ring, &format!("task logs {id} --stdout")).0, stdout);
     release(&ring, "a");
     until_shown(&ring, &id, "two\n").await;
     ring.nodes[1].kill().unwrap();
     e2e::ring::kill_runs_below(&ring.nodes[1].data_dir);
     let check = |ring: &Ring, run: &str| {
-        assert_eq!(cli(ring, &format!("task logs {id} --merge{run}")).0, "one\ntwo\n");
+        assert_eq!(cli(ring, &format!("task logs {id} --merge{run}")).0, format!("{stdout}two\n"));
     };
     check(&ring, " --run 1");
 
@@ -172,7 +175,7 @@ async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
     let is_lost = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["ended_runs"][0]["run"] == 1) };
     until(WAIT_TIMEOUT, is_lost).await.unwrap();
     check(&ring, " --run 1");
-    assert_eq!(cli(&ring, &format!("task logs {id} --run 1 --offset 1")).0, "ne\n");
+    assert_eq!(cli(&ring, &format!("task logs {id} --run 1 --offset 1")).0, stdout[1..]);
     let is_stored = || async {
         let files = e2e::ring::files_below(&ring.nodes[0].data_dir.join("artifacts/sha256"));
         files.len() >= 3
@@ -188,7 +191,7 @@ async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
     ring.ready(0).await.unwrap();
     check(&ring, "");
     let sizes = ring.client(0).unwrap().get(&format!("{path}/logs:size"), vec![]).await.unwrap();
-    assert_eq!((&sizes["stdout_bytes"], &sizes["complete"]), (&json!(4), &json!(true)));
+    assert_eq!((&sizes["stdout_bytes"], &sizes["complete"]), (&json!(stdout.len()), &json!(true)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
