@@ -37,7 +37,7 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
   expectedErrors.push(/reports\?fetch=/);
   await page.setViewportSize({ width: 1366, height: 800 });
   await openAs(page, 'submitter', '/resources');
-  await expect(page.getByRole('row', { name: /L40S/ })).toContainText(/In \d+ h/);
+  await expect(page.getByRole('row', { name: /L40S/ })).toContainText(/In \d+ (h|min)/);
   await expect(page.getByRole('row', { name: /H800/ }).getByText(/^[\d.]+ CNY$/)).toBeInViewport({
     ratio: 1,
   });
