@@ -58,6 +58,9 @@ fn rows(pools: &[PoolView], dictionary: &Dictionary, request: Option<&ChipReques
             "the dictionary has no chip {model:?}; `causeway gpus` lists all on offer"
         )));
     }
+    if request.is_some_and(|request| request.chip_milli() == 0) {
+        return Err(CliError::usage("the number of chips must be more than 0"));
+    }
     let kind = request.and_then(|request| request.kind);
     let mut rows = Vec::new();
     for (pool, class) in pools.iter().flat_map(|pool| pool.classes.iter().map(move |class| (pool, class))) {
@@ -137,6 +140,6 @@ mod tests {
         assert_eq!(list("1").unwrap(), "dalian 80 GB now 22.88 CNY, beijing 80 GB now 32.88 CNY");
         assert_eq!(list("h800:4").unwrap(), "dalian 80 GB queued 91.52 CNY, beijing 80 GB now 131.52 CNY");
         assert_eq!(["H800:9", "A100", "NPU:1"].map(|chips| list(chips).unwrap()), [""; 3]);
-        assert_eq!(list("Z9000"), None);
+        assert_eq!(["Z9000", "H800:0"].map(list), [None, None]);
     }
 }

@@ -96,6 +96,9 @@ impl Draft {
                 self.remark("the run is stopped if its files exceed 1 GiB, unless you set resources.storage");
             }
         }
+        if self.ranks > 1 {
+            self.remark("not every pool runs ranks; `task plan` shows which do");
+        }
         if self.storage.is_some() {
             self.remark("resources.storage limits all of the run's files, including its inputs and outputs");
         }

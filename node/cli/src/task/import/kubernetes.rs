@@ -179,7 +179,11 @@ fn metadata(object: &mut Object<'_>, draft: &mut Draft) -> Result<String, String
 
 /// Converts the number of pods to `ranks` if they can call each other by name, and otherwise to an array.
 fn job(spec: &mut Object<'_>, draft: &mut Draft) -> Result<Pods, String> {
-    let is_indexed = spec.text("completionMode")? == Some("Indexed");
+    let is_indexed = match spec.take("completionMode").map(|mode| (mode, mode.text())) {
+        Some((_, Some("Indexed"))) => true,
+        Some((_, Some("NonIndexed"))) | None => false,
+        Some((mode, _)) => return Err(spec.invalid(mode, "completionMode", "Indexed or NonIndexed")),
+    };
     let (completions, parallelism) = (spec.number("completions")?, spec.number("parallelism")?);
     let at_once = parallelism.map_or(1, |(count, _)| count.max(1));
     let count = completions.map_or(at_once, |(count, _)| count);

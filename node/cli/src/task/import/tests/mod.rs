@@ -200,6 +200,7 @@ fn what_the_source_would_refuse_is_refused_with_its_line() {
             "line 1: Volcano's Job (batch.volcano.sh/v1alpha1) is not",
         ),
         ("kind: Service\n---\napiVersion: kubeflow.org/v1\nkind: MPIJob", "line 3: MPIJob (kubeflow.org/v1) is not"),
+        ("kind: Job\nspec: { completionMode: indexed }", "line 2: `spec.completionMode` must be Indexed or"),
         ("kind: Job\nspec: {}", "line 2: `spec.template.spec.containers` is missing"),
         ("name: a task\nrun: ls", "neither an sbatch script"),
     ] {
