@@ -11,6 +11,9 @@ const RUNTIME_MAX: DurationText = DurationText::from_secs(90 * 86_400);
 /// The memory per core of a job without chips that states none. The default of tasks, 256 MiB, would end most such jobs.
 const MEMORY_PER_CORE: u64 = 1 << 30;
 
+/// Characters that YAML allows only as escapes, besides control characters.
+const UNPRINTABLE: [char; 3] = ['\u{feff}', '\u{fffe}', '\u{ffff}'];
+
 /// A task in the short forms of the document.
 #[derive(Debug, Default)]
 pub struct Draft {
@@ -115,7 +118,7 @@ impl Draft {
     pub fn to_yaml(&self) -> String {
         let mut yaml = "# Converted by `causeway task import`. Not carried over, or different here:\n".to_owned();
         for note in self.notes() {
-            let _ = writeln!(yaml, "# - {}", terminal::line(&note).replace('\u{feff}', " "));
+            let _ = writeln!(yaml, "# - {}", terminal::line(&note).replace(UNPRINTABLE, " "));
         }
         let mut field = |name: &str, value: Option<String>| {
             if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -162,7 +165,11 @@ fn scalar(text: &str) -> String {
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
         && !["null", "true", "false", "yes", "no", "on", "off", "y", "n"].contains(&text.to_lowercase().as_str());
-    if is_word || text == "." { text.to_owned() } else { terminal::json(&Value::from(text).to_string()).into_owned() }
+    if is_word || text == "." {
+        return text.to_owned();
+    }
+    let quoted = terminal::json(&Value::from(text).to_string()).into_owned();
+    UNPRINTABLE.into_iter().fold(quoted, |quoted, c| quoted.replace(c, &format!("\\u{:04x}", u32::from(c))))
 }
 
 fn list(items: &[String]) -> String {
@@ -180,7 +187,8 @@ fn block(text: &str, indent: &str) -> String {
     let is_literal = text.contains('\n')
         && body.starts_with(|c: char| !c.is_whitespace())
         && !body.ends_with('\n')
-        && !text.contains(['\r', '\u{feff}'])
+        && !text.contains('\r')
+        && !text.contains(UNPRINTABLE)
         && terminal::lines(&shown) == shown.as_str();
     if !is_literal {
         return scalar(text);

@@ -112,7 +112,8 @@ task() {
     _at=$((SLURM_LOCALID * ${_gpus:=1} / ${SLURM_NTASKS_PER_GPU:-1})) _names="CUDA_VISIBLE_DEVICES HIP_VISIBLE_DEVICES"
     [ -n "$CUDA_VISIBLE_DEVICES$HIP_VISIBLE_DEVICES" ] || _names=ROCR_VISIBLE_DEVICES
     for _name in SLURM_STEP_GPUS $_names; do
-      _value=$(printenv "$_name") && export "$_name=$(item "$_value" $((_at + 1))-$((_at + _gpus)))"
+      eval "_value=\$$_name"
+      [ -z "$_value" ] || export "$_name=$(item "$_value" $((_at + 1))-$((_at + _gpus)))"
     done
   fi
   case $_in in

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Job ids are numbers, and are the same on every server and in every attempt.
-_sum=$(echo "${CAUSEWAY_ARRAY_ID:-$CAUSEWAY_TASK}" | cksum)
-SLURM_JOB_ID=$((${_sum%% *} % 60000000 + 1000000))
+_sum=$(echo "${CAUSEWAY_ARRAY_ID:-$CAUSEWAY_TASK}" | sha256sum | cut -c1-7)
+SLURM_JOB_ID=$((0x$_sum % 60000000 + 1000000))
 if [ -n "$CAUSEWAY_ARRAY_INDEX" ]; then
   export SLURM_ARRAY_JOB_ID=$SLURM_JOB_ID SLURM_ARRAY_TASK_ID="$CAUSEWAY_ARRAY_INDEX"
   SLURM_JOB_ID=$((SLURM_JOB_ID + CAUSEWAY_ARRAY_INDEX))

@@ -128,6 +128,8 @@ fn slurm_totals_become_amounts_per_server() {
 #[test]
 fn a_script_keeps_its_interpreter_and_its_options() {
     assert_eq!(run(&import("#!/bin/bash -e\nsrun echo a\nfalse\necho b\n").0), (Some(1), "a\n".to_owned()));
+    let odd = convert("#SBATCH -p \u{fffe}\necho \u{ffff}", "file").unwrap().to_yaml();
+    assert_eq!(run(&check(&odd).unwrap()).1, "\u{ffff}\n");
     let (task, _) = import("#!/bin/cat\n#SBATCH -J 'a: b # c'\n$x \u{1b}[0m\nEND_OF_JOB\n");
     assert_eq!((task.name.as_str(), run(&task).1.as_str()), ("a: b # c", "$x \u{1b}[0m\nEND_OF_JOB\n"));
 }
