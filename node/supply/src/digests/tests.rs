@@ -100,6 +100,8 @@ struct Region {
     member: u64,
     mesh: MeshHandle,
     news: mpsc::UnboundedReceiver<Input>,
+    /// Whether each peer is reachable, by the inputs read so far.
+    reachable: BTreeMap<MemberId, bool>,
     registry: Arc<Registry>,
     applied: watch::Sender<u64>,
     stop: CancellationToken,
@@ -135,7 +137,7 @@ impl Region {
             pace: DigestPace { interval_ms: 200, ttl_ms: 30_000 },
             stop: stop.clone(),
         });
-        Self { member, mesh, news, registry, applied, stop }
+        Self { member, mesh, news, reachable: BTreeMap::new(), registry, applied, stop }
     }
 
     fn entry(&self) -> RosterEntry {
@@ -151,6 +153,9 @@ impl Region {
         let matching = async {
             loop {
                 let input = self.news.recv().await.expect("the driver runs");
+                if let Input::Rtt { member, rtt_ms } = &input {
+                    self.reachable.insert(*member, rtt_ms.is_some());
+                }
                 if wanted(&input) {
                     return input;
                 }
@@ -187,7 +192,13 @@ async fn digests_arrive_without_gossip_and_again_after_a_restart() {
         one.expect_digest(2, incarnation).await;
         two.expect_digest(1, 1).await;
         let reachable = |input: &Input| matches!(input, Input::Rtt { member: MemberId(1), rtt_ms: Some(_) });
-        two.expect_input("a round trip", reachable).await;
+        // The round trip may precede the digest, and is reported again only if it changes.
+        if two.reachable.get(&MemberId(1)) != Some(&true) {
+            two.expect_input("a round trip", reachable).await;
+        }
+        while one.reachable.get(&MemberId(2)) != Some(&true) {
+            one.expect_input("a round trip", |input| matches!(input, Input::Rtt { .. })).await;
+        }
         two.stop().await;
         let gone = |input: &Input| matches!(input, Input::Rtt { member: MemberId(2), rtt_ms: None });
         one.expect_input("the disconnection", gone).await;
