@@ -1,16 +1,19 @@
 #!/usr/bin/env bash
 # Builds dist/causeway_VERSION_ARCH.deb and dist/causeway-VERSION-ARCH.tar.gz with full optimisation. `make package` installs
 # what this needs. The programs run on systems whose glibc is at least as new as this machine's.
+#
+#   PROFILE=dev   package the unoptimised programs, to try the packaging without a release build
 set -euo pipefail
 cd "$(dirname "$0")/.."
 umask 022
 : "${CARGO_TARGET_DIR:=${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}"
-export CARGO_TARGET_DIR
+: "${PROFILE:=release}"
+export CARGO_TARGET_DIR PROFILE
 
 programs=(causeway causeway-demo causeway-adapter-{local,slurm,kubernetes,openstack,vmware,rest})
-"${CARGO:-cargo}" build --locked --release --workspace "${programs[@]/#/--bin=}"
-runner=$(PROFILE=release scripts/runner.sh)
-built=$CARGO_TARGET_DIR/release
+"${CARGO:-cargo}" build --locked --profile "$PROFILE" --workspace "${programs[@]/#/--bin=}"
+runner=$(scripts/runner.sh)
+built=$CARGO_TARGET_DIR/${PROFILE/#dev/debug}
 version=$("$built/causeway" --version | cut -d' ' -f2)
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
