@@ -10,12 +10,13 @@ export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/causeway/targe
 CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
-SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20 --seconds 50
+SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20
 LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) \
-  .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
-	scripts/fuzz.sh scripts/fuzz-rustc.sh
+	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh
 LINTED_PYTHON := sdk/python examples
+TIMED   := scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
@@ -78,10 +79,13 @@ test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and
 	@scripts/python.sh >/dev/null
 	@scripts/rotel.sh >/dev/null
 	@scripts/promtool.sh >/dev/null
-	$(CARGO) test --workspace --no-fail-fast
-	$(SWEEP)
-	$(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --skip-unprivileged --output $(CARGO_TARGET_DIR)/soak
-	@$(MAKE) --no-print-directory test-portal
+	@scripts/registry.sh >/dev/null
+	$(TIMED) "compiling" $(CARGO) test --workspace --no-run
+	$(TIMED) "doc tests" $(CARGO) test --workspace --doc
+	$(TIMED) "Rust tests" "$$(scripts/nextest.sh)" nextest run --workspace
+	$(TIMED) "simulator" $(SWEEP)
+	$(TIMED) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --skip-unprivileged --output $(CARGO_TARGET_DIR)/soak
+	@$(TIMED) "browser tests" $(MAKE) --no-print-directory test-portal
 
 test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`
 	@scripts/setup.sh test
@@ -106,8 +110,8 @@ check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	tools=$$(scripts/python.sh) && $$tools/ruff format --check --no-cache $(LINTED_PYTHON) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples
 	cd portal && npm run typecheck && npm run lint
-	$(CARGO) clippy --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
+	$(TIMED) "clippy" $(CARGO) clippy --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(TIMED) "rustdoc" $(CARGO) doc --workspace --no-deps
 
 fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 	cd portal && npm run format
@@ -126,7 +130,7 @@ evaluate: release ## compare with the figures of the paper (docs/paper.md); SITE
 	-$(RELEASE)/bench available 45 > $(RELEASE)/../bench/new && mv $(RELEASE)/../bench/new $(RELEASE)/../bench/available.json
 	$(RELEASE)/netsim evaluate --measured $(RELEASE)/../bench $(if $(SITES),--data $(SITES))
 
-sim: build ## every fault scenario of the simulator, in less than a minute
+sim: build ## every fault scenario of the simulator, with 20 seeds
 	$(SWEEP)
 
 sim-long: release ## every fault scenario with SEEDS seeds (2000 take about 90 minutes)
