@@ -92,8 +92,9 @@ section! {
         pub leases_max: usize = 100_000,
         /// Milliseconds that a run stays frozen after losing its origin before it is terminated, 0 to 86400000. It
         /// keeps its capacity meanwhile and resumes if the origin returns in time. If the platform cannot freeze the
-        /// run, it is terminated immediately.
-        pub frozen_ms_max: u64 = 600_000,
+        /// run, it is terminated immediately. Also the longest that this node waits for the unreachable provider of a
+        /// running task before it places the task again.
+        pub frozen_ms_max: u64 = 3_600_000,
         /// Largest score difference from the best region that counts as a tie, in permille of the score range, 0 to
         /// 1000. Tied regions share work in proportion to their free capacity. 0 always picks the best: regions are
         /// packed full, and origins with the same capacity digests all choose the same one.

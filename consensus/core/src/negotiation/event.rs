@@ -169,6 +169,7 @@ impl TaskEvent {
         match self.kind {
             _ if self.is_progress() => shown,
             EventKind::Started | EventKind::Accepted => None,
+            EventKind::Resumed => shown.filter(|reason| reason.code != cpi::reason::ReasonCode::PeerUnreachable),
             EventKind::Ended
             | EventKind::Waiting
             | EventKind::AttemptEnded

@@ -16,6 +16,7 @@ mod limiting;
 pub(crate) mod notes;
 mod offers;
 mod ordering;
+mod outage;
 mod placing;
 mod plan;
 mod planning;

@@ -19,7 +19,7 @@ use cpi::reason::{Fault, Reason, ReasonCode};
 use cpi::task::OnPartition;
 use std::collections::BTreeSet;
 
-/// Number of failed fetches tolerated before a run counts as lost.
+/// Number of failed fetches tolerated before a short run counts as lost.
 const FETCHES_MAX: u32 = 8;
 /// Number of evictions and start failures that use up no attempt, so that providers cannot keep a task open for ever.
 const EVICTIONS_MAX: u32 = 20;
@@ -55,6 +55,7 @@ impl Origin {
     /// Handles a bound run's timer: lease expiry, retransmission or a fetch retry.
     pub(crate) fn bound_due(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         self.extend_for_order(now, id);
+        self.extend_for_outage(now, id, out);
         let resend_ms = self.config.resend_every_ms;
         let lease_ms = self.config.lease_ttl_ms;
         let Some(task) = self.tasks.get_mut(&id) else { return };
@@ -214,14 +215,12 @@ impl Origin {
                 continue;
             };
             if task.is_bound_to(from, attempt) {
+                task.end_outage(now, from, out);
                 if let Some(bound) = task.bound_mut() {
                     bound.lease_until = bound.lease_until.max(until);
                     bound.silent_since = None;
                 }
                 seen.insert(attempt.task);
-                if task.shown == Some(ReasonCode::PeerUnreachable) {
-                    task.shown = None;
-                }
                 continue;
             }
             let in_hand = match &task.phase {
@@ -377,7 +376,9 @@ impl Origin {
             Err(why) => {
                 bound.fetches_failed += 1;
                 if bound.fetches_failed > FETCHES_MAX || !why.code.is_retryable() {
-                    self.lose(now, attempt.task, why, out);
+                    if !(why.code.is_retryable() && self.wait_for_results(now, attempt.task, out)) {
+                        self.lose(now, attempt.task, why, out);
+                    }
                 } else {
                     let pause = self.config.backoff_ms_min << bound.fetches_failed;
                     bound.repeat_at = now.mono.plus_ms(pause);

@@ -59,7 +59,7 @@ pub struct Bound {
     pub lease_until: Monotonic,
     /// Whether the program was seen running.
     pub started: bool,
-    /// When the lease of a run that waits for a work order first expired, until it is renewed.
+    /// When the lease first expired, until it is renewed.
     pub silent_since: Option<Monotonic>,
     /// Fetches that failed.
     pub fetches_failed: u32,

@@ -153,7 +153,7 @@ fn a_run_that_starts_while_its_origin_is_down_is_kept_like_a_frozen_one() {
     net.crash(0);
     pass(&mut net, HOUR);
     net.fulfil(1, runs(&net, 1)[0]);
-    pass(&mut net, 540_000);
+    pass(&mut net, HOUR - 60_000);
     assert_eq!(runs(&net, 1).len(), 1);
     pass(&mut net, 120_000);
     assert_eq!(runs(&net, 1), []);

@@ -11,6 +11,7 @@ mod haggling;
 mod lapse;
 mod manual;
 mod net;
+mod outage;
 mod persisting;
 mod places;
 mod platforms;

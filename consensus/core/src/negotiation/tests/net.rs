@@ -45,6 +45,7 @@ pub struct Net {
     pub config: NegotiationConfig,
     pub admitted: BTreeSet<TaskId>,
     pub plans: Vec<PlanResult>,
+    pub fetch_result: Result<(), cpi::reason::Reason>,
     bound: BTreeMap<(TaskId, Fence), MemberId>,
     ends: BTreeMap<TaskId, (Option<Fence>, ContentDigest)>,
     digests: u64,
@@ -76,6 +77,7 @@ impl Net {
             config,
             admitted: BTreeSet::new(),
             plans: Vec::new(),
+            fetch_result: Ok(()),
             bound: BTreeMap::new(),
             ends: BTreeMap::new(),
             digests: 0,
@@ -181,7 +183,9 @@ impl Net {
                         local.extend(self.order(index, order));
                     }
                 }
-                Action::Fetch { attempt, .. } => local.push(Input::Fetched { attempt, result: Ok(()) }),
+                Action::Fetch { attempt, .. } => {
+                    local.push(Input::Fetched { attempt, result: self.fetch_result.clone() })
+                }
                 Action::Planned(plan) => self.plans.push(*plan),
                 Action::Admitted { .. } => {}
             }

@@ -1,0 +1,76 @@
+//! Runs whose provider or origin is away for a while.
+
+use super::net::Net;
+use super::{submission, task, task_id};
+use crate::negotiation::*;
+use cpi::reason::ReasonCode;
+
+/// A task of region 0 that has run for `minutes` in one of two other regions.
+fn running_for(minutes: u64) -> (Net, usize, Attempt) {
+    let mut net = Net::of(&[(0, 0), (1, 0), (1, 0)], NegotiationConfig::default());
+    net.feed(0, Input::Submit(Box::new(submission(1, &task()))));
+    net.settle();
+    pass(&mut net, minutes);
+    let provider = net.holder(0, task_id(1)).unwrap();
+    let run = *net.nodes[provider].runs.keys().next().unwrap();
+    (net, provider, run)
+}
+
+fn pass(net: &mut Net, minutes: u64) {
+    for _ in 0..minutes * 12 {
+        net.gossip();
+        net.wait(5_000);
+        net.settle();
+    }
+}
+
+fn runs(net: &Net) -> u32 {
+    net.nodes[0].disk.custody[&task_id(1)].runs
+}
+
+#[test]
+fn a_run_survives_repeated_outages_of_its_provider_and_its_origin() {
+    let (mut net, provider, run) = running_for(3);
+    for (node, minutes) in [(provider, 2), (provider, 9), (0, 30), (provider, 30)] {
+        net.crash(node);
+        pass(&mut net, minutes);
+        net.start(node);
+        pass(&mut net, 1);
+        assert!(net.nodes[provider].runs.contains_key(&run), "region {node} was away for {minutes} minutes");
+    }
+    net.end_run(provider, run);
+    net.settle();
+    assert_eq!((net.end(0, task_id(1)), runs(&net)), (Some(None), 1));
+}
+
+#[test]
+fn the_wait_for_a_lost_provider_follows_the_age_of_the_run() {
+    for (age, wait) in [(1, 0), (3, 10), (25, 25), (180, 60)] {
+        let (mut net, provider, _) = running_for(age);
+        net.crash(provider);
+        pass(&mut net, wait);
+        assert_eq!(net.holder(0, task_id(1)), Some(provider), "a run of {age} minutes");
+        pass(&mut net, 1);
+        assert_eq!(net.holder(0, task_id(1)), Some(3 - provider), "a run of {age} minutes");
+    }
+}
+
+#[test]
+fn results_are_awaited_for_as_long_as_the_run_took() {
+    for (outage_minutes, expected_runs) in [(100, 1), (130, 2)] {
+        let (mut net, provider, run) = running_for(0);
+        let model = FileRef { path: "model".to_owned(), digest: cpi::ids::ContentDigest::of(b"m"), size_bytes: 1 };
+        let outcome =
+            RunOutcome { exit_code: Some(0), wall_ms: 120 * 60_000, outputs: vec![model], ..RunOutcome::default() };
+        let ended = message::Ended { task: run.task, fence: run.fence, origin: net.nodes[0].member, outcome };
+        net.fetch_result = Err(ReasonCode::PeerUnreachable.into());
+        net.mail.push((provider, 0, Message::Ended(Box::new(ended))));
+        net.settle();
+        net.crash(provider);
+        pass(&mut net, outage_minutes);
+        net.fetch_result = Ok(());
+        pass(&mut net, 1);
+        assert_eq!(runs(&net), expected_runs);
+        assert_eq!(net.end(0, task_id(1)), (expected_runs == 1).then_some(None));
+    }
+}
