@@ -31,6 +31,8 @@ pub struct Ending {
     pub upload_events: Vec<UploadEvent>,
     /// Why that step failed.
     pub upload_failure: Option<Reason>,
+    /// Whether uploads that arrived count as left behind too.
+    pub keeps_uploads: bool,
     /// The limits that the run hit.
     pub limits: Vec<LimitHit>,
     /// The paths of its scratch volumes.
@@ -53,6 +55,7 @@ impl Ending {
             failure: None,
             upload_events: Vec::new(),
             upload_failure: None,
+            keeps_uploads: false,
             limits: Vec::new(),
             volumes: Vec::new(),
             file_bytes_max: u64::MAX,
@@ -161,7 +164,8 @@ impl Ending {
     fn covered(&self, wanted: &[RunOutput], all: &Collected) -> Covered {
         let is_returned = |path: &&String| all.found.iter().any(|found| is_result_of(path, &found.path));
         let returned = wanted.iter().map(|output| &output.path).filter(is_returned);
-        let sent = self.upload_events.iter().filter(|event| event.outcome == UploadOutcome::Sent);
+        let sent =
+            self.upload_events.iter().filter(|event| !self.keeps_uploads && event.outcome == UploadOutcome::Sent);
         let sent = sent.filter_map(|event| Some(&self.uploads.get(event.index)?.path));
         // No checkpoint is saved after a success, when its folder often holds the final model.
         let saved = self.checkpoint.iter().filter(|_| all.failure.is_some());

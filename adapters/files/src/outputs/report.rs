@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const REPORT_OUTPUT: &str = ".causeway-report.json";
 /// The reserved output that holds a tar archive of the files that the run left behind.
 pub const LEFT_BEHIND_OUTPUT: &str = ".causeway-left-behind.tar";
+/// Set by the origin for an element whose uploads other elements may overwrite. They are kept as files left behind.
+pub const KEEP_UPLOADS_VARIABLE: &str = "CAUSEWAY_KEEP_UPLOADS";
 /// The report's name among the logs of a result. Fields may be added; any other change needs a new version here.
 pub const REPORT_LOG: &str = "report.v1.json";
 /// A longer report is not read.

@@ -148,3 +148,14 @@ fn an_output_over_the_gateways_limit_does_not_cost_the_others() {
     assert_eq!(names, ["two", REPORT_OUTPUT]);
     assert_eq!((reason, report.outputs[0].kind), (Some(ReasonCode::OutputMissing), NoteKind::NotReturned));
 }
+
+#[test]
+fn an_upload_that_another_element_may_overwrite_is_kept() {
+    let (reason, names, report) = ending("mkdir one; echo 1 > one/score", |run| {
+        run.upload_events = vec![UploadEvent { index: 0, outcome: UploadOutcome::Sent }];
+        run.keeps_uploads = true;
+    });
+    assert_eq!(reason, None);
+    assert_eq!(names, [LEFT_BEHIND_OUTPUT, REPORT_OUTPUT]);
+    assert_eq!(kept_names(report), ["one/score"]);
+}

@@ -3,7 +3,7 @@
 use crate::proto;
 use adapter_contract::contract::RunOutput;
 use adapter_contract::job::RunOptions;
-use adapter_files::outputs::report::REPORT_OUTPUT;
+use adapter_files::outputs::report::{KEEP_UPLOADS_VARIABLE, REPORT_OUTPUT};
 use adapter_files::outputs::{Collected, Ending, is_result_of};
 use cpi::reason::{Reason, ReasonCode};
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,6 +17,7 @@ pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) 
     let output = |output: &proto::Output| RunOutput { path: output.path.clone(), optional: output.optional };
     let wanted = order.outputs.iter().map(output).collect();
     let mut ending = Ending::new(folder.join("work"), folder.join("outputs"), wanted, options);
+    ending.keeps_uploads = order.env.contains_key(KEEP_UPLOADS_VARIABLE);
     ending.volumes = order.volumes.iter().map(|volume| volume.path.clone()).collect();
     // A gateway that asks for no report may state no limit, and is left to enforce its own.
     if order.outputs.iter().any(|output| output.path == REPORT_OUTPUT) {

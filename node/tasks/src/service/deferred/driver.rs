@@ -3,12 +3,13 @@
 
 use crate::negotiation::{SubmitError, TaskEntry};
 use crate::service::{TaskError, TaskService, document_of};
+use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
 use consensus_core::negotiation::{EventKind, Scores, Submission, TaskEvent, TaskState, read_document};
 use consensus_core::schedule::{Action, Failure};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::TaskDocument;
 use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
+use cpi::task::{TaskDocument, path_warnings};
 use node_api::access::Owner;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,6 +79,11 @@ pub(crate) fn stored_document(json: &[u8]) -> Result<TaskDocument, TaskError> {
     read_document(json).map_err(|error| {
         TaskError::Refused(Reason::new(ReasonCode::InvalidTask, format!("cannot parse a stored document: {error}")))
     })
+}
+
+/// Whether the elements of an array may send different files to the same S3 object.
+fn may_share_objects(array: &TaskDocument) -> bool {
+    path_warnings(array).iter().any(|warning| warning.field.ends_with("].to"))
 }
 
 impl TaskService {
@@ -194,6 +200,9 @@ impl TaskService {
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
             spec.env.insert(ARRAY_ID_VARIABLE.to_owned(), array.to_string());
+            if !spec.job.uploads.is_empty() && may_share_objects(&stored_document(document)?) {
+                spec.env.insert(KEEP_UPLOADS_VARIABLE.to_owned(), "1".to_owned());
+            }
             self.resume_element(task, (array, index), &mut spec).await?;
         }
         let document = document_of(&spec)?;
@@ -251,6 +260,27 @@ impl TaskService {
             && let Err(error) = self.parts.negotiation.cancel(element, principal).await
         {
             tracing::debug!(task_id = %element, %error, "failed to cancel an element; will retry");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{may_share_objects, stored_document};
+
+    #[test]
+    fn elements_may_share_objects_unless_the_index_is_in_their_keys() {
+        for (path, to, expected) in [
+            ("out/", "s3://b/all/", true),
+            ("*.json", "s3://b/$CAUSEWAY_ARRAY_ID/", true),
+            ("out/", "s3://b/$CAUSEWAY_ARRAY_INDEX/", false),
+            ("part-$CAUSEWAY_ARRAY_INDEX-*.json", "s3://b/all/", false),
+        ] {
+            let json = serde_json::json!({
+                "name": "t", "command": ["x"], "array": { "indices": "0-3" }, "outputs": [{ "path": path, "to": to }]
+            });
+            let array = stored_document(json.to_string().as_bytes()).unwrap();
+            assert_eq!(may_share_objects(&array), expected, "{path} to {to}");
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::local::group::RunGroup;
 use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
 use adapter_contract::contract::{RunEnd, Usage};
+use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
 use adapter_files::outputs::{Collected, Ending};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -43,6 +44,7 @@ impl Supervision<'_> {
         let (request, [work, archives]) =
             (&self.record.request, [folder::WORK, folder::OUTPUTS].map(|name| self.folder.path(name)));
         let mut ending = Ending::new(work, archives, request.outputs.clone(), &self.record.options);
+        ending.keeps_uploads = request.env.contains_key(KEEP_UPLOADS_VARIABLE);
         ending.volumes = request.volumes.iter().map(|volume| volume.path.clone()).collect();
         // A run may have overrun its storage before it was stopped, and links and overlapping outputs count twice.
         ending.file_bytes_max = self.scratch.bytes_max().saturating_mul(4);
