@@ -3,6 +3,7 @@
 
 use crate::job::figures_of;
 use crate::logs::store::put_logs;
+use crate::outage::wait_for_backend;
 use crate::report;
 use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey};
 use adapter_files::outputs::executable_marker;
@@ -37,7 +38,7 @@ pub(super) struct Finisher {
     pub adapter: Arc<dyn Adapter>,
     pub store: ArtifactStore,
     pub log_bytes_max: u64,
-    /// Ends the wait for space, during which the results stay in the run's backend.
+    /// Ends the wait for space, during which the results stay in the run's backend, and the wait for that backend.
     pub stop: CancellationToken,
     /// Receives a line for the task's history when that wait begins.
     pub on_wait: Box<dyn Fn(String) + Send + Sync>,
@@ -68,7 +69,7 @@ impl Finisher {
                 }
             }
         }
-        match self.retry(|| put_logs(self.key, self.adapter.as_ref(), &store, self.log_bytes_max)).await {
+        match self.retry(|| self.copy_logs(&store)).await {
             Ok(logs) => outcome.logs = logs,
             Err(error) => report.note("stdout and stderr", NoteKind::NotReturned, &error.to_string()),
         }
@@ -116,6 +117,15 @@ impl Finisher {
             }
             tokio::time::sleep(BACK_OFF * (1 << (attempt - 1))).await;
         }
+    }
+
+    /// Stores the logs. If the backend is unreachable, waits for it before failing, so an outage uses up one attempt.
+    async fn copy_logs(&self, store: &ArtifactStore) -> Result<Vec<FileRef>, PutError> {
+        let logs = put_logs(self.key, self.adapter.as_ref(), store, self.log_bytes_max).await;
+        if matches!(logs, Err(PutError::Source(_))) {
+            self.stop.run_until_cancelled(wait_for_backend(self.adapter.as_ref(), self.key)).await;
+        }
+        logs
     }
 
     async fn put_output(

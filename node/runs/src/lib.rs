@@ -25,6 +25,7 @@ mod folders;
 mod housekeeping;
 mod job;
 pub mod logs;
+mod outage;
 mod report;
 mod resupply;
 mod stage;
@@ -32,6 +33,7 @@ mod table;
 
 pub use activity::waiting_reason;
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
+pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::*;
 use adapter_builtin::fake::Lie;
-use adapter_contract::contract::Adapter as _;
+use adapter_contract::contract::{Adapter as _, RunState};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use node_artifacts::PinOwner;
@@ -137,4 +137,31 @@ async fn outputs_that_exceed_the_whole_store_are_delivered_with_the_log() {
     region.send(start(lease.key)).await;
     let outcome = region.ended().await;
     assert!(outcome.is_success() && outcome.outputs.len() == 2 && !outcome.logs.is_empty(), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
+    let mut region = Region::new();
+    let lease = lease(1, PLAIN);
+    region.fake.script(lease.key.task, FakeScript { stdout: "said".into(), ..FakeScript::default() });
+    region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
+    region.send(start(lease.key)).await;
+    region.ended().await;
+    let status = region.fake.status(lease.key).await.unwrap().unwrap();
+    let RunState::Ended(end) = status.state else { panic!("the run has not ended") };
+    let finisher = crate::finish::Finisher {
+        key: lease.key,
+        readers: vec![ORIGIN],
+        adapter: Arc::new(region.fake.clone()),
+        store: region.store.clone(),
+        log_bytes_max: 1 << 20,
+        stop: CancellationToken::new(),
+        on_wait: Box::new(|_| ()),
+    };
+    region.fake.set_down(true);
+    let finished = tokio::spawn(async move { finisher.finish(end).await });
+    tokio::time::sleep(Duration::from_secs(14 * 60)).await;
+    region.fake.set_down(false);
+    let outcome = finished.await.unwrap();
+    assert!(outcome.logs.iter().any(|log| log.digest == ContentDigest::of(b"said")), "{outcome:?}");
 }

@@ -151,6 +151,7 @@ impl Driver<'_> {
                 Ok(None) => return,
                 Err(error) if error.retryable && run.ended.is_cancelled() && attempt < TRIES => {
                     tokio::time::sleep(RETRY_PAUSE).await;
+                    node_runs::wait_for_backend(run.adapter.as_ref(), key).await;
                     continue;
                 }
                 Err(error) => {
