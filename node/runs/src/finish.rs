@@ -51,10 +51,9 @@ impl Finisher {
         let (mut report, left_behind) = report::take(&mut end).await;
         let mut is_executable = Vec::new();
         for output in end.outputs.iter().take(OUTPUTS_MAX) {
-            let is_last = left_behind.is_none() && end.outputs.last() == Some(output);
             // A run that has stored one output must not wait for the space that this takes up.
             let may_wait = outcome.outputs.is_empty();
-            match self.retry(|| self.put_output(&store, output, may_wait, is_last)).await {
+            match self.retry(|| self.put_output(&store, output, may_wait)).await {
                 Ok(Stored { digest, size_bytes }) => {
                     outcome.outputs.push(FileRef { path: output.path.clone(), digest, size_bytes });
                     is_executable
@@ -133,7 +132,6 @@ impl Finisher {
         store: &ArtifactStore,
         output: &OutputFound,
         may_wait: bool,
-        is_last: bool,
     ) -> Result<Stored, PutError> {
         let (from, here, digest) = (output.source.clone(), store.clone(), output.digest);
         let stored = match blocking(move || here.put_file(&from, digest)).await {
@@ -147,11 +145,9 @@ impl Finisher {
             Err(PutError::TooLarge { .. }) => put_beyond_limit(store, output).await,
             stored => stored,
         };
-        // The next output may wait for space, and this one must not be collected meanwhile.
+        // The next output or the logs may wait for days, and this one must not be collected meanwhile.
         let (stored, here, key) = (stored?, store.clone(), self.key);
-        if !is_last {
-            blocking(move || here.pin(PinOwner::Run(key), [digest], []).map_err(PutError::disk)).await?;
-        }
+        blocking(move || here.pin(PinOwner::Run(key), [digest], []).map_err(PutError::disk)).await?;
         Ok(stored)
     }
 
