@@ -17,7 +17,7 @@ use std::io;
 pub struct Deletion {
     /// Tasks that have ended for good.
     pub tasks: BTreeSet<TaskId>,
-    /// Their array, or a task that never started. It may be retried, so its pin is not marked.
+    /// Their array, or a task that may still run. It may get new results, so its pin is not marked.
     pub deferred: Option<TaskId>,
     /// Whether the project's uploads are deleted too.
     pub with_inputs: bool,
@@ -36,9 +36,24 @@ impl ArtifactStore {
         self.pins().get(&PinOwner::Task(task)).is_some_and(|pin| pin.is_deleted || pin.abandoned.contains(digest))
     }
 
+    /// Pins one artifact for `task`, and lets `readers` fetch only that: anyone can take a lease under another task's id.
+    /// Blocking.
+    pub fn keep_for(&self, readers: &[MemberId], task: TaskId, digest: ContentDigest) -> io::Result<()> {
+        self.pin(PinOwner::Task(task), [digest], [])?;
+        self.change_pin(task, |pin| pin.grants.extend(readers.iter().map(|reader| (*reader, digest))))
+    }
+
+    /// Whether this node keeps files of a run of `task` in which `member` had no part.
+    pub fn keeps_for_others(&self, member: MemberId, task: TaskId) -> bool {
+        self.pins().of_task(task).any(|pin| {
+            (!pin.readers.is_empty() && !pin.readers.contains(&member))
+                || pin.grants.iter().any(|(_, digest)| !pin.grants.contains(&(member, *digest)))
+        })
+    }
+
     /// Whether this node keeps files of `task` for `member`.
     pub fn keeps_for(&self, member: MemberId, task: TaskId) -> bool {
-        self.pins().get(&PinOwner::Task(task)).is_some_and(|pin| pin.readers.contains(&member))
+        self.pins().get(&PinOwner::Task(task)).is_some_and(|pin| pin.grants.iter().any(|(reader, _)| *reader == member))
     }
 
     /// Gives up the results of `task` that wait for space. Blocking.
@@ -71,6 +86,7 @@ impl ArtifactStore {
         self.change_pin(task, |pin| {
             pin.digests.retain(|digest| kept.contains(digest));
             pin.expendable.clear();
+            pin.grants.clear();
             pin.is_deleted = is_final;
         })?;
         self.waiting_results(task).into_iter().for_each(|digest| self.note_refusal(Some(task), digest, None));

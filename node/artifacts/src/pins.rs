@@ -45,6 +45,9 @@ pub(super) struct Pin {
     pub readers: BTreeSet<MemberId>,
     /// Time of the last change, in Unix milliseconds. Result retention counts from here.
     pub made_ms: u64,
+    /// Members that may fetch only one of `digests`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub grants: BTreeSet<(MemberId, ContentDigest)>,
     /// Those of `digests` that are given up if their space is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expendable: BTreeSet<ContentDigest>,
@@ -150,7 +153,8 @@ impl Pins {
 
     /// Whether `member` may fetch `digest` for `task`: a pin of that task names both.
     pub(super) fn may_read(&self, member: MemberId, task: TaskId, digest: &ContentDigest) -> bool {
-        self.of_task(task).any(|pin| pin.digests.contains(digest) && pin.readers.contains(&member))
+        let is_reader = |pin: &Pin| pin.readers.contains(&member) || pin.grants.contains(&(member, *digest));
+        self.of_task(task).any(|pin| pin.digests.contains(digest) && is_reader(pin))
     }
 
     /// Whether a pin of `task` names `digest` as verified content.

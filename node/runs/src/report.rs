@@ -8,7 +8,7 @@ use adapter_files::outputs::report::{
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::{JobFeatures, TaskDocument};
-use node_artifacts::{ArtifactStore, PinOwner, PutError};
+use node_artifacts::{ArtifactStore, PutError};
 use tokio::io::AsyncReadExt as _;
 
 /// Adds the reserved outputs to a request, if its backend can return archives.
@@ -52,7 +52,7 @@ pub(super) async fn keep_left_behind(
     let (here, readers) = (store.clone(), readers.to_vec());
     let stored = tokio::task::spawn_blocking(move || {
         here.put_file(&archive.source, archive.digest)?;
-        here.pin(PinOwner::Task(task), [archive.digest], readers).map_err(PutError::disk)?;
+        here.keep_for(&readers, task, archive.digest).map_err(PutError::disk)?;
         Ok(archive)
     });
     match stored.await.unwrap_or_else(|error| Err(PutError::Disk(error.into()))) {

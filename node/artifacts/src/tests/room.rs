@@ -34,3 +34,17 @@ async fn results_do_not_expire_while_their_origin_waits_for_them() {
     assert_eq!(here.collect_except(later, Retention::default(), |run| run == RUN).unwrap(), 0);
     assert_eq!(here.collect(later, Retention::default()).unwrap(), 1);
 }
+
+#[tokio::test]
+async fn a_kept_archive_gives_no_right_to_other_files_of_its_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = store(&dir, "here");
+    let (input, archive) = (ContentDigest([1; 32]), ContentDigest([2; 32]));
+    here.pin(PinOwner::Task(TASK), [input], []).unwrap();
+    here.keep_for(&[THERE], TASK, archive).unwrap();
+    assert!(here.pins().may_read(THERE, TASK, &archive));
+    assert!(!here.pins().may_read(THERE, TASK, &input));
+    assert!(here.keeps_for(THERE, TASK) && !here.keeps_for_others(THERE, TASK));
+    here.pin(PinOwner::Run(RUN), [input], [HERE]).unwrap();
+    assert!(here.keeps_for_others(THERE, TASK));
+}

@@ -29,15 +29,20 @@ pub(super) fn wait_view(reason: &Reason) -> ReasonView {
 
 /// Deletes this node's copies of the files of another region's task, if `member` is entitled to ask. Blocking.
 pub fn delete_copies(read_model: &TaskReadModel, store: &ArtifactStore, member: MemberId, id: TaskId) -> bool {
-    let is_entitled = match read_model.task(id) {
-        Ok(Some(task)) => task.custody.origin == member && task.custody.end.is_some(),
-        // A provider that is not a custodian has no record of the task.
-        Ok(None) => !read_model.deferred().contains(id) && store.keeps_for(member, id),
-        Err(_) => false,
-    };
     let mut deletion = Deletion::default();
     deletion.tasks.insert(id);
-    is_entitled && uploads(read_model, store).delete(&deletion, None, |_| false).is_ok()
+    let is_entitled = match read_model.task(id) {
+        Ok(Some(task)) => task.custody.origin == member && task.custody.end.is_some(),
+        // A provider that is not a custodian has no record of the task. It may not have ended, so its pin is not marked.
+        Ok(None) => {
+            deletion.deferred = Some(id);
+            !read_model.deferred().contains(id) && store.keeps_for(member, id)
+        }
+        Err(_) => false,
+    };
+    is_entitled
+        && !store.keeps_for_others(member, id)
+        && uploads(read_model, store).delete(&deletion, None, |_| false).is_ok()
 }
 
 fn uploads(read_model: &TaskReadModel, store: &ArtifactStore) -> ProjectArtifacts {
