@@ -9,7 +9,7 @@ use crate::local::container::Image;
 use crate::local::folder::RunRecord;
 use adapter_contract::job::RunSecrets;
 use nix::unistd::{Gid, Uid};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The name of every run's user and group.
 const USER: &str = "causeway";
@@ -22,6 +22,12 @@ fn shell() -> &'static str {
     if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
 }
 
+/// The operator's readable folders that are named `bin`, then the system's.
+fn search_path(readable: &[PathBuf]) -> String {
+    let folders = readable.iter().filter(|path| path.ends_with("bin")).filter_map(|path| path.to_str());
+    folders.chain([PATH]).collect::<Vec<_>>().join(":")
+}
+
 /// The variables of the command. Later ones replace earlier ones: defaults, the image's, the task's, its secrets,
 /// `CAUSEWAY_*` and those that select accelerators.
 pub(super) fn variables(
@@ -32,7 +38,8 @@ pub(super) fn variables(
     port: &Port,
 ) -> Variables {
     let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
-    let path = of_image.remove("PATH").unwrap_or_else(|| PATH.to_owned());
+    let path =
+        of_image.remove("PATH").unwrap_or_else(|| search_path(if image.is_some() { &[] } else { &inside.readable }));
     let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
     let defaults = [
         ("PATH", &*format!("{home}/.local/bin:{path}")),
@@ -95,6 +102,12 @@ fn hosts(machine: &str, hostname: &str, network: Network) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_readable_bin_folder_precedes_the_systems() {
+        let readable = ["/opt/conda", "/opt/conda/bin", "/srv/model.bin"].map(PathBuf::from);
+        assert_eq!(search_path(&readable), format!("/opt/conda/bin:{PATH}"));
+    }
 
     #[test]
     fn the_runs_entry_replaces_those_with_its_name_or_id() {

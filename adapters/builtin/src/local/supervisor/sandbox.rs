@@ -76,6 +76,8 @@ pub(super) struct Sandbox {
 pub(super) struct Inside {
     pub work: PathBuf,
     pub tmp: PathBuf,
+    /// The paths that the operator made readable.
+    pub readable: Vec<PathBuf>,
     own_proc: bool,
     in_image: bool,
 }
@@ -186,7 +188,7 @@ impl Sandbox {
     pub fn enter_view(&self, child: &Child<'_>) -> io::Result<Inside> {
         let [work, tmp, var_tmp] = [folder::WORK, folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
         if !self.has_namespaces() {
-            return Ok(Inside { work, tmp, own_proc: false, in_image: false });
+            return Ok(Inside { work, tmp, readable: self.read_paths.clone(), own_proc: false, in_image: false });
         }
         let ids = child.record.uid.map_or(self.ids, |id| (Uid::from_raw(id), Gid::from_raw(id)));
         let mut own = Own {
@@ -216,7 +218,13 @@ impl Sandbox {
             }
             image::enter(child, ids, &self.read_paths)?;
         }
-        Ok(Inside { work: view::WORK.into(), tmp: view::TMP.into(), own_proc, in_image })
+        Ok(Inside {
+            work: view::WORK.into(),
+            tmp: view::TMP.into(),
+            readable: self.read_paths.clone(),
+            own_proc,
+            in_image,
+        })
     }
 
     /// For a node that is not root: enters a user namespace that has no rights over the run's other namespaces or the
