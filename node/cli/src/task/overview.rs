@@ -161,6 +161,10 @@ impl Activity {
             "bound" => self.region.clone_from(&event.region),
             "started" => self.started = self.started.or(event.at.parse().ok()),
             "progress" => self.detail.clone_from(&event.detail),
+            "resumed" if self.state == "running" => {
+                self.detail.clear();
+                self.reported.clear();
+            }
             "checkpoint" => return Some(event.detail.clone()),
             "attempt_ended" => *self = Self { state: event.state.clone(), ..Self::default() },
             // One region's refusal is routine.

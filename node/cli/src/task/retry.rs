@@ -101,6 +101,11 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
             |saved| format!("checkpoint {}, saved at {}", saved.sequence, saved.saved_at),
         );
         output.say(format!("task {id} runs again as {}, from {start}", task.id));
+        if task.checkpoint.is_some() {
+            output.say(format!(
+                "only the checkpoint carries over; earlier outputs stay in `causeway task artifacts {id}`"
+            ));
+        }
     } else if wait && !logs && folder.is_none() {
         let task = super::wait_for_end(&TaskClient::open(context, &id)?, context.limit(), false).await?;
         output.refreshed().one(&task.json, STATUS, "id")?;

@@ -153,6 +153,8 @@ pub(super) async fn follow_submitted(
             Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
             fetched => fetched?,
         }
+    } else if !task.artifacts.is_empty() {
+        output.say(format!("to download its outputs: causeway task artifacts {id} --output ."));
     }
     warn_of_missing(output, &task);
     super::report::show(&client, &task).await;

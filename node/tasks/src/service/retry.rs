@@ -94,7 +94,12 @@ impl TaskService {
     /// Replaces the dependencies that were retried with their retries. Returns whether there were any.
     fn follow_dependencies(&self, spec: &mut TaskDocument) -> Result<bool, TaskError> {
         let (job, mut has_changed) = (&mut spec.job, false);
-        for name in job.after.iter_mut().chain(job.task_inputs.iter_mut().map(|input| &mut input.task)) {
+        for name in job
+            .after
+            .iter_mut()
+            .chain(&mut job.after_any)
+            .chain(job.task_inputs.iter_mut().map(|input| &mut input.task))
+        {
             if let Ok(id) = name.parse() {
                 let latest = self.latest_retry(id)?;
                 has_changed |= latest != id;

@@ -278,6 +278,9 @@ impl Save {
         let done = unpacked.map_err(refused)?;
         let is_whole = only.as_os_str().is_empty();
         let shown = folder.join(if is_whole { Path::new(shown_name(&item)) } else { &only });
+        if is_whole && shown_name(&item) == "." {
+            return Ok(Some(format!("{} unpacked into {}", bytes(done.bytes), folder.display())));
+        }
         let entries = if done.entries == 1 { String::new() } else { format!(" in {} entries", done.entries) };
         Ok((is_whole || done.entries > 0).then(|| format!("{} {}{entries}", shown.display(), bytes(done.bytes))))
     }
