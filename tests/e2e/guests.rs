@@ -65,7 +65,7 @@ async fn a_digest_alone_does_not_read_another_regions_data() {
     let metrics = reqwest::get(format!("{}/metrics", ring.client(1).unwrap().base())).await.unwrap();
     let metrics = metrics.text().await.unwrap();
     for line in
-        ["causeway_artifacts 2", "causeway_artifacts_bytes 4800006", "causeway_artifacts_limit_bytes 274877906944"]
+        ["causeway_artifacts 2", "causeway_artifacts_bytes 4800006", "causeway_artifacts_limit_bytes 1125899906842624"]
     {
         assert!(metrics.lines().any(|shown| shown == line), "{line} is not in {metrics}");
     }

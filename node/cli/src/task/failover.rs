@@ -282,7 +282,9 @@ impl<'a> TaskClient<'a> {
             return None;
         }
         if !self.is_disconnected() {
-            self.report(format!("warning: {error}; the task continues, and this command waits for the node"));
+            self.report(format!(
+                "warning: {error}; this command waits for the node, and the run may be frozen until then"
+            ));
         }
         let lasted = self.state().outage.get_or_insert_with(Instant::now).elapsed();
         Some((lasted / 10).clamp(RETRY_PAUSE.0, RETRY_PAUSE.1))

@@ -479,8 +479,9 @@ fn verdict(task: &TaskView) -> Result<Exit, CliError> {
     }
     let next_step = task.reason.as_ref().map_or("", |reason| &reason.next_step);
     let retry = retry::command_for(task).map(|command| format!(" To continue from its checkpoint: {command}"));
-    let retry = retry.unwrap_or_default();
-    Err(CliError::TaskFailed(format!("{} {next_step}{retry}", end_text(task))))
+    let is_redundant = retry.is_some() && task.reason.as_ref().is_some_and(|reason| reason.code == "cancelled");
+    let advice = format!("{}{}", if is_redundant { "" } else { next_step }, retry.unwrap_or_default());
+    Err(CliError::TaskFailed(format!("{} {}", end_text(task), advice.trim_start())))
 }
 
 /// How a task ended: `the task ended as failed: The run used more memory than it asked for. (used 1 GiB of 1 GiB)`.

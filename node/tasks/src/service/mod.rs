@@ -445,6 +445,7 @@ impl TaskService {
 
     pub(crate) fn view(&self, task: &TaskEntry) -> TaskView {
         let latest = self.read_model().records().checkpoints(task.record.task).ok().and_then(|record| record.latest);
+        let latest = latest.filter(|_| !self.parts.store.is_deleted(task.record.task));
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
         TaskView {
