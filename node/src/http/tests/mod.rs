@@ -43,7 +43,12 @@ fn request(method: &str, path: &str, body: &str) -> Request<Body> {
 }
 
 async fn call(state: &AppState, request: Request<Body>) -> Response {
-    router(state.clone()).oneshot(request).await.expect("the router never fails")
+    send(&router(state.clone()), request).await
+}
+
+/// For tests with many requests, since building the router is slow.
+async fn send(router: &axum::Router, request: Request<Body>) -> Response {
+    router.clone().oneshot(request).await.expect("the router never fails")
 }
 
 async fn problem(response: Response) -> Problem {
@@ -81,10 +86,10 @@ fn operations() -> Vec<(String, String, bool, bool)> {
 
 #[tokio::test]
 async fn every_documented_operation_is_routed_and_undocumented_methods_are_problems() {
-    let state = state();
+    let router = router(state());
     let all = operations();
     for (method, path, ..) in &all {
-        let response = call(&state, request(method, path, "{}")).await;
+        let response = send(&router, request(method, path, "{}")).await;
         assert_ne!(response.status(), StatusCode::METHOD_NOT_ALLOWED, "{method} {path}");
         if response.status() == StatusCode::NOT_FOUND {
             assert_ne!(problem(response).await.code, "no_route", "{method} {path}");
@@ -94,7 +99,7 @@ async fn every_documented_operation_is_routed_and_undocumented_methods_are_probl
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
             let known = all.iter().any(|(m, p, ..)| m == method && p == path);
             if !known {
-                let response = call(&state, request(method, path, "{}")).await;
+                let response = send(&router, request(method, path, "{}")).await;
                 assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED, "{method} {path}");
                 assert!(response.headers().contains_key("allow"));
                 assert_eq!(problem(response).await.code, "method_not_allowed");
@@ -105,7 +110,7 @@ async fn every_documented_operation_is_routed_and_undocumented_methods_are_probl
 
 #[tokio::test]
 async fn without_a_key_every_operation_but_the_open_ones_is_refused() {
-    let state = state();
+    let router = router(state());
     for (method, path, _, open) in operations() {
         for header in [None, Some("Bearer cwk_wrong")] {
             let mut asked = request(&method, &path, "{}");
@@ -113,7 +118,7 @@ async fn without_a_key_every_operation_but_the_open_ones_is_refused() {
             if let Some(header) = header {
                 asked.headers_mut().insert("authorization", header.parse().expect("a header"));
             }
-            let response = call(&state, asked).await;
+            let response = send(&router, asked).await;
             if open {
                 assert_ne!(response.status(), StatusCode::UNAUTHORIZED, "{method} {path}");
             } else {
@@ -130,21 +135,21 @@ async fn without_a_key_every_operation_but_the_open_ones_is_refused() {
 #[tokio::test]
 async fn malformed_bodies_get_the_same_problem_shape_everywhere() {
     let limits = HttpConfig { body_bytes_max: 1024, ..HttpConfig::default() };
-    let state = state_with(limits);
+    let router = router(state_with(limits));
     for (method, path, body, _) in operations().into_iter().filter(|(_, _, body, _)| *body) {
         assert!(body);
-        let response = call(&state, request(&method, &path, "{")).await;
+        let response = send(&router, request(&method, &path, "{")).await;
         assert_eq!(problem(response).await.code, "malformed_body", "{method} {path}");
 
         let mut text = request(&method, &path, "{}");
         text.headers_mut().insert("content-type", "text/plain".parse().expect("a header"));
-        let response = call(&state, text).await;
+        let response = send(&router, text).await;
         assert_eq!(problem(response).await.code, "unsupported_media_type", "{method} {path}");
 
-        let response = call(&state, request(&method, &path, &format!("\"{}\"", "x".repeat(2000)))).await;
+        let response = send(&router, request(&method, &path, &format!("\"{}\"", "x".repeat(2000)))).await;
         assert_eq!(problem(response).await.code, "too_large", "{method} {path}");
 
-        let response = call(&state, request(&method, &path, "{\"no_such_field_at_all\": 1}")).await;
+        let response = send(&router, request(&method, &path, "{\"no_such_field_at_all\": 1}")).await;
         let found = problem(response).await;
         assert!(found.status < 500, "{method} {path}: {found:?}");
         assert!(!found.field_errors.is_empty(), "{method} {path}: {found:?}");
