@@ -123,13 +123,16 @@ task() {
   esac
   [ -z "$_out" ] || exec >>"$(file "$_out" "$SLURM_PROCID")" 2>&1
   [ -z "$_err" ] || exec 2>>"$(file "$_err" "$SLURM_PROCID")"
+  exec 7>&1 8>&2
   if [ -n "$_label" ] && mkfifo "$_step/out.$SLURM_PROCID" "$_step/err.$SLURM_PROCID"; then
     (trap '' TERM; label <"$_step/out.$SLURM_PROCID") &
     (trap '' TERM; label <"$_step/err.$SLURM_PROCID" >&2) &
-    exec >"$_step/out.$SLURM_PROCID" 2>"$_step/err.$SLURM_PROCID"
+    exec 7>"$_step/out.$SLURM_PROCID" 8>"$_step/err.$SLURM_PROCID"
   fi
   # shellcheck disable=SC2016
-  "${BASH:-/bin/sh}" -c 'export SLURM_TASK_PID=$$; exec "$@"' srun "$@" <&9 9<&- &
+  "${BASH:-/bin/sh}" -c 'export SLURM_TASK_PID=$$; exec "$@"' srun "$@" <&9 >&7 2>&8 7>&- 8>&- 9<&- &
+  # If a signal coincides with the task's end, bash may wait for all children, so the labellers must be able to end.
+  exec 7>&- 8>&-
   echo $! >"$_step/pid.$SLURM_PROCID"
   [ ! -d "$_step/failed" ] || kill $!
   reap $!
@@ -141,7 +144,6 @@ task() {
     for _word in $(seq 30); do [ -n "$(pids)" ] || break; sleep 1; done
     pids | tree | send KILL
   fi
-  exec >&- 2>&-
   wait
   exit $_status
 }
