@@ -2,6 +2,7 @@
 
 use clap::Command;
 use std::fmt::Write as _;
+use std::io::IsTerminal as _;
 
 /// A submitter's commands, which are listed with their purposes.
 const DESCRIBED: [&str; 11] =
@@ -18,7 +19,12 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Federation", &["member", "registry", "id", "dict", "credit"]),
 ];
 
-pub(super) fn grouped(root: Command) -> Command {
+/// Groups the help at a terminal. A pipe gets one command a line under `Commands:`, which programs read.
+pub(super) fn for_stdout(root: Command) -> Command {
+    if std::io::stdout().is_terminal() { grouped(root) } else { root }
+}
+
+fn grouped(root: Command) -> Command {
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
     let mut text = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{header}Run jobs:{header:#}\n");
     for name in DESCRIBED {

@@ -215,20 +215,20 @@ enum MemberCommand {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main() -> ExitCode {
-    let cli = match help::grouped(Cli::command()).try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches))
-    {
-        Ok(cli) => cli,
-        Err(error) => {
-            let _ = error.print();
-            let is_plan = std::env::args_os().collect::<Vec<_>>().windows(2).any(|words| words == ["task", "plan"]);
-            return match (error.use_stderr(), is_plan) {
-                (false, _) => ExitCode::SUCCESS,
-                // The other exit codes of `task plan` are results that scripts act on.
-                (true, true) => ExitCode::from(PLAN_ERROR),
-                (true, false) => Exit::Usage.into(),
-            };
-        }
-    };
+    let cli =
+        match help::for_stdout(Cli::command()).try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+            Ok(cli) => cli,
+            Err(error) => {
+                let _ = error.print();
+                let is_plan = std::env::args_os().collect::<Vec<_>>().windows(2).any(|words| words == ["task", "plan"]);
+                return match (error.use_stderr(), is_plan) {
+                    (false, _) => ExitCode::SUCCESS,
+                    // The other exit codes of `task plan` are results that scripts act on.
+                    (true, true) => ExitCode::from(PLAN_ERROR),
+                    (true, false) => Exit::Usage.into(),
+                };
+            }
+        };
     run(cli)
 }
 
