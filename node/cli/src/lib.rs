@@ -94,7 +94,7 @@ pub struct Global {
     #[arg(long, env = "CAUSEWAY_CA_FILE", global = true, value_name = "FILE")]
     ca_file: Option<PathBuf>,
     /// Output format: table, wide (more columns), json, yaml, or name (one id per line).
-    #[arg(short = 'o', long = "format", global = true, value_enum, hide_possible_values = true, default_value_t = Format::Table)]
+    #[arg(short = 'o', long = "format", global = true, value_enum, default_value_t = Format::Table)]
     format: Format,
     /// Show only these columns, given as comma-separated headings.
     #[arg(long, global = true, value_delimiter = ',', value_name = "NAMES")]

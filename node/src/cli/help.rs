@@ -39,7 +39,9 @@ fn grouped(root: Command) -> Command {
         let _ = writeln!(text, "  {role:<17}{literal}{}{literal:#}", names.join(", "));
     }
     let _ = write!(text, "\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
+    // Described values would switch clap to its long layout. `--format` names its values itself.
     root.help_template(text)
+        .mut_args(|arg| if arg.get_long() == Some("format") { arg.hide_possible_values(true) } else { arg })
 }
 
 #[cfg(test)]
