@@ -15,6 +15,7 @@ mod orders;
 mod parts;
 pub mod placement;
 mod run_peers;
+mod systemd;
 mod tickets;
 
 pub use logging::start_tracing;
@@ -423,7 +424,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<Ended> {
 pub(crate) async fn run_with(config: NodeConfig, added_keys: AddedKeys) -> anyhow::Result<Ended> {
     let mut signals = parts::ShutdownSignals::new()?;
     let node = tokio::select! {
-        node = Node::start_with(config, added_keys) => node?,
+        node = systemd::notify_after(Box::pin(Node::start_with(config, added_keys))) => node?,
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");
             return Ok(Ended::Told);

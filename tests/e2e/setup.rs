@@ -154,7 +154,7 @@ fn setup_can_be_repeated_and_never_replaces_a_set_up() {
     let (founder, joiner) = (Machine::new(), Machine::new());
     assert!(founder.expect(2, &founder.setup("--found --name a"), "").contains("--city"));
     assert!(founder.expect(2, &founder.setup("--found --name a --city Paris --invite b"), "").contains("--start"));
-    // The package installs the reference configuration at the default path.
+    // Earlier packages installed the reference configuration at the default path.
     let reference = founder.expect(0, "config print", "").replace("worker_threads = 2", "worker_threads = 0");
     std::fs::write(founder.path("node.toml"), &reference).unwrap();
     let found = founder.setup("--found --name a --city Paris");
@@ -230,6 +230,29 @@ fn root_sets_up_the_systemd_service_for_its_user_and_finds_its_node() {
     machine.expect(0, "setup --start", "");
     assert!(machine.read("journal").contains("the node is up"));
     assert_eq!(items(&machine.json("member list"))[0]["region"], "service");
+}
+
+#[test]
+fn an_ordinary_user_logs_in_to_the_machines_node_without_an_address() {
+    let (machine, user, http) = (Machine::shared(), nobody(), Port::take().unwrap());
+    let found = machine.setup("--found --name service --city Kobe --start");
+    machine.expect(0, &found.replace("--http-port 0", &format!("--http-port {}", http.number)), "");
+    machine.expect(0, "user create ann --password", "a-long-test-password\n");
+    let mut account = Machine::new();
+    std::os::unix::fs::chown(account.folder.path(), Some(user.uid.as_raw()), None).unwrap();
+    std::fs::write(account.path("password"), "a-long-test-password\n").unwrap();
+    (account.program, account.user) = (machine.program.clone(), Some(user));
+    let typed = |line: &str| {
+        let mut command = account.command(line);
+        command.env("CAUSEWAY_CONFIG", machine.path("node.toml"));
+        command.stdin(std::fs::File::open(account.path("password")).unwrap()).output().unwrap()
+    };
+    let refused = String::from_utf8(typed("task list").stderr).unwrap();
+    assert!(refused.contains("not logged in") && refused.contains("`causeway login`, or use sudo"), "{refused}");
+    for line in ["dict get cities", "login ann", "whoami"] {
+        let output = typed(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
 }
 
 fn write_config(path: &Path, region: &str, cpu_model: &str) {

@@ -43,6 +43,7 @@ for_both_users!(
     shared_memory_counts_without_cgroups,
     unlinked_files_count_as_storage,
     each_network_reaches_what_it_should,
+    the_outbound_network_returns_if_slirp4netns_dies,
     no_network_changes_the_machines_shared_mounts,
     a_run_is_refused_if_its_network_cannot_be_provided,
 );
@@ -175,6 +176,24 @@ async fn a_run_ends_with_all_its_processes(machine: Machine) {
     }
 }
 
+async fn the_outbound_network_returns_if_slirp4netns_dies(machine: Machine) {
+    let adapter = machine.open(Network::Outbound, |_| {}).await;
+    let wanted = python(&format!(
+        "open('started', 'w')\nwhile not os.path.exists('go'): time.sleep(0.01)\n\
+        while socket.socket().connect_ex(('{OTHER_MACHINE}', 7000)): time.sleep(0.01)"
+    ));
+    let (key, folder) = (wanted.key, adapter.folder(wanted.key));
+    adapter.submit(wanted).await.unwrap();
+    eventually("the run has started", || folder.join("work/started").exists()).await;
+    let lock: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.join("lock")).unwrap()).unwrap();
+    let supervisor = lock["pid"].as_i64().unwrap().try_into().unwrap();
+    let first = machine::slirp_of(supervisor).unwrap();
+    kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
+    eventually("it is replaced", || machine::slirp_of(supervisor).is_some_and(|second| second != first)).await;
+    std::fs::write(folder.join("work/go"), "").unwrap();
+    assert_eq!(end(&adapter, key).await.reason, None);
+}
+
 async fn no_network_changes_the_machines_shared_mounts(machine: Machine) {
     // As under systemd. The test's mounts were private until now, so nothing propagates out of its namespace.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_SHARED, None::<&str>).unwrap();
@@ -300,8 +319,9 @@ async fn a_run_is_refused_if_its_network_cannot_be_provided(machine: Machine) {
         notes.iter().any(|note| note.starts_with("warning: pool pool") && note.contains("/dev/net/tun")),
         "{notes:?}"
     );
+    assert!(adapter.unenforced("pool").join(";").contains("/dev/net/tun"));
     let reason = run(&adapter, shell("true")).await.reason.unwrap();
-    assert!(reason.code == ReasonCode::StartFailed && reason.detail.contains("/dev/net/tun"), "{reason:?}");
+    assert!(reason.code == ReasonCode::AdapterDown && reason.detail.contains("/dev/net/tun"), "{reason:?}");
 }
 
 #[test]
@@ -318,6 +338,6 @@ fn without_user_namespaces_the_gap_is_reported_and_only_the_host_network_runs() 
         assert_eq!(machine::stdout(&adapter, shell("echo fine")).await, "fine\n");
         let adapter = machine.open(Network::None, |_| {}).await;
         assert!(adapter.notes().join(";").contains("refuses runs"), "{:?}", adapter.notes());
-        assert_eq!(run(&adapter, shell("true")).await.reason.unwrap().code, ReasonCode::StartFailed);
+        assert_eq!(run(&adapter, shell("true")).await.reason.unwrap().code, ReasonCode::AdapterDown);
     });
 }

@@ -173,6 +173,9 @@ impl CliError {
             Self::Connect { .. } => {
                 Some("check the node with `causeway doctor`, or start it with `causeway node --config FILE`".to_owned())
             }
+            Self::NoNode(_) if crate::installed::service_url().is_some() => {
+                Some("this machine's node belongs to another user: run `causeway login`, or use sudo".to_owned())
+            }
             Self::NoNode(_) => Some(
                 "start one with `causeway node --config FILE`, or use --addr for a node on another machine".to_owned(),
             ),

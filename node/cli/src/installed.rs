@@ -2,8 +2,13 @@
 
 use node_api::node_file::NodeFile;
 use node_config::{ConfigLoader, DataConfig};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// The configuration of the packaged service. Every user can read it.
+const SERVICE_CONFIG: &str = "/etc/causeway/node.toml";
 
 fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
@@ -18,7 +23,7 @@ pub(crate) fn user_folder(name: &str, in_home: &str) -> Option<PathBuf> {
 /// configuration folder. `None` if the user has no home.
 pub fn config_file() -> Option<PathBuf> {
     variable("CAUSEWAY_CONFIG").or_else(|| match nix::unistd::geteuid().is_root() {
-        true => Some(PathBuf::from("/etc/causeway/node.toml")),
+        true => Some(PathBuf::from(SERVICE_CONFIG)),
         false => Some(user_folder("XDG_CONFIG_HOME", ".config")?.join("causeway/node.toml")),
     })
 }
@@ -42,9 +47,29 @@ pub(crate) fn running_nodes() -> Vec<NodeFile> {
     if own.is_empty() { configured_node().into_iter().collect() } else { own }
 }
 
+/// A folder of node files that was chosen explicitly must not be widened to the machine's service.
+fn is_confined() -> bool {
+    variable("CAUSEWAY_NODES_DIR").is_some() && variable("CAUSEWAY_CONFIG").is_none()
+}
+
+/// The URL of the machine's service, if its port is open and its data folder is closed to this user.
+pub(crate) fn service_url() -> Option<String> {
+    if is_confined() {
+        return None;
+    }
+    let file = variable("CAUSEWAY_CONFIG").unwrap_or_else(|| SERVICE_CONFIG.into());
+    let config = ConfigLoader::load(Some(&file), &[]).ok()?.config;
+    NodeFile::read(&config.node_file()).err().filter(|error| error.kind() == std::io::ErrorKind::PermissionDenied)?;
+    let mut address: SocketAddr = config.http.listen.parse().ok()?;
+    if address.ip().is_unspecified() {
+        address.set_ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    }
+    TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
+    Some(format!("{}://{address}", if config.http.tls() { "https" } else { "http" }))
+}
+
 fn configured_node() -> Option<NodeFile> {
-    // A folder of node files that was chosen explicitly must not be widened to the machine's service.
-    if variable("CAUSEWAY_NODES_DIR").is_some() && variable("CAUSEWAY_CONFIG").is_none() {
+    if is_confined() {
         return None;
     }
     let path = ConfigLoader::load(Some(&config_file()?), &[]).ok()?.config.node_file();

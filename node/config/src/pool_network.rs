@@ -46,6 +46,7 @@ impl NodeConfig {
         let (vault, vault_key) = self.vault_files();
         options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
         let local = &self.adapters.local;
+        options.expects_networks = local.require_isolation;
         // These may lie in /etc and be world-readable.
         let keys = [&self.http.tls_key, &self.adapters.desk.tls_key];
         let passwords = [&self.mail.password_file, &self.oidc.client_secret_file, &local.image_auth_file];
@@ -63,10 +64,13 @@ impl NodeConfig {
     }
 
     /// Returns a warning for each pool whose network needs a program or device that this machine lacks. The node
-    /// starts anyway, and the pool refuses runs.
+    /// starts anyway, and the pool refuses runs. With `require_isolation`, also warns of a pool that sets no network.
     pub fn network_warnings(&self) -> Vec<String> {
         let warnings = self.pool_networks.iter().filter_map(|(pool, network)| network.check(pool));
-        warnings.map(|warning| warning.to_string()).collect()
+        let isolated =
+            self.pools.iter().filter(|pool| pool.backend == "local" && self.adapters.local.require_isolation);
+        let unchosen = isolated.filter(|pool| !self.pool_networks.contains_key(&pool.name));
+        warnings.chain(unchosen.map(|pool| Network::unchosen(&pool.name))).map(|warning| warning.to_string()).collect()
     }
 }
 
@@ -95,6 +99,15 @@ mod tests {
         assert_eq!(loaded.config.local_options().networks, [("b".to_owned(), Network::Outbound)].into());
         assert_eq!(load(&crate::print(&loaded, Detail::Plain)).unwrap().config, loaded.config);
         assert_eq!(load(&loaded.config.to_toml()).unwrap().config, loaded.config);
+    }
+
+    #[test]
+    fn an_isolated_pool_must_choose_its_network() {
+        let pools = pool("a", "local", "") + &pool("b", "local", "network = 'host'") + &pool("c", "fake", "");
+        assert_eq!(load(&pools).unwrap().config.network_warnings(), [""; 0]);
+        let isolated = load(&format!("[adapters.local]\nrequire_isolation = true\n{pools}")).unwrap();
+        let warnings = isolated.config.network_warnings();
+        assert!(warnings.len() == 1 && warnings[0].contains("pool a sets no `network`"), "{warnings:?}");
     }
 
     #[test]

@@ -179,9 +179,11 @@ impl LocalAdapter {
     pub fn unenforced(&self, pool: &str) -> Vec<String> {
         match &*lock(&self.inner.hello) {
             Ok(hello) => {
-                let on_host = self.inner.launcher.options.network_of(pool) == Network::Host;
-                let gaps = hello.gaps.iter().chain(hello.host_network_gap.iter().filter(|_| on_host));
-                gaps.map(|gap| gap.problem.clone()).collect()
+                let of_network = match self.inner.launcher.options.network_of(pool) {
+                    Network::Host => hello.host_network_gap.clone(),
+                    network => network.missing(),
+                };
+                hello.gaps.iter().chain(&of_network).map(|gap| gap.problem.clone()).collect()
             }
             Err(error) => vec![format!("the run launcher did not start: {error}")],
         }
@@ -192,6 +194,9 @@ impl LocalAdapter {
         let options = &self.inner.launcher.options;
         if lock(&self.inner.pools).iter().any(|pool| options.network_of(&pool.name) == Network::Host) {
             warnings.extend(hello.host_network_gap.clone());
+        }
+        for pool in lock(&self.inner.pools).iter().filter(|pool| !options.networks.contains_key(&pool.name)) {
+            warnings.extend(options.expects_networks.then(|| Network::unchosen(&pool.name)));
         }
         for (pool, network) in options.networks.iter().filter(|(_, network)| **network != Network::Host) {
             warnings.extend(match hello.gaps.first() {

@@ -74,6 +74,8 @@ impl LocalConfig {
 pub struct LocalOptions {
     /// The network of each pool's runs, by pool name. Default [`Network::Host`].
     pub networks: BTreeMap<String, Network>,
+    /// Whether to warn of a pool that is not in `networks`, because it is meant to isolate other regions' tasks.
+    pub expects_networks: bool,
     /// Folders that runs must not see even if they lie in a readable folder, such as the node's data folder. The runs
     /// folder is always hidden.
     pub hidden_paths: Vec<PathBuf>,

@@ -1,6 +1,7 @@
 //! The network that a pool gives its runs, and the programs that this needs on the machine.
 
 use super::Warning;
+use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub(crate) const SLIRP: &str = "slirp4netns";
 /// Loads the firewall of an `outbound` run.
 pub(crate) const NFT: &str = "nft";
-/// Each program, and the Debian package that has it.
+/// Each program, and the package that has it.
 const PROGRAMS: [(&str, &str); 2] = [(SLIRP, "slirp4netns"), (NFT, "nftables")];
 /// Where programs are looked up. The launcher has no environment, and a user's `PATH` often lacks `sbin`.
 const PROGRAM_DIRS: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
@@ -57,6 +58,24 @@ impl Network {
         self.missing().map(|missing| self.refusal(pool, &missing))
     }
 
+    /// Returns why a node that runs as root on this machine cannot provide this network, if it cannot.
+    pub fn probe(self) -> Option<Warning> {
+        self.missing().or_else(|| {
+            // Only the thread enters the namespace.
+            let error = std::thread::spawn(|| unshare(CloneFlags::CLONE_NEWNET)).join().ok()?.err()?;
+            let problem = format!("cannot create a network namespace ({})", error.desc());
+            (self != Self::Host).then(|| Warning::new(problem, "run the node as root, with CAP_SYS_ADMIN"))
+        })
+    }
+
+    /// The warning that `pool` is open to other regions, and has the machine's network only because none was chosen.
+    pub fn unchosen(pool: &str) -> Warning {
+        Warning::new(
+            format!("pool {pool} sets no `network`, so other regions' tasks can reach this machine's own services"),
+            "install slirp4netns and nftables and set the pool's network = \"outbound\"; or accept this with \"host\"",
+        )
+    }
+
     /// The warning that `pool` refuses runs because of `cause`.
     pub(crate) fn refusal(self, pool: &str, cause: &Warning) -> Warning {
         let problem = format!("pool {pool} has network = \"{}\" and refuses runs: {}", self.as_str(), cause.problem);
@@ -75,9 +94,9 @@ fn program_in(dirs: &[&Path], name: &str) -> Option<PathBuf> {
 fn missing_programs(dirs: &[&Path]) -> Option<Warning> {
     let (names, packages): (Vec<_>, Vec<_>) =
         PROGRAMS.into_iter().filter(|(name, _)| program_in(dirs, name).is_none()).unzip();
-    (!names.is_empty()).then(|| {
-        Warning::new(format!("not installed: {}", names.join(", ")), format!("apt install {}", packages.join(" ")))
-    })
+    let installer = if program_in(dirs, "dnf").is_some() { "dnf" } else { "apt" };
+    let fix = format!("{installer} install {}", packages.join(" "));
+    (!names.is_empty()).then(|| Warning::new(format!("not installed: {}", names.join(", ")), fix))
 }
 
 #[cfg(test)]

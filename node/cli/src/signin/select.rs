@@ -77,6 +77,9 @@ impl Selector {
                 )),
             });
         }
+        if target.node.is_none() && wanted.addr.is_none() {
+            return Err(CliError::NoNode(format!("you are not logged in to this machine's node at {}", target.url)));
+        }
         Ok((Target { key: key_for(wanted, target.node.as_ref())?, ..target }, None))
     }
 
@@ -98,7 +101,11 @@ impl Selector {
             let node = running.into_iter().find(|node| is_at(saved, &node.url));
             return Ok(through(name, saved, wanted, node));
         }
-        let target = locate(wanted, running)?;
+        let may_use_service = wanted.is_any() && running.is_empty();
+        let target = match may_use_service.then(crate::installed::service_url).flatten() {
+            Some(url) => Target { url, key: None, ca_file: wanted.ca_file.clone(), node: None },
+            None => locate(wanted, running)?,
+        };
         // HOST:PORT leaves the scheme to the context.
         let given = wanted.addr.as_deref().unwrap_or(&target.url);
         let mut matching: Vec<_> = contexts.contexts.iter().filter(|(_, saved)| is_at(saved, given)).collect();

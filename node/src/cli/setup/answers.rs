@@ -1,6 +1,7 @@
 //! Collects what a new configuration needs, from flags, the invitation, this machine and prompts.
 
-use super::{Admission, SetupArgs, conflict};
+use super::{Admission, Service, SetupArgs, conflict};
+use adapter_builtin::local::{AcceleratorOptions, Network};
 use cpi::dictionary::{City, Dictionary};
 use cpi::ids::RegionName;
 use cpi::resource::{GIB, Quantity};
@@ -28,6 +29,10 @@ pub(super) struct Answers {
     pub(super) http_port: u16,
     pub(super) ticket_port: Option<u16>,
     pub(super) machine: Machine,
+    /// The name and number of the accelerators that the node will add to the pool.
+    chips: Option<(String, u64)>,
+    /// The pool's network, or why `outbound` cannot be provided.
+    pub(super) network: Result<Network, String>,
 }
 
 /// Where other regions reach this machine.
@@ -76,6 +81,7 @@ impl Answers {
     pub(super) fn collect(
         arguments: &mut SetupArgs,
         requested: Option<Admission>,
+        service: &Service,
         context: &Context,
     ) -> Result<(Admission, Self), CliError> {
         let data_dir = context.wanted().data_dir.clone().or_else(installed::data_dir);
@@ -129,7 +135,8 @@ impl Answers {
         let (port, http_port) = free_ports(host.listen_address(), arguments.port, arguments.http_port)?;
         let ticket_port = ticket_port(host.listen_address(), arguments.ticket_port, port, http_port)?;
         let machine = Machine::detect(&data_dir)?;
-        Ok((admission, Self { name, city, data_dir, host, port, http_port, ticket_port, machine }))
+        let (chips, network) = (detect_chips()?, choose_network(&host, service.runs_as_root()));
+        Ok((admission, Self { name, city, data_dir, host, port, http_port, ticket_port, machine, chips, network }))
     }
 
     /// What the pool offers: all cores, 90 % of the memory, and half of the free disk space, because artifacts and
@@ -159,8 +166,15 @@ impl Answers {
         let offered = self.offered();
         let tickets =
             self.ticket_port.map(|port| format!("\ntheir users can reach their tasks here on TCP port {port}"));
+        let chips = self.chips.as_ref().map(|(name, count)| format!("{count} x {name}, ")).unwrap_or_default();
+        let network = match &self.network {
+            Ok(Network::Host) => "runs share this machine's network".to_owned(),
+            Ok(_) => "runs can reach other machines, but not this one (network = \"outbound\")".to_owned(),
+            Err(why) => format!("cannot choose network = \"outbound\": {why}\n{}", Network::unchosen("general")),
+        };
         format!(
-            "region {} in {place}\noffers {} cores ({}), {} of memory and {} of storage\nother regions dial {}{reach}{}",
+            "region {} in {place}\noffers {chips}{} cores ({}), {} of memory and {} of storage, free of charge until you set \
+             a price\n{network}\nother regions dial {}{reach}{}",
             self.name,
             self.machine.cores,
             self.machine.cpu_model(&dictionary),
@@ -170,6 +184,26 @@ impl Answers {
             tickets.unwrap_or_default(),
         )
     }
+}
+
+fn detect_chips() -> std::io::Result<Option<(String, u64)>> {
+    let mut options = AcceleratorOptions::default();
+    options.detect = true;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let chips = runtime.block_on(options.offered());
+    runtime.shutdown_background();
+    Ok(chips)
+}
+
+/// A pool that other machines' regions can use gets `outbound`.
+fn choose_network(host: &Host, is_root: bool) -> Result<Network, String> {
+    if host.listen_address().is_loopback() {
+        return Ok(Network::Host);
+    }
+    if !is_root {
+        return Err("the node does not run as root, so it may lack namespaces".to_owned());
+    }
+    Network::Outbound.probe().map_or(Ok(Network::Outbound), |missing| Err(missing.problem))
 }
 
 /// Returns the requested way of becoming a member, or asks for it.

@@ -49,7 +49,7 @@ impl ConfigFile {
         if self.is_vacant() && !is_in_use() { Ok(None) } else { Ok(Some(load(&self.path)?)) }
     }
 
-    /// Whether there is no file, or only the reference that the package installs, in which every value is the default.
+    /// Whether there is no file, or only the reference that earlier packages installed, in which every value is the default.
     fn is_vacant(&self) -> bool {
         let input = ConfigInput { file: Some(self.path.clone()), ..ConfigInput::default() };
         self.path.symlink_metadata().is_err()
@@ -117,6 +117,10 @@ fn render(answers: &Answers) -> Result<String, CliError> {
     let tickets = answers.ticket_port.map(|port| SocketAddr::new(host.listen_address(), port).to_string());
     let tickets = json!(tickets.unwrap_or_default());
     let cpu_model = machine.cpu_model(&Dictionary::latest());
+    let network = match &answers.network {
+        Ok(network) => format!("network = \"{}\"", network.as_str()),
+        Err(_) => "# network = \"outbound\"".to_owned(),
+    };
     let cpu_name = json!(machine.cpu_name);
     let cpi::resource::Quantity { cpu_milli, memory_bytes, storage_bytes, .. } = answers.offered();
     Ok(format!(
@@ -160,6 +164,8 @@ name = "general"
 backend = "local"
 class = "GC"
 firmness = "held"
+# With "outbound", runs reach other machines but not this one's services. With "host", they reach both, and RDMA devices.
+{network}
 # price = {{ currency = "CNY", cpu_core_hour_micro = 120000, memory_gib_hour_micro = 20000 }}
 
 # All cores, 90 % of the memory and half of the free disk space. The CPU calls itself {cpu_name}.

@@ -145,7 +145,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
             config
         }
         None => {
-            let (admission, answers) = Answers::collect(&mut arguments, requested, context)?;
+            let (admission, answers) = Answers::collect(&mut arguments, requested, &service, context)?;
             output.say(answers.summary());
             let config = file.stage(&answers)?;
             admit(&arguments, &admission, &config, file.staged(), &service)?;

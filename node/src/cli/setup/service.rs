@@ -49,6 +49,10 @@ impl Service {
         Ok(Self { config: config.to_owned(), has_unit: unit_user.is_some(), user })
     }
 
+    pub(super) fn runs_as_root(&self) -> bool {
+        geteuid().is_root() && self.user.is_none()
+    }
+
     /// Creates the data folder for a node of another user, who may not be allowed to. `init` creates it otherwise.
     pub(super) fn create_data_dir(&self, path: &Path) -> anyhow::Result<()> {
         let Some(user) = &self.user else { return Ok(()) };

@@ -117,6 +117,17 @@ async fn watch(source: Source, tools: Vec<Tool>, options: AcceleratorOptions, so
     }
 }
 
+impl AcceleratorOptions {
+    /// The name and number of the devices that a pool without declared chips would offer. Waits for the vendors' tools.
+    pub async fn offered(&self) -> Option<(String, u64)> {
+        let stop = CancellationToken::new();
+        let _stop_checks = stop.clone().drop_guard();
+        let all = Accelerators::detect(self, &stop).await;
+        let _ = tokio::time::timeout(tool::TIMEOUT, join_all(all.schedules.iter().map(Schedule::first))).await;
+        all.models().into_iter().next().map(|(_, name, count)| (name, count))
+    }
+}
+
 impl Accelerators {
     /// Detects the devices, and checks them until `stop` is cancelled.
     pub async fn detect(options: &AcceleratorOptions, stop: &CancellationToken) -> Self {

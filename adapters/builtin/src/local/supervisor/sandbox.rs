@@ -66,6 +66,7 @@ pub(super) struct Sandbox {
     pub etc: Etc,
     /// The node's ids, which a run keeps if the node is not root.
     ids: (Uid, Gid),
+    /// Whether Landlock is applied to runs.
     landlock: bool,
     /// Whether runs get their own `/proc`, or why they get no namespaces at all.
     namespaces: Result<bool, String>,
@@ -88,8 +89,11 @@ impl Sandbox {
     pub fn prepare(settings: &LaunchSettings, runs_dir: &Path) -> Self {
         let hidden = settings.options.hidden_paths.iter().filter_map(|path| path.canonicalize().ok());
         let ids = (nix::unistd::geteuid(), nix::unistd::getegid());
-        let (root, landlock) = (ids.0.is_root(), has_landlock());
+        let root = ids.0.is_root();
         let namespaces = probe(runs_dir, ids);
+        // ABI 1 (Linux 5.13 to 5.18) refuses every rename and link between folders, so it is only a last resort.
+        let is_needed = settings.isolation_required || namespaces != Ok(true);
+        let landlock = has_landlock(if is_needed { ABI::V1 } else { ABI::V2 });
         let isolates = if settings.isolation_required {
             landlock && (root || in_child(|| enter_user_namespace(ids.0, ids.1)).is_ok())
         } else {
@@ -124,12 +128,20 @@ impl Sandbox {
     /// Describes the isolation, for health notes.
     pub fn describe(&self) -> Vec<String> {
         let root = self.ids.0.is_root();
+        let is_abi_1 = has_landlock(ABI::V1) && !has_landlock(ABI::V2);
+        let no_renames = Warning::new(
+            "runs cannot rename or link a file into another folder: this kernel has only Landlock ABI 1",
+            "use Linux 5.19 or later; or give runs a mount namespace and /proc, and leave `isolation` at its default",
+        )
+        .to_string();
         let notes = [
             (root, "each run has a user id of its own"),
             (!root, "not root: runs share the node's user id"),
             (self.has_namespaces(), "runs see only their folder and the system (mount namespace)"),
             (self.landlock, "runs read only their folder and the system's libraries and programs (Landlock)"),
-            (!self.landlock, "no Landlock in this kernel"),
+            (!self.landlock && !is_abi_1, "no Landlock in this kernel"),
+            (!self.landlock && is_abi_1, "no Landlock: this kernel's ABI 1 would refuse renames between folders"),
+            (self.landlock && is_abi_1, no_renames.as_str()),
             (!self.isolates, "runs are refused: this machine cannot provide the required isolation"),
         ];
         let shared = self.shared_images.iter().map(|why| {
@@ -156,8 +168,8 @@ impl Sandbox {
                     "runs have no mount namespace ({why}): they can change the modes of the node's files, reach its \
                     user's Unix sockets{signals} and exceed their storage limit"
                 ),
-                "run the node as root, or allow user namespaces (sysctl user.max_user_namespaces above 0; on Ubuntu, an \
-                AppArmor profile with `userns,` for causeway)",
+                "run the node as root, or allow user namespaces (sysctl user.max_user_namespaces above 0; on Ubuntu, the \
+                AppArmor profile of docs/packages.md)",
             )
         })
     }
@@ -326,11 +338,11 @@ fn rule(path: &Path, rights: BitFlags<AccessFs>) -> Option<(PathFd, BitFlags<Acc
     Some((fd, if is_dir { rights } else { rights & FILE_RIGHTS }))
 }
 
-/// Whether Landlock is enabled, tested by creating an ABI v1 ruleset.
-fn has_landlock() -> bool {
+/// Whether Landlock is enabled with at least `abi`, tested by creating a ruleset.
+fn has_landlock(abi: ABI) -> bool {
     Ruleset::default()
         .set_compatibility(CompatLevel::HardRequirement)
-        .handle_access(AccessFs::from_all(ABI::V1))
+        .handle_access(AccessFs::from_all(abi))
         .and_then(Ruleset::create)
         .is_ok()
 }

@@ -3,7 +3,7 @@
 //!
 //! The run has no capability over its network namespace, so it can neither change the firewall nor send raw packets.
 //! A helper process loads the firewall before slirp4netns starts, and again whenever the machine's addresses change.
-//! If that fails, it disconnects the run.
+//! If that fails, it disconnects the run. It also restarts a slirp4netns that dies.
 
 use super::sys;
 use crate::local::network::{NFT, SLIRP, program};
@@ -17,7 +17,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStderr, Command, Stdio};
 use std::time::Duration;
 
 /// The run's subnet. It is link-local, so that it hides no real network.
@@ -27,6 +27,7 @@ const DNS: &str = "169.254.250.3";
 /// Always rejected: this host, loopback, link-local (the gateway, and a cloud's metadata service), multicast, broadcast.
 const CLOSED: &str = "0.0.0.0/8, 127.0.0.0/8, 169.254.0.0/16, 224.0.0.0/4, 255.255.255.255";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const RESTART_PAUSE_MS: u16 = 1000;
 
 /// The supervisor's handle to the helper process, which exits when this is dropped or the supervisor dies.
 pub(super) struct Uplink {
@@ -93,22 +94,32 @@ fn serve(channel: &mut UnixStream, supervisor: Pid) -> io::Result<()> {
     let changes = route_changes()?;
     let mut own = own_addresses()?;
     load_firewall(&namespace, &own)?;
-    let _slirp = Slirp::start(&path)?;
+    let mut slirp = Some(Slirp::start(&path)?);
     channel.write_all(b"\n")?;
     loop {
-        let mut fds = [channel.as_fd(), changes.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        match poll(&mut fds, PollTimeout::NONE) {
+        let fds = [channel.as_fd(), changes.as_fd()].into_iter().chain(slirp.iter().map(|slirp| slirp.errors.as_fd()));
+        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        let timeout = if slirp.is_some() { PollTimeout::NONE } else { PollTimeout::from(RESTART_PAUSE_MS) };
+        match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
-        if fds[0].any() == Some(true) {
+        let ready: Vec<bool> = fds.into_iter().map(|fd| fd.any() == Some(true)).collect();
+        if ready[0] {
             return Ok(());
         }
-        while socket::recv(changes.as_raw_fd(), &mut [0; 64], MsgFlags::MSG_DONTWAIT).is_ok() {}
-        let now = own_addresses()?;
-        if now != own {
-            load_firewall(&namespace, &now)?;
-            own = now;
+        if ready[1] {
+            while socket::recv(changes.as_raw_fd(), &mut [0; 64], MsgFlags::MSG_DONTWAIT).is_ok() {}
+            let now = own_addresses()?;
+            if now != own {
+                load_firewall(&namespace, &now)?;
+                own = now;
+            }
+        }
+        if slirp.is_none() {
+            slirp = Slirp::start(&path).ok();
+        } else if ready[2] && slirp.take_if(|slirp| !slirp.discard_errors()).is_some() {
+            let _ = writeln!(io::stderr(), "run-supervisor: {SLIRP} died, and a run lost its connections; restarting");
         }
     }
 }
@@ -177,7 +188,10 @@ fn load_firewall(namespace: &File, own: &BTreeSet<String>) -> io::Result<()> {
 }
 
 /// A running slirp4netns. It also exits by itself when its standard input is closed.
-struct Slirp(Child);
+struct Slirp {
+    process: Child,
+    errors: ChildStderr,
+}
 
 impl Slirp {
     fn start(namespace: &str) -> io::Result<Self> {
@@ -191,21 +205,28 @@ impl Slirp {
         // Its sandbox detaches the old root but makes only `/` private. Where mounts are shared, as under systemd, that
         // would unmount the machine's nested mounts too.
         sys::isolate_mounts(&mut slirp);
-        let mut slirp = Self(slirp.spawn()?);
+        let mut process = slirp.spawn()?;
+        let errors = process.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut slirp = Self { process, errors };
         drop(theirs);
         if ready.read(&mut [0])? == 1 {
             return Ok(slirp);
         }
         let mut errors = String::new();
-        slirp.0.stderr.take().map(|pipe| pipe.take(1024).read_to_string(&mut errors));
+        let _ = (&mut slirp.errors).take(1024).read_to_string(&mut errors);
         Err(io::Error::other(format!("{SLIRP}: {}", errors.trim())))
+    }
+
+    /// Reads its messages, because a full pipe would block it and so the run's network. Returns `false` if it has exited.
+    fn discard_errors(&mut self) -> bool {
+        !matches!(self.errors.read(&mut [0; 4096]), Ok(0))
     }
 }
 
 impl Drop for Slirp {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 

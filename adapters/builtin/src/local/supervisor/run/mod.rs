@@ -178,7 +178,7 @@ impl<'a> Supervision<'a> {
         let failed = |code: ReasonCode, detail: String| Ok(Err(Reason::new(code, detail)));
         if !launch.sandbox.isolates() {
             return failed(
-                ReasonCode::StartFailed,
+                ReasonCode::AdapterDown,
                 "this machine cannot provide the required isolation; see the adapter's notes".to_owned(),
             );
         }
@@ -210,7 +210,7 @@ impl<'a> Supervision<'a> {
         let started_ms = clock::boot_ms();
         let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
-            Err(error) => return failed(ReasonCode::StartFailed, error.to_string()),
+            Err(error) => return failed(ReasonCode::AdapterDown, error.to_string()),
         };
         // Fetch secrets as late as possible, so that the namespaces' helper processes have no copy.
         let secrets = match fetched.unwrap_or_else(fetch_secrets) {
