@@ -11,7 +11,7 @@ CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20
-LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) node/cli/src/doctor/chips.sh \
+LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh

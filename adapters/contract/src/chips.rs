@@ -3,6 +3,10 @@
 //! The pool's `chip_names` take precedence over the dictionary. An accelerator that is still unknown or ambiguous
 //! becomes the generic model of its kind, so that its server stays in the inventory and is never taken for a CPU server.
 
+mod devices;
+
+pub use devices::{OPEN_SCRIPT, OpenReport, devices_per_chip, is_shareable, name_from_driver};
+
 use crate::sync::lock;
 use cpi::dictionary::{Chip, ChipName, Dictionary, generic_model};
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
@@ -101,7 +105,10 @@ impl ChipCatalog {
         }
         narrow(&mut candidates, |chip| declared.contains(&model_of(chip)));
         if let [chip] = &candidates[..] {
-            return known(model_of(chip));
+            let generic = ChipModel { model: generic_model(chip.kind), kind: chip.kind };
+            let stays_generic =
+                declared.contains(&generic) && !declared.contains(&model_of(chip)) && chip.was_generic();
+            return known(if stays_generic { generic } else { model_of(chip) });
         }
         let possible: Vec<&ChipModel> = declared.iter().filter(|chip| can_be(accelerator, chip)).collect();
         if let ([chip], None, []) = (&possible[..], names().next(), &candidates[..]) {

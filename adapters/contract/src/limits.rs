@@ -1,6 +1,8 @@
 //! Limits of a platform that are known in advance, so that a region can decline a task instead of accepting one that
 //! would never start.
 
+use crate::chips::is_shareable;
+use cpi::resource::ServerClass;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +23,9 @@ pub struct PoolLimits {
     /// By server class, the amounts of chips that a run can have on one server, in thousandths. A class that is not
     /// listed can allocate any amount.
     pub chip_amounts: BTreeMap<String, BTreeSet<u64>>,
+    /// The server classes whose chips are only declared: their runs get no device. Only built-in backends report them.
+    #[serde(skip)]
+    pub declared_chips: BTreeSet<String>,
 }
 
 impl PoolLimits {
@@ -28,5 +33,12 @@ impl PoolLimits {
     pub fn allow_chips(&mut self, class: &str, each_milli: u64, count: u64) {
         let amounts = (1..=count.min(MULTIPLES_MAX)).map(|count| count.saturating_mul(each_milli));
         self.chip_amounts.entry(class.to_owned()).or_default().extend(amounts);
+    }
+
+    /// Allows only whole chips of `class` if their driver does not let runs share one.
+    pub fn refuse_unshareable(&mut self, class: &ServerClass) {
+        if class.chip.as_ref().is_some_and(|chip| !is_shareable(&chip.model)) {
+            self.allow_chips(&class.name, 1000, class.per_server.chip_milli / 1000);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::dra;
 use crate::facts::{Amounts, NodeFacts};
-use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames};
+use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
 use adapter_rules::{Direction, Rules};
 use cpi::dictionary::Dictionary;
 use cpi::resource::{ChipKind, ChipModel};
@@ -63,10 +63,11 @@ pub(super) struct Unit {
 impl Unit {
     /// One device of an extended resource.
     pub fn device(resource: &str, chip: &ChipModel) -> Self {
-        // Huawei's driver presents each of the 910C's two dies as a device.
-        let is_die = chip.model == "HWA910C" && resource.starts_with("huawei.com/");
+        // The vendors' own plugins offer each die as a device.
+        let is_vendors = resource.starts_with("huawei.com/") || resource.starts_with("amd.com/");
+        let dies = if is_vendors { devices_per_chip(&chip.model) } else { 1 };
         let source = Source::Resource(resource.to_owned());
-        Self { source, chip_milli: if is_die { 500 } else { 1000 }, profile: None, shared: false, in_table: false }
+        Self { source, chip_milli: 1000 / dies, profile: None, shared: false, in_table: false }
     }
 }
 
@@ -150,11 +151,9 @@ pub(super) fn has_accelerators(node: &NodeFacts) -> bool {
 fn model_names<'a>(resource: &'a str, labels: &'a BTreeMap<String, String>) -> Vec<&'a str> {
     let (domain, name) = resource.split_once('/').unwrap_or_default();
     let by_vendor = MODEL_LABELS.iter().filter(|(of, _)| *of == domain).find_map(|(_, label)| labels.get(*label));
-    let by_vendor = by_vendor.map(|value| match value.as_str() {
-        // The driver of the A3 generation reports no suffix; earlier ones report `910A`, `910B3` and so on.
-        "Ascend910" => "Ascend910C",
-        value => value.trim_end_matches("-SHARED").split("-MIG-").next().unwrap_or(value),
-    });
+    let by_vendor = by_vendor
+        .map(|value| name_from_driver(value))
+        .map(|value| value.trim_end_matches("-SHARED").split("-MIG-").next().unwrap_or(value));
     let by_resource = match name.split_once("xilinx_") {
         Some((_, shell)) => shell.split(['_', '-']).next(),
         // Huawei's plugin registers every generation as `Ascend910`.
@@ -241,7 +240,8 @@ impl Recogniser<'_> {
             let accelerator =
                 Accelerator { names: &names, resource: &selection.driver, kind, memory_bytes: count.memory_bytes };
             let known = self.catalog.recognise(self.pool, &accelerator);
-            let unit = Unit { source: Source::Claim(selection.clone()), ..Unit::device("", &known.chip) };
+            let (source, chip_milli) = (Source::Claim(selection.clone()), 1000 / devices_per_chip(&known.chip.model));
+            let unit = Unit { source, chip_milli, ..Unit::device("", &known.chip) };
             found.add(&selection.driver, known.chip, known.note, (unit, count.total, count.free));
         }
         found

@@ -27,9 +27,10 @@ const DEVICE_SWITCHES: [(&str, &str, &str); 3] = [
 ];
 
 /// Device nodes keep their host's mode 0660 and group, whose id the API does not report. These are the usual ids, by
-/// the vendor's domain: `HwHiAiUser`; `video`, and the ids that Debian and Ubuntu tend to allocate to `render`.
+/// the vendor's domain: `HwHiAiUser`; `video` on Red Hat and Debian, and ids that are often allocated to `render`. That
+/// group has no fixed id: ROCm/k8s-device-plugin#39 shows 106, and ROCm/ROCm-docker#93 assumes 109.
 const DEVICE_GROUPS: [(&str, &[u32]); 2] =
-    [("huawei.com", &[1000]), ("amd.com", &[44, 105, 106, 107, 108, 109, 110, 992, 993])];
+    [("huawei.com", &[1000]), ("amd.com", &[39, 44, 105, 106, 107, 108, 109, 110, 992, 993])];
 
 /// Whether a vendor's container runtime reads this variable to decide which devices a container gets.
 pub(super) fn is_device_variable(name: &str) -> bool {

@@ -10,10 +10,28 @@ use serde::Deserialize;
 use std::sync::{Arc, OnceLock};
 
 /// What release 2 appends to release 1.
+const RELEASE_2: &str = include_str!("../../data/release-2-additions.json");
+/// The chips that a federation lacks if an earlier program published its release 2.
+const LATER: &str = include_str!("../../data/later-additions.json");
+
 #[derive(Deserialize)]
 struct Additions {
     issued: Date,
     chips: Vec<Chip>,
+}
+
+impl Additions {
+    fn parse(text: &str) -> Self {
+        serde_json::from_str(text).expect("the additions are tested to load")
+    }
+}
+
+impl Chip {
+    /// Whether earlier programs lacked this model, so that their configurations declare it as a generic one.
+    pub fn was_generic(&self) -> bool {
+        static CHIPS: OnceLock<Vec<Chip>> = OnceLock::new();
+        CHIPS.get_or_init(|| Additions::parse(LATER).chips).iter().any(|chip| chip.code.code == self.code.code)
+    }
 }
 
 impl Dictionary {
@@ -30,8 +48,9 @@ impl Dictionary {
     /// Returns the successor of this release that appends the built-in chips that it lacks, or `None` if it has them
     /// all. Existing entries are unchanged, including those that a federation published itself.
     pub fn upgrade(&self) -> Option<ReleaseDocument> {
-        let mut additions: Additions = serde_json::from_str(include_str!("../../data/release-2-additions.json"))
-            .expect("release 2 is tested to load");
+        let (mut additions, later) = (Additions::parse(RELEASE_2), Additions::parse(LATER));
+        additions.issued = later.issued;
+        additions.chips.extend(later.chips);
         additions.chips.retain(|chip| self.chips.get(&chip.code.code).is_none());
         if additions.chips.is_empty() {
             return None;

@@ -23,6 +23,10 @@ const FILLER: &[&str] = &["CPU", "GPU", "NPU", "PROCESSOR", "TESLA", "HBM2", "HB
 /// Words that a name must have if the model's has them: an `RTX 6000` is not an `RTX 6000 Ada`.
 const DISTINGUISHING: &[&str] = &["ADA", "PRO", "K100_AI"];
 
+/// The same by code, for a variant whose family name has always meant another model.
+const REQUIRED_WORDS: &[(&str, &[&str])] =
+    &[("NVH20E141", &["H203E"]), ("NVH800P80", &["PCIE"]), ("HWA910B41", &["910B41"])];
+
 /// More model numbers, by code.
 const MORE_NUMBERS: &[(&str, &[&str])] = &[
     ("HWA310P", &["310P1", "310P3"]),
@@ -46,7 +50,9 @@ const MORE_NUMBERS: &[(&str, &[&str])] = &[
 const MORE_WORDS: &[(&str, &[&str])] = &[
     ("NVGH200", &["96GB", "120GB", "144G", "480GB"]),
     ("NVRTXP6000", &["SERVER", "WORKSTATION", "EDITION"]),
-    ("AMMI300X", &["VF"]),
+    ("AMMI250X", &["MCM", "AC", "MBA"]),
+    ("AMMI250", &["MCM", "AC", "MBA"]),
+    ("AMMI300X", &["VF", "O"]),
     ("AMMI325X", &["VF"]),
     ("NVA800P80", &["LC"]),
     ("GGTPUV4", &["PODSLICE"]),
@@ -144,7 +150,6 @@ fn has_digit(word: &str) -> bool {
 }
 
 /// The words of one chip.
-#[derive(Default)]
 struct Vocabulary {
     /// Model numbers. A name needs one of them.
     numbers: Vec<String>,
@@ -159,7 +164,7 @@ impl Vocabulary {
             let rows = table.iter().filter(|(code, _)| *code == chip.code.code);
             rows.flat_map(|(_, words)| words.iter().map(|word| (*word).to_owned())).collect()
         };
-        let mut all = Self { numbers: more(MORE_NUMBERS), optional: more(MORE_WORDS), ..Self::default() };
+        let mut all = Self { numbers: more(MORE_NUMBERS), required: more(REQUIRED_WORDS), optional: more(MORE_WORDS) };
         all.optional.extend(FILLER.iter().map(|word| (*word).to_owned()));
         all.optional.extend(chip.vendor.to_uppercase().split(' ').map(compact));
         let name = chip.code.name.to_uppercase();

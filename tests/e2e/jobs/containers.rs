@@ -188,7 +188,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
         let id = start(&ring, &stored).await;
         assert_eq!(end(&ring, &id).await["state"], "succeeded");
     }
-    assert_fails(&ring, &task("never-allowed", &closed, "true"), "start_failed").await;
+    assert_fails(&ring, &task("never-allowed", &closed, "true"), "transfer_failed").await;
     until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
     assert_eq!(shell(dir, "./podman ps --all --quiet"), "");
 }

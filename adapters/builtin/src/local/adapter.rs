@@ -18,6 +18,7 @@ use adapter_contract::contract::{
 };
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
 use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_files::log;
 use async_trait::async_trait;
@@ -25,6 +26,7 @@ use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::{BoxFuture, OptionFuture};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -115,6 +117,7 @@ impl LocalAdapter {
             let cancelled = tokio_util::sync::CancellationToken::new();
             let tasks = cancelled.clone().drop_guard();
             let engine = EngineState::start(&mut options.images, &cancelled);
+            options.accelerators.pools.clone_from(&config.pools);
             let accelerators = Accelerators::detect(&options.accelerators, &cancelled).await;
             let disk = DiskCheck::default();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
@@ -285,6 +288,10 @@ impl Adapter for LocalAdapter {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         Ok(self.offered_pools())
+    }
+
+    async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
+        Ok(self.inner.accelerators.limits(&self.offered_pools()))
     }
 
     async fn check_host(&self, request: HostRequest) -> Result<HostReport, AdapterError> {

@@ -121,6 +121,14 @@ fn a_family_is_narrowed_by_other_names_memory_and_declared_classes() {
 }
 
 #[test]
+fn a_model_that_was_unknown_stays_generic_where_a_pool_declares_it_so() {
+    let generic = catalog(&[], &["GENGPU"]).unwrap();
+    assert_eq!(model(&ChipCatalog::default(), "gpu", &["NVIDIA-H20-3e"]), "NVH20E141");
+    assert_eq!(model(&generic, "gpu", &["NVIDIA-H20-3e"]), "GENGPU");
+    assert_eq!(model(&generic, "gpu", &["NVIDIA-H20"]), "NVH20");
+}
+
+#[test]
 fn a_declared_class_does_not_overrule_what_the_platform_reports() {
     let declared = catalog(&[], &["NVA100S80"]).unwrap();
     assert_eq!(model(&declared, "gpu", &["t4"]), "NVT4");

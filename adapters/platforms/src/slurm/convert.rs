@@ -6,6 +6,7 @@
 use super::answers::{Job, Node};
 use super::chips::Chips;
 use super::gres::{Gres, gres_of, has_whole};
+use adapter_contract::chips::devices_per_chip;
 use adapter_contract::contract::{AdapterError, RunEnd, RunKey, RunState, Usage, without_program};
 use adapter_contract::resources::{Partition, Server};
 use adapter_contract::run_key::key_of;
@@ -188,9 +189,9 @@ impl Converter {
     /// Builds the body of a job submission.
     pub fn submission(&self, pool: &str, source: &Value) -> Result<Value, AdapterError> {
         let convert = |rules: &Rules, source| rules.convert(Direction::South, "submit", source).map_err(|e| rule(&e));
-        let rules = self.rules(pool);
+        let (rules, in_devices) = (self.rules(pool), with_devices(source));
         if !has_chip_table(&rules) {
-            return convert(&rules, source);
+            return convert(&rules, &in_devices);
         }
         let (mut older, mut fields) = (source.clone(), NEWER_FIELDS.to_vec());
         for input in NEWER_INPUTS {
@@ -204,7 +205,7 @@ impl Converter {
                 fields.extend(["gres", "tres_per_node"]);
             }
         }
-        let (mut document, built_in) = (convert(&rules, &older)?, convert(&self.built_in, source)?);
+        let (mut document, built_in) = (convert(&rules, &older)?, convert(&self.built_in, &in_devices)?);
         if let Some(job) = document.get_mut("job").and_then(Value::as_object_mut) {
             for (field, value) in fields.into_iter().filter_map(|field| Some((field, built_in["job"].get(field)?))) {
                 job.entry(field).or_insert_with(|| value.clone());
@@ -304,6 +305,16 @@ impl Converter {
     }
 }
 
+/// The source of a submission with its chips counted as a GRES counts them: each die is a device.
+fn with_devices(source: &Value) -> Value {
+    let mut source = source.clone();
+    let dies = source["chip"]["model"].as_str().map_or(1, devices_per_chip);
+    if let Some(milli) = source["need"]["chip_milli"].as_u64() {
+        source["need"]["chip_milli"] = json!(milli.saturating_mul(dies.into()));
+    }
+    source
+}
+
 /// Converts a node with one of its accelerators. Rules with their own chip table are not given the model.
 fn convert_server(
     rules: &Rules,
@@ -320,8 +331,10 @@ fn convert_server(
     });
     if let Some((gres, model)) = gres {
         let (chip, profile) = gres.chip_and_profile();
-        source["gres"] =
-            json!({ "name": gres.name, "type": chip, "count": gres.count, "used": gres.used, "chip": model });
+        let dies = u64::from(model.map_or(1, |chip| devices_per_chip(&chip.model)));
+        let count = gres.count / dies;
+        let used = gres.used.div_ceil(dies).min(count);
+        source["gres"] = json!({ "name": gres.name, "type": chip, "count": count, "used": used, "chip": model });
         if let Some(profile) = profile {
             source["gres"]["profile"] = json!(profile);
         }
@@ -462,6 +475,7 @@ mod tests {
             ("p", "gpu:a100:8", "ib,sxm4,80gb", "NVA100S80"),
             ("p", "gpu:a100:8", "nva100s80-8", "NVA100S80"),
             ("p", "mlu:mlu590:8", "", "CNMLU590"),
+            ("p", "gpu:mi250x:16", "", "AMMI250X"),
             ("p", "gpu:a100:8", "", "GENGPU"),
             ("p", "gpu:8", "ib", "GENGPU"),
             ("p", "npu:z9:8", "", "GENNPU"),
@@ -480,6 +494,8 @@ mod tests {
         }
         let server = |gres| converter.server("p", &node(gres, ""), &chips).unwrap().server;
         assert_eq!((server("lscratch:500").chip, server("gpu:1g.10gb:7").total.chip_milli), (None, 1001));
+        let two = json!({ "chip": { "model": "HWA910C" }, "need": { "chip_milli": 2000 } });
+        assert_eq!(with_devices(&two)["need"]["chip_milli"], 4000);
     }
 
     #[test]

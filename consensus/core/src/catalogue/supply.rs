@@ -46,6 +46,9 @@ pub struct PoolDetails {
     /// Whether its servers with chips take only tasks with chips. Peers receive it in [`PoolTerms`] instead.
     #[serde(skip)]
     pub requires_chips: bool,
+    /// Its server classes whose runs get no device for their chips. Peers learn this from each offer's terms.
+    #[serde(skip)]
+    pub declared_chips: BTreeSet<String>,
 }
 
 /// The terms of sale that a pool's one price list cannot state. Peers receive them by position.

@@ -27,6 +27,8 @@ pub struct ChargingTerms {
     periods: Vec<(u64, u8)>,
     egress_gib_micro: u64,
     egress_bytes_max: u64,
+    #[serde(default)]
+    has_declared_chips: bool,
 }
 
 impl ChargingTerms {
@@ -39,6 +41,17 @@ impl ChargingTerms {
     #[must_use]
     pub fn with_egress(self, gib_micro: u64, bytes_max: u64) -> Self {
         Self { egress_gib_micro: gib_micro, egress_bytes_max: bytes_max, ..self }
+    }
+
+    /// States whether the run's chips are only declared.
+    #[must_use]
+    pub fn with_declared_chips(self, has_declared_chips: bool) -> Self {
+        Self { has_declared_chips, ..self }
+    }
+
+    /// Whether the run's chips are only declared: they are counted and charged, but it gets no device.
+    pub fn has_declared_chips(&self) -> bool {
+        self.has_declared_chips
     }
 
     /// Appends a period. Returns false if there is no room for it.

@@ -92,5 +92,7 @@ pub(super) fn ask_message(mut ask: Ask, features: JobFeatures) -> Extended<Messa
 pub(super) fn unsupported(place: impl std::fmt::Display, missing: JobFeatures) -> String {
     let names = missing.names();
     let what = if names.is_empty() { "a feature of a newer release".to_owned() } else { names.join(", ") };
-    format!("{place} does not support {what}")
+    let advice =
+        if missing.contains(JobFeatures::ROOT) { "; only a `local` pool with `allow_root` runs root" } else { "" };
+    format!("{place} does not support {what}{advice}")
 }

@@ -47,6 +47,9 @@ pub struct ChargingTermsView {
     pub egress_gib_micro: u64,
     /// The most bytes of results that are charged.
     pub egress_bytes_max: u64,
+    /// Whether the chips are only declared: they are counted and charged, but the run gets no device.
+    #[serde(default)]
+    pub declared_chips: bool,
 }
 
 /// The start of a period with one rate.
@@ -72,6 +75,7 @@ impl ChargingTermsView {
             rates: periods.into_iter().map(view).collect(),
             egress_gib_micro: terms.egress_gib_micro(),
             egress_bytes_max: terms.egress_bytes_max(),
+            declared_chips: terms.has_declared_chips(),
         }
     }
 }

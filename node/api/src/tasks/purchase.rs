@@ -21,6 +21,9 @@ pub struct PurchaseView {
     pub chip_milli: u64,
     /// The chips' model or family, if the document names one.
     pub chip_model: Option<String>,
+    /// Whether the chips are only declared: they are counted and charged, but the run gets no device.
+    #[serde(default)]
+    pub declared_chips: bool,
     /// Number of servers.
     pub ranks: u32,
     /// The amounts that a task with chips left out: `cpu`, `memory` or `storage`.
@@ -74,11 +77,14 @@ pub struct PricedPlanView {
     pub plan: PlanView,
     /// What a task made from the plan buys.
     pub purchase: Option<PurchaseView>,
+    /// The regions whose offers have chips that are only declared.
+    #[serde(default)]
+    pub declared_chips: Vec<String>,
 }
 
 impl PricedPlanView {
     /// Joins the two.
     pub fn new(plan: PlanView, purchase: Option<PurchaseView>) -> Self {
-        Self { plan, purchase }
+        Self { plan, purchase, declared_chips: Vec::new() }
     }
 }

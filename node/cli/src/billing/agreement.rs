@@ -15,6 +15,7 @@ const COLUMNS: &[Column] = &[
     wide("CORES", "cpu_milli", Kind::Milli),
     wide("MEMORY", "memory_bytes", Kind::Bytes),
     column("CHIPS", "chip_milli", Kind::Milli),
+    column("ONLY DECLARED", "charging.declared_chips", Kind::Text),
     column("PRICE/H", "price_hour", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
     column("RAN", "wall_ms", Kind::Millis),

@@ -41,6 +41,7 @@ const DETAILS: &[Column] = &[
     column("CORES", "metered.cpu_milli", Kind::Milli),
     column("MEMORY", "metered.memory_bytes", Kind::Bytes),
     column("CHIPS", "metered.chip_milli", Kind::Milli),
+    column("DEVICES", "devices", Kind::Text),
     column("STORAGE", "metered.storage_bytes", Kind::Bytes),
     column("CORE TIME", "core_time", Kind::Text),
     column("MEMORY TIME", "memory_time", Kind::Text),

@@ -5,6 +5,7 @@ use crate::client::{Client, Extra};
 use crate::exit::CliError;
 use crate::output::thousandths;
 use crate::task::follow::is_ended;
+use adapter_contract::chips::{OPEN_SCRIPT, OpenReport};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::pools::{ClassView, PoolView};
 use node_api::tasks::TaskView;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const SCRIPT: &str = include_str!("chips.sh");
 /// Tasks in flight at once.
 const TASKS_MAX: usize = 64;
 /// How long a task may take, with its wait and its image. The node then ends it, even if `doctor` was interrupted.
@@ -62,7 +62,7 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, image: Optio
 fn task(pool: &PoolView, class: &ClassView, runs: u64, image: Option<&str>) -> Value {
     let mut task = json!({
         "name": "doctor-chips",
-        "command": ["/bin/sh", "-c", SCRIPT, "sh", if runs > 1 { "10" } else { "0" }],
+        "command": ["/bin/sh", "-c", OPEN_SCRIPT, "sh", if runs > 1 { "10" } else { "0" }],
         "resources": {
             "cpu": "1", "memory": "512 MiB", "storage": "64 MiB",
             "chips": { "model": class.chip_model, "milli": class.largest_fit.chip_milli },
@@ -113,16 +113,11 @@ async fn run(client: &Client, task: &Value) -> Result<String, String> {
 
 /// Adds the rows for one run's output. Returns its machine's name.
 fn judge(findings: &mut Findings, name: &str, log: &str) -> Option<String> {
-    let values = |key: &str| -> Vec<String> {
-        let lines = log.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
-        lines.map(|line| line.replace(char::is_control, " ")).collect()
-    };
+    let values = |key: &str| OpenReport(log).values(key);
     let machine = values("machine").pop();
     let name = format!("{name} on {}", machine.as_deref().unwrap_or("an unknown machine"));
-    let (opened, mut denied) = (values("opened"), values("denied"));
-    if opened.is_empty() {
-        denied.extend(values("closed"));
-    } else {
+    let (opened, denied) = (values("opened"), OpenReport(log).denied());
+    if !opened.is_empty() {
         let nodes = [opened.as_slice(), values("control").as_slice()].concat().join(" ");
         findings.add(&name, Some(true), format!("opened {nodes}"), "");
     }
@@ -156,7 +151,7 @@ mod tests {
     fn every_assigned_node_must_open() {
         let output = |nodes: &str| {
             let mut shell = std::process::Command::new("/bin/sh");
-            let output = shell.args(["-c", SCRIPT]).env("CAUSEWAY_DEVICES", nodes).output().unwrap();
+            let output = shell.args(["-c", OPEN_SCRIPT]).env("CAUSEWAY_DEVICES", nodes).output().unwrap();
             verdict(&String::from_utf8_lossy(&output.stdout))
         };
         let (exit, facts) = output("/dev/null,/dev/zero");

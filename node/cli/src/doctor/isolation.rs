@@ -1,6 +1,7 @@
 //! Warns of isolation, limits and networks that a machine cannot provide to runs.
 //!
-//! An adapter reports each as a note of the form `warning: PROBLEM; to fix: REMEDY`.
+//! An adapter reports each as a note of the form `warning: PROBLEM; to fix: REMEDY`. A problem with accelerators begins
+//! with `chips: `.
 
 use super::Findings;
 
@@ -16,6 +17,7 @@ pub(super) fn plain_notes(notes: &[String]) -> String {
 /// Adds a row for each warning among an adapter's notes.
 pub(super) fn report(findings: &mut Findings, adapter: &str, notes: &[String]) {
     for (problem, fix) in notes.iter().filter_map(|note| warning(note)) {
-        findings.add(&format!("isolation {adapter}"), None, problem, fix);
+        let (topic, problem) = problem.strip_prefix("chips: ").map_or(("isolation", problem), |rest| ("chips", rest));
+        findings.add(&format!("{topic} {adapter}"), None, problem, fix);
     }
 }

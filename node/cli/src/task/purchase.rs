@@ -22,6 +22,10 @@ pub(super) fn show_planned(output: &Output, plan: &serde_json::Value) {
     if let Ok(purchase) = serde_json::from_value(plan["purchase"].clone()) {
         output.say(text(&purchase));
     }
+    let regions: Vec<String> = serde_json::from_value(plan["declared_chips"].clone()).unwrap_or_default();
+    if !regions.is_empty() && plan["offers"].as_array().is_some_and(|offers| offers.len() > 1) {
+        output.say(format!("offers with chips that are only declared: {}", regions.join(", ")));
+    }
 }
 
 fn counted(milli: u64, noun: &str) -> String {
@@ -44,6 +48,9 @@ fn text(purchase: &PurchaseView) -> String {
     if !purchase.defaults.is_empty() {
         let names: Vec<&str> = purchase.defaults.iter().copied().map(Amount::name).collect();
         text.push_str(&format!(" (by default: {})", names.join(", ")));
+    }
+    if purchase.declared_chips {
+        text.push_str("\nwarning: these chips are only declared; the run gets no device");
     }
     text.push_str(&format!("\ntime limit: {}; price: ", DurationText::from_secs(purchase.max_runtime_s)));
     text + &match purchase.price.as_ref().zip(purchase.region.as_ref()) {

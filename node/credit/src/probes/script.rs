@@ -87,14 +87,14 @@ fn nvidia_names(output: &str) -> Vec<&str> {
 /// Counts the chips that their vendor's tool lists.
 fn count_with_tool(output: &str, vendor: &str) -> usize {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
-    // The columns are NPU ID, Chip ID, Chip Logic ID and Chip Name. A management controller has no logic id.
+    // A chip's row begins with at least three ids. That of a management controller has two.
     let is_npu = |line: &&str| line.split_whitespace().take_while(|word| is_number(word)).count() >= 3;
     let is_card = |line: &&str| {
         line.strip_prefix("card").and_then(|rest| rest.split_once(',')).is_some_and(|(n, _)| is_number(n))
     };
     match vendor {
         "NVIDIA" => nvidia_names(output).len(),
-        "Huawei" => output.lines().skip_while(|line| !line.contains("Chip Logic ID")).skip(1).filter(is_npu).count(),
+        "Huawei" => output.lines().skip_while(|line| !line.contains("Chip Name")).skip(1).filter(is_npu).count(),
         "AMD" => output.lines().filter(is_card).count(),
         _ => 0,
     }
@@ -119,6 +119,10 @@ fn nvidia_model(output: &str, claimed: &Chip, dictionary: &Dictionary) -> Option
     let found: Vec<String> = nvidia_names(output).into_iter().flat_map(words).collect();
     let mut candidates = [claimed].into_iter().chain(dictionary.chips.iter()).filter(|chip| chip.vendor == "NVIDIA");
     family(claimed).filter(|_| claimed.vendor == "NVIDIA")?;
+    // The driver may split a family's name, as in `RTX 4090 D`.
+    if nvidia_names(output).into_iter().any(|name| dictionary.recognise_reported(name).contains(&claimed)) {
+        return Some(claimed.code.code.clone());
+    }
     candidates
         .find(|chip| family(chip).is_some_and(|family| found.contains(&family)))
         .map(|chip| chip.code.code.clone())

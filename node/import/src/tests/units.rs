@@ -157,8 +157,8 @@ fn models_and_names_are_read_as_sellers_write_them() {
         pool,chip,chips¶p,H800（8卡）, | | 8*NVH800S80
         pool,chip,chips¶p,8张H800, | | 8*NVH800S80
         pool,chip,chips¶p,MLU370-X8,4 | | 4*CNMLU370X8
-        pool,chip,chips¶p,H800 PCIe,8 | | 8*GENGPU & \"H800 PCIe\" is not in the dictionary
-        pool,chip,chips¶p,RTX 4090D,8¶p,A10G,8 | | \"RTX 4090D\" is not in & \"A10G\" is not in
+        pool,chip,chips¶p,H800 NVL,8 | | 8*GENGPU & \"H800 NVL\" is not in the dictionary
+        pool,chip,chips¶p,RTX 4080,8¶p,A10G,8 | | \"RTX 4080\" is not in & \"A10G\" is not in
         pool,chip,chips¶p,昇腾950,8 | | 8*GENNPU
         pool,chip,chips¶p,8*A100, | map A100=NVA100S40 | 8*NVA100S40
         pool,chip,chips¶p,待定,8 | | refused

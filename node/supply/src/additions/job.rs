@@ -1,8 +1,10 @@
-//! The test job: one small command whose output must come back through the runner gateway.
+//! The test job: one small command whose output must come back through the runner gateway. If a chip is free, it also
+//! opens that.
 
 use super::Progress;
 use super::trial::{POLL_INTERVAL, Trial};
 use crate::plugins::Platform;
+use adapter_contract::chips::{OPEN_SCRIPT, OpenReport};
 use adapter_contract::contract::{Adapter, LogStream, RunEnd, RunKey, RunRequest, RunState};
 use adapter_contract::run_key::name_of;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
@@ -14,18 +16,24 @@ use std::time::Duration;
 const OUTPUT: &str = "causeway test job";
 const NEED: Quantity = Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, storage_bytes: 0, chip_milli: 0 };
 const RUNTIME_MS_MAX: u64 = 60_000;
-const OUTPUT_BYTES_MAX: usize = 1024;
+const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Runs the job in one of `pools`. [`Trial::close`] removes it.
 pub(super) async fn run(
     trial: &mut Trial,
     pools: &[PoolSpec],
-    timeout: Duration,
+    (timeout, tests_chip): (Duration, bool),
     progress: &Progress,
 ) -> Result<(), String> {
     let adapter = trial.adapter()?;
     let platform = Platform::of(&adapter).await.unwrap_or_default();
-    let (pool, class) = choose(pools, &platform).ok_or("the pools have no servers")?;
+    let with_chip = if tests_chip { free_chip(&adapter, pools, &platform).await } else { None };
+    if tests_chip && with_chip.is_none() && classes(pools).any(|(_, class)| class.chip.is_some()) {
+        remark(progress, "no chip is free, so the test job opens none; later, run `causeway doctor --chips`");
+    }
+    let without_chip = || choose(pools, &platform).map(|(pool, class)| (pool, class, 0));
+    let (pool, class, chip_milli) = with_chip.or_else(without_chip).ok_or("the pools have no servers")?;
+    let script = format!("echo {OUTPUT}\n{}", if chip_milli > 0 { OPEN_SCRIPT } else { "" });
     let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
     let key = RunKey { task: TaskId(rand::random()), fence };
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -33,9 +41,9 @@ pub(super) async fn run(
         key,
         pool: pool.name.clone(),
         class: class.name.clone(),
-        need: Quantity { cpu_milli: NEED.cpu_milli.min(class.per_server.cpu_milli), ..NEED },
+        need: Quantity { cpu_milli: NEED.cpu_milli.min(class.per_server.cpu_milli), chip_milli, ..NEED },
         ranks: 1,
-        command: vec!["/bin/sh".to_owned(), "-c".to_owned(), format!("echo {OUTPUT}")],
+        command: vec!["/bin/sh".to_owned(), "-c".to_owned(), script.trim_end().to_owned()],
         image: None,
         env: BTreeMap::new(),
         inputs: Vec::new(),
@@ -48,17 +56,60 @@ pub(super) async fn run(
     trial.job = Some(key);
     let mut delay = String::new();
     let result = match tokio::time::timeout(timeout, follow(&adapter, request, progress, &mut delay)).await {
-        Ok(Ok(end)) => verify(&adapter, key, end).await,
+        Ok(Ok(end)) => match verify(&adapter, key, end).await {
+            Ok(output) if chip_milli > 0 => judge_chip(&output).map(|text| remark(progress, &text)),
+            verified => verified.map(drop),
+        },
         Ok(Err(why)) => Err(why),
         Err(_) => Err(format!("after {}, {delay}", DurationText { ms: timeout_ms })),
     };
     result.map_err(|why| format!("the test job in pool {} failed: {}", pool.name, trial.reword(&why)))
 }
 
+fn remark(progress: &Progress, text: &str) {
+    progress.update(|view| view.notes.push(text.to_owned()));
+}
+
+fn classes(pools: &[PoolSpec]) -> impl Iterator<Item = (&PoolSpec, &ServerClass)> {
+    pools.iter().flat_map(|pool| pool.classes.iter().map(move |class| (pool, class)))
+}
+
+/// A class with a free chip, and the least amount of chips that it allocates.
+async fn free_chip<'a>(
+    adapter: &dyn Adapter,
+    pools: &'a [PoolSpec],
+    platform: &Platform,
+) -> Option<(&'a PoolSpec, &'a ServerClass, u64)> {
+    let limits = adapter.limits().await.unwrap_or_default();
+    classes(pools).filter(|(pool, class)| !pool.cordoned && class.chip.is_some()).find_map(|(pool, class)| {
+        let amounts = limits.get(&pool.name).and_then(|limits| limits.chip_amounts.get(&class.name));
+        // Partitions may all be taken although the sum of free chips is not zero.
+        let chip_milli = amounts.map_or(Some(1000), |amounts| amounts.first().copied())?;
+        let need = Quantity { chip_milli: chip_milli.max(1000), ..NEED };
+        let mut servers = platform.servers.values().filter(|it| it.pool == pool.name && it.class == class.name);
+        servers.any(|server| server.schedulable && server.free.fits(&need)).then_some((pool, class, chip_milli))
+    })
+}
+
+/// A remark on the chip, or why the job could not open it.
+fn judge_chip(output: &str) -> Result<String, String> {
+    let report = OpenReport(output);
+    match (report.denied(), report.values("opened")) {
+        (denied, _) if !denied.is_empty() => Err(format!(
+            "it cannot open its chip: {}. The last number is the node's group. Add the jobs' user to it, on Kubernetes \
+            with supplementalGroups in `pod_template`",
+            denied.join("; ")
+        )),
+        (_, opened) if opened.is_empty() => {
+            Ok("warning: the test job found no device node of its chip; see `causeway doctor --chips`".to_owned())
+        }
+        (_, opened) => Ok(format!("the test job opened {}", opened.join(" "))),
+    }
+}
+
 /// Prefers a class that has room now, and then one without chips.
 fn choose<'a>(pools: &'a [PoolSpec], platform: &Platform) -> Option<(&'a PoolSpec, &'a ServerClass)> {
-    let classes = pools.iter().flat_map(|pool| pool.classes.iter().map(move |class| (pool, class)));
-    classes.filter(|(_, class)| class.servers > 0).min_by_key(|(pool, class)| {
+    classes(pools).filter(|(_, class)| class.servers > 0).min_by_key(|(pool, class)| {
         let mut servers = platform.servers.values().filter(|it| it.pool == pool.name && it.class == class.name);
         (pool.cordoned, !servers.any(|server| server.schedulable && server.free.fits(&NEED)), class.chip.is_some())
     })
@@ -103,11 +154,32 @@ async fn follow(
     }
 }
 
-async fn verify(adapter: &dyn Adapter, key: RunKey, end: RunEnd) -> Result<(), String> {
+/// Returns the job's output.
+async fn verify(adapter: &dyn Adapter, key: RunKey, end: RunEnd) -> Result<String, String> {
     if let Some(reason) = end.reason {
         return Err(if reason.detail.is_empty() { reason.to_string() } else { reason.detail });
     }
     let output = adapter.logs(key, LogStream::Stdout, 0, OUTPUT_BYTES_MAX).await.map_err(|error| error.to_string())?;
     let output = String::from_utf8_lossy(&output.bytes);
-    if output.contains(OUTPUT) { Ok(()) } else { Err(format!("it printed {output:?} instead of {OUTPUT:?}")) }
+    if output.contains(OUTPUT) {
+        Ok(output.into_owned())
+    } else {
+        Err(format!("it printed {output:?} instead of {OUTPUT:?}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chip_that_does_not_open_fails_the_test_and_an_unknown_one_is_a_warning() {
+        let denied = judge_chip("closed /dev/dri/renderD128: Permission denied (crw-rw---- 0 134)\n").unwrap_err();
+        assert!(denied.contains("0 134") && denied.contains("supplementalGroups"), "{denied}");
+        assert_eq!(
+            judge_chip("opened /dev/nvidia0\nclosed /dev/nvidia1: no\n").unwrap(),
+            "the test job opened /dev/nvidia0"
+        );
+        assert!(judge_chip("machine a\n").unwrap().starts_with("warning: "));
+    }
 }

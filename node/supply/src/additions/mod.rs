@@ -15,7 +15,7 @@ use crate::plugins::{OpenGateway, Platform, Plugins, Registration, check_address
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Secret;
 use cpi::resource::PoolSpec;
-use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass};
+use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass, PlatformKind};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_tasks::negotiation::NegotiationHandle;
 use std::collections::BTreeSet;
@@ -223,7 +223,9 @@ impl Additions {
         });
         if !request.dry_run && !request.skip_job {
             progress.enter(AdditionStep::Job);
-            job::run(trial, &pools, Duration::from_secs(request.job_timeout_s), progress).await?;
+            // A virtual machine has chips only with an image that has their driver.
+            let tests_chip = matches!(request.kind, PlatformKind::Kubernetes | PlatformKind::Slurm);
+            job::run(trial, &pools, (Duration::from_secs(request.job_timeout_s), tests_chip), progress).await?;
         }
         Ok(Tested { registration, gateway })
     }

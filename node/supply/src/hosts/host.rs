@@ -149,6 +149,13 @@ impl Host {
         offered.saturating_sub(healthy.count() as u32).min(faulty as u32)
     }
 
+    /// Each run once for every chip of it that is out of service.
+    pub fn runs_on_faulty_chips(&self) -> Vec<RunKey> {
+        let out: BTreeSet<&str> = self.faults.iter().filter_map(|fault| fault.chip.as_deref()).collect();
+        let faulty = self.report.chips.iter().filter(|chip| out.contains(chip.id.as_str()));
+        faulty.flat_map(|chip| chip.runs.iter().copied()).collect()
+    }
+
     pub fn chips_of(&self, run: RunKey) -> Vec<String> {
         self.report.chips.iter().filter(|chip| chip.runs.contains(&run)).map(|chip| chip.id.clone()).collect()
     }

@@ -28,6 +28,7 @@ use node_api::problem::{ApiError, Code};
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
 use node_telemetry::background;
 use node_telemetry::metrics::Metrics;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +42,7 @@ pub struct Hosts {
     negotiation: NegotiationHandle,
     streaks: Mutex<streaks::Streaks>,
     /// What the negotiator was last sent.
-    withheld: tokio::sync::Mutex<WithheldChips>,
+    withheld: tokio::sync::Mutex<(WithheldChips, BTreeMap<Attempt, u32>)>,
 }
 
 /// A host's connection and its place in the pools, at one moment.
@@ -143,9 +144,19 @@ impl Hosts {
     async fn announce(&self) -> Result<(), ApiError> {
         let mut sent = self.withheld.lock().await;
         let withheld = self.withheld_chips();
-        if withheld != *sent {
+        if withheld != sent.0 {
             self.send(HostInput::Withhold(withheld.clone())).await?;
-            *sent = withheld;
+            sent.0 = withheld;
+        }
+        let mut in_use = BTreeMap::new();
+        for machine in self.machines() {
+            for RunKey { task, fence } in self.table.with(&machine.name, |host| host.runs_on_faulty_chips()) {
+                *in_use.entry(Attempt { task, fence }).or_insert(0) += 1;
+            }
+        }
+        if in_use != sent.1 {
+            self.send(HostInput::FaultyInUse(in_use.clone())).await?;
+            sent.1 = in_use;
         }
         self.plugins.announce_workers().await
     }
@@ -157,7 +168,7 @@ impl Hosts {
                 continue;
             }
             // The chips that its earlier servers offer, by model.
-            let mut offered = std::collections::BTreeMap::<&str, u32>::new();
+            let mut offered = BTreeMap::<&str, u32>::new();
             for pool in pools.iter().map(|own| &own.spec).filter(|pool| machine.pools.contains(&pool.name)) {
                 for (class, chip) in pool.classes.iter().filter_map(|class| Some((class, class.chip.as_ref()?))) {
                     let servers = match &machine.server {

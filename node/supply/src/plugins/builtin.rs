@@ -2,6 +2,8 @@
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
 use adapter_builtin::local::{DeviceOptions, LocalAdapter, OpenLocalError};
+use adapter_contract::contract::Adapter as _;
+use adapter_contract::limits::PoolLimits;
 use cpi::resource::PoolSpec;
 use node_config::NodeConfig;
 use node_runs::backends::Backends;
@@ -26,6 +28,14 @@ impl Builtin {
     /// The `local` pools, with the accelerators that were detected.
     pub(super) fn local_pools(&self) -> Vec<PoolSpec> {
         self.local.as_ref().map(|local| local.offered_pools()).unwrap_or_default()
+    }
+
+    /// What the chips of the `local` pools cannot do.
+    pub(super) async fn local_limits(&self) -> BTreeMap<String, PoolLimits> {
+        match &self.local {
+            Some(local) => local.limits().await.unwrap_or_default(),
+            None => BTreeMap::new(),
+        }
     }
 
     /// Starts the backends that `config` needs, and gives them their pools. A failure changes nothing.

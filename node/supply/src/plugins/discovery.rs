@@ -86,6 +86,8 @@ impl Plugins {
             details.access_mode = mode.name().into();
             details.closed_classes = stored.restrictions.closed_classes.get(&pool).cloned().unwrap_or_default();
             details.requires_chips = self.requires_chips(&pool);
+            let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));
+            details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
             details.is_ended = stored.ended.contains(&pool);
             details.derives_identifiers = (is_automatic || stored.pools.contains_key(&pool))
                 && seen.derived.get(&pool).is_none_or(|derived| !derived.is_empty());

@@ -225,6 +225,7 @@ impl Plugins {
     /// The declared pools, and their restrictions of the same moment.
     pub(super) async fn pools_and_restrictions(&self) -> (Vec<PoolSpec>, Restrictions) {
         let builtin = self.builtin.lock().await;
+        let local_limits = builtin.local_limits().await;
         let (config, own_only_pools) = (lock(&self.config), builtin.own_only_pools.clone());
         for pool in builtin.local_pools() {
             let reported_pools = &mut lock(&self.seen).reported_pools;
@@ -234,6 +235,7 @@ impl Plugins {
                 reported_pools.insert(pool.name.clone(), pool)
             };
         }
+        lock(&self.seen).limits.insert("local".to_owned(), local_limits);
         let ready_in_ms = self.lead_times(&config);
         let mut job_features = job_features(&config.pools, &self.backends);
         for pool in

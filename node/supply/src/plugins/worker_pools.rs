@@ -59,6 +59,9 @@ impl Plugins {
         for (pool, classes) in pools {
             let slots = classes.iter().map(|class| ServerClass { servers: class.slots, ..class.enrolled.clone() });
             seen.worker_slots.insert(pool.name.clone(), slots.collect());
+            let mut limits = adapter_contract::limits::PoolLimits::default();
+            classes.iter().for_each(|class| limits.refuse_unshareable(&class.enrolled));
+            seen.limits.entry(WORKERS_BACKEND.to_owned()).or_default().insert(pool.name.clone(), limits);
             let enrolled = classes.iter().map(|class| class.enrolled.clone()).collect();
             let reported = PoolSpec { classes: enrolled, ..pool.clone() };
             seen.take(WORKERS_BACKEND, std::slice::from_ref(&pool.name), vec![reported]);

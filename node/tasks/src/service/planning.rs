@@ -45,7 +45,9 @@ impl TaskService {
         if let Some(quota) = quota {
             (plan.feasible, plan.reason) = (false, Some((&quota).into()));
         }
-        Ok(PricedPlanView::new(plan, Some(purchase)))
+        let mut view = PricedPlanView::new(plan, Some(purchase));
+        view.declared_chips = self.with_declared_chips(&result).await?;
+        Ok(view)
     }
 
     /// The request for a plan that holds nothing.
@@ -95,9 +97,20 @@ impl TaskService {
         }
         let region = self.parts.members.region(choice.member);
         let egress_micro = self.egress_of(&result).await?.remove(&region).unwrap_or(0);
+        purchase.declared_chips = self.with_declared_chips(&result).await?.contains(&region);
         purchase.region = Some(region);
         purchase.price = Some(PurchasePrice::new(choice.price_hour_micro, egress_micro, &choice.currency, spec));
         Ok((result, purchase))
+    }
+
+    /// The regions whose offers have chips that are only declared.
+    async fn with_declared_chips(&self, plan: &PlanResult) -> Result<Vec<String>, TaskError> {
+        let mut offers = plan.offers.clone();
+        let declared = self.parts.negotiation.inspect(move |machine| {
+            offers.retain(|it| machine.offers_declared_chips(it.member, &it.offer));
+            offers
+        });
+        Ok(declared.await?.iter().map(|it| self.parts.members.region(it.member)).collect())
     }
 
     /// The most that a run's results cost under the offer of each region.

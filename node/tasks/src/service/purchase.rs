@@ -76,6 +76,7 @@ impl TaskService {
         view.region = Some(self.parts.members.region(binding.provider));
         let charged =
             self.read_model().records().charged_run(Attempt { task: task.record.task, fence: binding.fence })?;
+        view.declared_chips = charged.as_ref().is_some_and(|run| run.terms.has_declared_chips());
         let egress_micro = charged.map_or(0, |run| run.terms.egress_micro_max());
         view.price = Some(PurchasePrice::new(binding.price_hour_micro, egress_micro, &binding.currency, spec));
         // Only the node that bound the run knows its amounts.

@@ -1,20 +1,19 @@
 //! Asks a vendor's tool for its devices, names their models, and checks that runs could open them.
 
+use super::cuda::CudaDriver;
 use super::grant::{Node, Passthrough};
 use super::listing::{self, Listed};
-use super::vendor::{Tool, Vendor};
+use super::vendor::{Tool, Vendor, nodes_in};
 use super::{AcceleratorOptions, described, tool};
 use crate::local::Warning;
-use adapter_contract::chips::{Accelerator, ChipCatalog};
+use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
 use adapter_contract::host::{Problem, Severity};
 use cpi::dictionary::Dictionary;
-use cpi::resource::{ChipKind, ChipModel};
+use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use nix::unistd::{AccessFlags, access, geteuid};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-
-const ASCEND_910C: &str = "HWA910C";
 
 /// A device that can be assigned to runs.
 #[derive(Debug, Clone)]
@@ -43,6 +42,8 @@ pub(super) struct Detected {
     pub unusable: BTreeMap<String, String>,
     /// What a run gets with any of the devices.
     pub shared: Passthrough,
+    /// NVIDIA's driver.
+    pub cuda: Option<CudaDriver>,
     /// Why devices were left out or count as a generic model.
     pub warnings: Vec<Warning>,
 }
@@ -56,8 +57,11 @@ pub(super) fn tool_warning(tool: &Path, what: &str) -> Warning {
 pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &AcceleratorOptions) -> Result<Detected, Warning> {
     let mut failure = None;
     for Tool { path, arguments, parse } in tools {
-        match tool::output(path, arguments).await.map(|text| parse(&text)) {
-            Ok(mut listed) if !listed.is_empty() => {
+        match tool::output(path, arguments).await.map(|text| (parse(&text), text)) {
+            Ok((mut listed, text)) if !listed.is_empty() => {
+                if vendor == Vendor::Ascend {
+                    listing::renumber_ascend(&mut listed, &ascend_nodes(options.dev()));
+                }
                 futures::future::join_all(listed.iter_mut().map(|chip| check_card(path, chip))).await;
                 if vendor == Vendor::Nvidia {
                     load_uvm(options).await;
@@ -65,6 +69,7 @@ pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &Accelerator
                 let mut found = examine(vendor, &listed, options)?;
                 (found.shared.driver_files, found.shared.readable) =
                     (vendor.driver_files(path, options), vendor.readable());
+                found.cuda = (vendor == Vendor::Nvidia).then(|| CudaDriver::parse(&text));
                 described::remove_from(&mut found.devices, &options.devices);
                 return Ok(found);
             }
@@ -73,6 +78,15 @@ pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &Accelerator
         }
     }
     failure.map_or_else(|| Ok(Detected::default()), Err)
+}
+
+/// The numbers of the `davinciN` nodes, in order.
+fn ascend_nodes(dev: &Path) -> Vec<u32> {
+    let entries = dev.read_dir().into_iter().flatten().flatten();
+    let number = |entry: std::fs::DirEntry| entry.file_name().to_str()?.strip_prefix("davinci")?.parse::<u32>().ok();
+    let mut numbers: Vec<u32> = entries.filter_map(number).collect();
+    numbers.sort_unstable();
+    numbers
 }
 
 /// Asks for the health of an Ascend chip, which its listing lacks. A tool that refuses the query reports no fault.
@@ -104,21 +118,32 @@ fn examine(vendor: Vendor, listed: &[Listed], options: &AcceleratorOptions) -> R
             found.shared.nodes.push(node(dev, name)?);
         }
     }
-    let catalog = ChipCatalog::default();
-    // The 910C reports each of its two dies under the name of the first generation, which has one.
-    let is_pair = |one: &Listed, other: &Listed| {
-        let cards = one.card.as_ref().zip(other.card.as_ref());
-        one.name == "Ascend910" && cards.is_some_and(|(one, other)| one.0 == other.0)
-    };
-    let has_pairs = listed.windows(2).any(|two| is_pair(&two[0], &two[1]));
+    found.shared.nodes.extend(vendor.optional_nodes(dev).iter().filter_map(|name| node(dev, name).ok()));
+    let catalog = catalog_for(&options.pools);
+    let is_same_card =
+        |one: &Listed, other: &Listed| one.card.as_ref().map(|it| &it.0) == other.card.as_ref().map(|it| &it.0);
+    let has_pairs = listed.windows(2).any(|two| is_same_card(&two[0], &two[1]));
     let model_of = |one: &Listed| {
-        let name = if has_pairs && one.name == "Ascend910" { ASCEND_910C } else { one.name.as_str() };
+        // Without cards of two dies, the bare name is that of the first generation.
+        let name = if has_pairs || one.name != "Ascend910" { name_from_driver(&one.name) } else { one.name.as_str() };
         recognise(vendor, one, name, options, &catalog)
     };
-    for dies in listed.chunk_by(|one, other| is_pair(one, other) && model_of(one).0.model == ASCEND_910C) {
+    let dies_of = |one: &Listed| devices_per_chip(&model_of(one).0.model) as usize;
+    let mut chips = Vec::new();
+    for group in listed.chunk_by(|one, other| one.name == other.name && is_same_card(one, other)) {
+        // AMD's tools name no card, so after a missing die the others would be paired wrongly.
+        if group[0].card.is_none() && !group.len().is_multiple_of(dies_of(&group[0])) {
+            let (count, name) = (group.len(), &group[0].name);
+            let fix =
+                format!("reset the card that lacks a die, or offer single dies: `chip_models = [\"{name}=GENGPU\"]`");
+            return Err(Warning::new(format!("{count} dies of {name} do not make whole chips, so none is used"), fix));
+        }
+        chips.extend(group.chunks(dies_of(&group[0])));
+    }
+    for dies in chips {
         let listed = &dies[0];
         let (chip, unknown) = model_of(listed);
-        let whole = if has_pairs && chip.model == ASCEND_910C && dies.len() < 2 {
+        let whole = if dies.len() < dies_of(listed) {
             let problem = format!("{} {} lacks a die and is not used", listed.name, listed.id);
             Err(Warning::new(problem, "reset or replace the card"))
         } else {
@@ -139,6 +164,13 @@ fn examine(vendor: Vendor, listed: &[Listed], options: &AcceleratorOptions) -> R
         }
     }
     Ok(found)
+}
+
+/// A catalogue whose pool `""` has the classes of all `pools`.
+fn catalog_for(pools: &[PoolSpec]) -> ChipCatalog {
+    let classes = pools.iter().flat_map(|pool| pool.classes.clone()).collect();
+    let all = pools.first().map(|first| PoolSpec { name: String::new(), classes, ..first.clone() });
+    ChipCatalog::new(&ChipNames::new(), all.as_slice()).unwrap_or_default()
 }
 
 /// The chip that consists of `dies`, of which there is at least one.
@@ -201,10 +233,10 @@ fn recognise(
 
 /// The RDMA nodes that runs can open. Those for managing the fabric (`umad`, `issm`) are left out.
 pub(super) fn rdma(dev: &Path) -> Passthrough {
-    let entries = dev.join("infiniband").read_dir().into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let names = names.filter(|name| name.starts_with("uverbs") || name == "rdma_cm");
-    let nodes = names.filter_map(|name| node(dev, &format!("infiniband/{name}")).ok());
+    let names = nodes_in(dev, "infiniband").into_iter();
+    let names = names.filter(|name| name.starts_with("infiniband/uverbs") || name == "infiniband/rdma_cm");
+    // The Ascend 950 has a fabric of its own.
+    let nodes = names.chain(nodes_in(dev, "uburma")).filter_map(|name| node(dev, &name).ok());
     Passthrough { nodes: nodes.collect(), ..Passthrough::default() }
 }
 
@@ -262,5 +294,24 @@ mod tests {
         };
         assert_eq!(chips(Vec::new()), ["HWA910C 0,1"]);
         assert_eq!(chips(vec!["Ascend910=HWA910A".to_owned()]), ["HWA910A 0", "HWA910A 1", "HWA910A 2"]);
+    }
+
+    #[test]
+    fn neighbouring_dies_of_an_mi250x_are_one_chip_unless_one_is_missing() {
+        let dev = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dev.path().join("dri/by-path")).unwrap();
+        let link = |to: &str, name: &str| std::os::unix::fs::symlink(to, dev.path().join(name)).unwrap();
+        link("/dev/null", "kfd");
+        let die = |bus: &str| {
+            link("/dev/null", &format!("dri/renderD{bus}"));
+            link(&format!("../renderD{bus}"), &format!("dri/by-path/pci-{bus}-render"));
+            Listed { name: "AMD Instinct MI250X".to_owned(), id: bus.to_owned(), ..Listed::default() }
+        };
+        let dies = ["11", "14", "31", "34"].map(die);
+        let options = AcceleratorOptions { devices_dir: dev.path().into(), ..Default::default() };
+        let found = examine(Vendor::Amd, &dies, &options).unwrap();
+        let chips = found.devices.iter().map(|one| format!("{} {}", one.chip.model, one.runtime_ids.join(",")));
+        assert_eq!(chips.collect::<Vec<_>>(), ["AMMI250X 11,14", "AMMI250X 31,34"]);
+        assert!(examine(Vendor::Amd, &dies[1..], &options).is_err());
     }
 }

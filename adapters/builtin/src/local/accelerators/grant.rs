@@ -1,9 +1,10 @@
 //! The devices that one run was given, as stored in its record and applied by its supervisor.
 
+use super::cuda::{COMPAT, CudaDriver};
 use crate::command::devices::{from_zero, is_among};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A device node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +47,8 @@ pub(crate) struct Grant {
     pub described_paths: Vec<(String, String)>,
     /// Variables that the task can only narrow; `None` unsets one.
     pub variables: BTreeMap<String, Option<String>>,
+    /// NVIDIA's driver, if the run has its devices.
+    pub cuda: Option<CudaDriver>,
 }
 
 impl Grant {
@@ -79,6 +82,11 @@ impl Grant {
         !self.variables.is_empty()
     }
 
+    /// The image's folder with a newer driver that replaces the machine's libraries. Call this in the image.
+    pub fn compat_folder(&self) -> Option<&'static str> {
+        self.cuda.as_ref().filter(|driver| driver.is_superseded_by(Path::new(COMPAT))).map(|_| COMPAT)
+    }
+
     /// The supplementary groups that open the nodes.
     pub fn groups(&self) -> impl Iterator<Item = u32> {
         self.nodes.iter().filter_map(|node| node.group)
@@ -97,6 +105,11 @@ impl Grant {
                 value.push(b':');
             }
             value.extend(folder.bytes());
+        }
+        if let Some(folder) = in_image.then(|| self.compat_folder()).flatten() {
+            let value = environment.entry("LD_LIBRARY_PATH".to_owned()).or_default();
+            let separator = if value.is_empty() { "" } else { ":" };
+            *value = [folder.as_bytes(), separator.as_bytes(), value.as_slice()].concat();
         }
         for (name, value) in &self.variables {
             match value {

@@ -13,6 +13,8 @@ pub(super) struct Listed {
     pub id: String,
     /// The number in the name of its device node. AMD's nodes are found by PCI address.
     pub number: Option<u32>,
+    /// `id` and `number` are Ascend's logic id, because the listing lacks the physical one.
+    pub is_logical: bool,
     /// It is in MIG mode, and cannot be used as a whole.
     pub is_partitioned: bool,
     /// NVIDIA's PCI address, in lower case with a domain of four digits.
@@ -94,9 +96,30 @@ pub(super) fn ascend(text: &str) -> Vec<Listed> {
         let name = cells.get(titles.len() - 1..)?.join(" ");
         let cell = |title: &str| Some(cells.get(column(title)?)?.to_string());
         let card = cell("NPU ID").zip(cell("Chip ID"));
-        Some(Listed { name, id: number.to_string(), number: Some(number), card, ..Listed::default() })
+        let is_logical = column("Chip Phy-ID").is_none();
+        Some(Listed { name, id: number.to_string(), number: Some(number), is_logical, card, ..Listed::default() })
     });
     devices.collect()
+}
+
+/// Replaces Ascend's logic ids by physical ones. `nodes` are the numbers of the machine's device nodes, in order.
+///
+/// The driver gives out logic ids in the order of the physical ones. If a chip or a node is missing, the order is of no
+/// use, but the card of a 910 with one chip has that chip's physical id.
+pub(super) fn renumber_ascend(chips: &mut [Listed], nodes: &[u32]) {
+    if !chips.iter().all(|chip| chip.is_logical) {
+        return;
+    }
+    chips.sort_by_key(|chip| chip.number);
+    let of_card = |chip: &Listed| {
+        let (card, on_card) = chip.card.as_ref()?;
+        card.parse::<u32>().ok().filter(|_| chip.name.contains("910") && on_card == "0")
+    };
+    let by_order = (nodes.len() == chips.len()).then(|| nodes.to_vec());
+    let physical = by_order.or_else(|| chips.iter().map(of_card).collect::<Option<Vec<u32>>>());
+    for (chip, number) in chips.iter_mut().zip(physical.unwrap_or_default()) {
+        (chip.id, chip.number, chip.is_logical) = (number.to_string(), Some(number), false);
+    }
 }
 
 /// The JSON document in `text`. AMD's tools may print warnings first.
@@ -190,6 +213,18 @@ mod tests {
         let new = "NPU ID Chip ID Chip Logic ID Chip Phy-ID Chip Name\n7 1 1 15 Ascend910\n7 2 - - Mcu\n";
         assert_eq!(found(new), ["15 Ascend910"]);
         assert!(found("dcmi module initialize failed").is_empty());
+    }
+
+    #[test]
+    fn logic_ids_are_replaced_by_those_of_the_device_nodes() {
+        let ids = |name: &str, nodes: &[u32]| {
+            let table = format!("NPU ID Chip ID Chip Logic ID Chip Name\n3 0 0 {name}\n3 1 - Mcu\n4 0 1 {name}\n");
+            let mut chips = ascend(&table);
+            renumber_ascend(&mut chips, nodes);
+            chips.into_iter().map(|chip| chip.id).collect::<Vec<_>>().join(",")
+        };
+        assert_eq!([ids("Ascend 910B3", &[3, 4]), ids("Ascend 910B3", &[2, 3, 4])], ["3,4", "3,4"]);
+        assert_eq!([ids("Ascend 310P3", &[0, 1]), ids("Ascend 310P3", &[0, 1, 2])], ["0,1", "0,1"]);
     }
 
     #[test]

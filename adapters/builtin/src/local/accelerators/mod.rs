@@ -6,6 +6,7 @@
 
 mod cdi;
 pub(super) mod cgroup;
+mod cuda;
 mod described;
 mod detect;
 mod grant;
@@ -24,7 +25,8 @@ use super::{Network, Warning};
 use crate::command::devices::ROCR;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
 use adapter_contract::host::{ChipReport, HostReport};
-use cpi::dictionary::Dictionary;
+use adapter_contract::limits::PoolLimits;
+use cpi::dictionary::{Dictionary, generic_model};
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipModel, PoolSpec, ServerClass};
 use detect::{Detected, Device};
@@ -74,7 +76,7 @@ impl Source {
             Self::Vendor(vendor) => Dictionary::latest()
                 .chips
                 .get(model)
-                .is_none_or(|chip| chip.vendor == vendor.name() || model == cpi::dictionary::generic_model(chip.kind)),
+                .is_none_or(|chip| chip.vendor == vendor.name() || model == generic_model(chip.kind)),
         }
     }
 }
@@ -181,13 +183,15 @@ impl Accelerators {
         report
     }
 
-    /// Each model with its reported name and number of devices, the most numerous first.
+    /// Each model with its reported name and number of devices, the most numerous first. Unknown cards of different
+    /// names are listed separately.
     fn models(&self) -> Vec<(ChipModel, String, u64)> {
         let mut models = BTreeMap::new();
         for device in lock(&self.sources).values().flatten().flat_map(|found| &found.devices) {
-            models.entry(device.chip.clone()).or_insert_with(|| (device.name.clone(), 0)).1 += 1;
+            let key = (device.chip.clone(), product_of(device).to_owned());
+            models.entry(key).or_insert_with(|| (device.name.clone(), 0)).1 += 1;
         }
-        let mut models: Vec<_> = models.into_iter().map(|(chip, (name, count))| (chip, name, count)).collect();
+        let mut models: Vec<_> = models.into_iter().map(|((chip, _), (name, count))| (chip, name, count)).collect();
         models.sort_by_key(|(.., count)| std::cmp::Reverse(*count));
         models
     }
@@ -211,6 +215,22 @@ impl Accelerators {
         pools
     }
 
+    /// For each of the offered `pools`: its chips that have no devices, and those that cannot be shared.
+    pub fn limits(&self, pools: &[PoolSpec]) -> BTreeMap<String, PoolLimits> {
+        let limits = pools.iter().map(|pool| {
+            let mut limits = PoolLimits::default();
+            for class in &pool.classes {
+                if class.chip.as_ref().is_some_and(|chip| self.lacks(&chip.model)) {
+                    limits.declared_chips.insert(class.name.clone());
+                } else {
+                    limits.refuse_unshareable(class);
+                }
+            }
+            (pool.name.clone(), limits)
+        });
+        limits.filter(|(_, limits)| *limits != PoolLimits::default()).collect()
+    }
+
     /// Unless a class declares chips, gives the most numerous model to the first class of one server.
     fn with_detected(&self, mut pools: Vec<PoolSpec>) -> Vec<PoolSpec> {
         if classes(&pools).all(|class| class.chip.is_none())
@@ -228,7 +248,7 @@ impl Accelerators {
         let mut notes = Vec::new();
         for found in lock(&self.sources).values() {
             let warnings = found.as_ref().map_or_else(std::slice::from_ref, |found| found.warnings.as_slice());
-            notes.extend(warnings.iter().map(Warning::to_string));
+            notes.extend(warnings.iter().map(|warning| note(&warning.problem, &warning.fix)));
         }
         let mut offered: BTreeMap<&str, u64> = BTreeMap::new();
         for (chip, class) in classes(&pools).filter_map(|class| Some((class.chip.as_ref()?, class))) {
@@ -249,13 +269,13 @@ impl Accelerators {
                 }
                 Some(_) => continue,
             };
-            notes.push(Warning::new(problem, fix).to_string());
+            notes.push(note(&problem, &fix));
         }
         for model in offered.keys().filter(|model| self.lacks(model)) {
             let effect = if self.options.devices.required { "it is not offered" } else { "its runs get no device" };
             let problem = format!("the declared chip {model} was not detected, so {effect}");
             let fix = "declare a detected model, map its name in `chip_models`, or list its devices in `devices.chips`";
-            notes.push(Warning::new(problem, fix).to_string());
+            notes.push(note(&problem, fix));
         }
         notes
     }
@@ -280,21 +300,29 @@ impl Accelerators {
         }
         let set = |(name, value): (&str, String)| (name.to_owned(), Some(value));
         let model = chip.filter(|_| request.need.chip_milli > 0).map(|chip| chip.model.as_str());
+        // A run's devices are of one product. The most numerous is tried first.
+        let (mut groups, mut unchecked) = (Vec::new(), None);
         for (source, found) in sources.iter() {
             let Some(model) = model else { break };
             let found = match found {
                 Ok(found) => found,
                 Err(failure) if source.may_have(model) => {
-                    return Err(AdapterError::passing(ReasonCode::AdapterDown, failure.problem.clone()));
+                    unchecked = Some(AdapterError::passing(ReasonCode::AdapterDown, failure.problem.clone()));
+                    continue;
                 }
                 Err(_) => continue,
             };
-            let devices: Vec<&Device> = found.devices.iter().filter(|device| device.chip.model == model).collect();
-            if devices.is_empty() {
-                continue;
+            let mut products = BTreeMap::<&str, Vec<&Device>>::new();
+            for device in found.devices.iter().filter(|device| device.chip.model == model) {
+                products.entry(product_of(device)).or_default().push(device);
             }
+            groups.extend(products.into_values().map(|devices| (source, found, model, devices)));
+        }
+        groups.sort_by_key(|(.., devices)| std::cmp::Reverse(devices.len()));
+        let (taken, mut refusal) = (taken.collect::<Vec<_>>(), unchecked.filter(|_| groups.is_empty()));
+        for (source, found, model, devices) in groups {
             let mut used = vec![0; devices.len()];
-            for (id, milli) in taken {
+            for &(id, milli) in &taken {
                 if let Some(index) = devices.iter().position(|device| device.id == *id) {
                     used[index] += milli;
                 }
@@ -305,13 +333,19 @@ impl Accelerators {
                     *used = 1000;
                 }
             }
-            let shares = grant::choose(&used, request.need.chip_milli).ok_or_else(|| {
-                if would_fit {
-                    return AdapterError::fatal(ReasonCode::AdapterDown, "chips that the run needs are out of service");
-                }
-                let why = format!("{} x {model} are not free on this machine", chips(request.need.chip_milli));
-                AdapterError::passing(ReasonCode::NoCapacityNow, why)
-            })?;
+            let Some(shares) = grant::choose(&used, request.need.chip_milli) else {
+                refusal.get_or_insert_with(|| {
+                    if would_fit {
+                        return AdapterError::fatal(
+                            ReasonCode::AdapterDown,
+                            "chips that the run needs are out of service",
+                        );
+                    }
+                    let why = format!("{} x {model} are not free on this machine", chips(request.need.chip_milli));
+                    AdapterError::passing(ReasonCode::NoCapacityNow, why)
+                });
+                continue;
+            };
             let ids: Vec<&str> =
                 shares.keys().flat_map(|index| &devices[*index].runtime_ids).map(String::as_str).collect();
             grant.shares = shares.iter().map(|(index, milli)| (devices[*index].id.clone(), *milli)).collect();
@@ -335,7 +369,14 @@ impl Accelerators {
             let nodes = grant.nodes.iter().map(|node| if has_own_dev { &node.target } else { &node.source });
             let nodes = nodes.map(|path| path.display().to_string()).collect::<Vec<_>>().join(",");
             grant.variables.insert(NODES_VARIABLE.to_owned(), Some(nodes));
+            // Described devices, such as MIG slices, can be NVIDIA's too.
+            if grant.nodes.iter().any(|node| node.target.ends_with("nvidiactl")) {
+                grant.cuda = sources.values().flatten().find_map(|found| found.cuda.clone());
+            }
             return Ok(grant);
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
         if self.options.devices.required && request.need.chip_milli > 0 {
             let why = format!("this machine has no device for the chips of class {}", request.class);
@@ -348,6 +389,16 @@ impl Accelerators {
         }
         Ok(grant)
     }
+}
+
+/// Tells unknown cards of one generic model apart. Empty for other models.
+fn product_of(device: &Device) -> &str {
+    if device.chip.model == generic_model(device.chip.kind) { &device.name } else { "" }
+}
+
+/// A warning as a health note, which `causeway doctor` lists under the chips.
+fn note(problem: &str, fix: &str) -> String {
+    Warning::new(format!("chips: {problem}"), fix).to_string()
 }
 
 fn classes(pools: &[PoolSpec]) -> impl Iterator<Item = &ServerClass> {

@@ -2,7 +2,7 @@
 
 use adapter_contract::chips::model_code;
 use cpi::dictionary::Dictionary;
-use cpi::resource::{ChipKind, ChipModel};
+use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,6 +22,9 @@ pub struct AcceleratorOptions {
     pub models: Vec<String>,
     /// Further chips, and what else runs get.
     pub devices: DeviceOptions,
+    /// The pools at the start. Their classes narrow a family of models.
+    #[serde(skip)]
+    pub(in crate::local) pools: Vec<PoolSpec>,
 }
 
 impl AcceleratorOptions {

@@ -12,8 +12,16 @@ const NVIDIA_BIN: &str = "/usr/local/nvidia/bin";
 const NVIDIA_LIBRARIES: [&str; 5] =
     ["libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
 const LIBRARY_DIRS: [&str; 4] = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-const ASCEND_FILES: [&str; 4] =
-    ["/usr/local/Ascend/driver", "/usr/local/dcmi", "/etc/ascend_install.info", "/etc/hccn.conf"];
+const ASCEND_FILES: [&str; 6] = [
+    "/usr/local/Ascend/driver",
+    "/usr/local/dcmi",
+    "/etc/ascend_install.info",
+    "/etc/hccn.conf",
+    "/etc/hccl_rootinfo.json",
+    "/etc/hixlep",
+];
+/// The files in `/usr/lib64` for the interconnect of the Ascend 950, as in `ub_driver.list` of Huawei's runtime.
+const ASCEND_UB_LIBRARIES: [&str; 4] = ["libummu", "liburma", "urma", "libnl"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Vendor {
@@ -27,6 +35,14 @@ pub(super) struct Tool {
     pub path: PathBuf,
     pub arguments: &'static [&'static str],
     pub parse: fn(&str) -> Vec<Listed>,
+}
+
+/// The entries of a subfolder of `dev`, relative to `dev` and in order.
+pub(super) fn nodes_in(dev: &Path, folder: &str) -> Vec<String> {
+    let entries = dev.join(folder).read_dir().into_iter().flatten().flatten();
+    let mut names: Vec<_> = entries.filter_map(|it| Some(format!("{folder}/{}", it.file_name().to_str()?))).collect();
+    names.sort();
+    names
 }
 
 impl Vendor {
@@ -82,6 +98,14 @@ impl Vendor {
         }
     }
 
+    /// Further nodes, relative to `dev`, that runs get if they can open them.
+    pub fn optional_nodes(self, dev: &Path) -> Vec<String> {
+        match self {
+            Self::Ascend => [vec!["dvpp_cmdlist".to_owned()], nodes_in(dev, "ummu")].concat(),
+            Self::Nvidia | Self::Amd => Vec::new(),
+        }
+    }
+
     /// What the driver's libraries read, beyond the system's folders and `/sys`.
     pub fn readable(self) -> Vec<PathBuf> {
         let own: &[&str] = match self {
@@ -110,6 +134,13 @@ impl Vendor {
             Self::Ascend => {
                 files.push(("/usr/local/bin/npu-smi".into(), tool.to_owned()));
                 files.extend(ASCEND_FILES.map(|path| (path.into(), path.into())));
+                let has_interconnect = options.dev().join("ummu").exists();
+                for entry in Path::new("/usr/lib64").read_dir().into_iter().flatten().flatten() {
+                    let name = entry.file_name().to_string_lossy().into_owned();
+                    if has_interconnect && ASCEND_UB_LIBRARIES.iter().any(|prefix| name.starts_with(prefix)) {
+                        files.push((entry.path(), entry.path()));
+                    }
+                }
             }
             Self::Amd => {}
         }

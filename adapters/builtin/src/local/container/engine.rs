@@ -60,8 +60,10 @@ impl PullFailure {
             Self::Unavailable(Reason::new(ReasonCode::ImageMissing, detail))
         } else if MISSING.iter().any(|text| last.contains(text)) {
             Self::Refused(Reason::new(ReasonCode::ImageMissing, detail))
+        } else if last.contains("no space left") {
+            Self::Unavailable(Reason::new(ReasonCode::DiskFull, detail))
         } else {
-            Self::Unavailable(Reason::new(ReasonCode::StartFailed, detail))
+            Self::Unavailable(Reason::new(ReasonCode::TransferFailed, detail))
         }
     }
 }

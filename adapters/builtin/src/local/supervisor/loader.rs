@@ -48,7 +48,8 @@ pub(super) fn update_cache(grant: &Grant) -> io::Result<()> {
         return Ok(());
     }
     Path::new(CONFIG).parent().map(fs::create_dir_all).transpose()?;
-    let lines = folders.iter().map(|folder| folder.to_string_lossy()).collect::<Vec<_>>().join("\n");
+    let folders = grant.compat_folder().map(Path::new).into_iter().chain(folders);
+    let lines = folders.map(Path::to_string_lossy).collect::<Vec<_>>().join("\n");
     replace(CONFIG, &format!("{lines}\n"))?;
     replace(DRAFT, &format!("{lines}\ninclude /etc/ld.so.conf\n{}\n", DEFAULTS.join("\n")))?;
     let ran = run(Command::new(IN_RUN).args(["-X", "-f", DRAFT]));

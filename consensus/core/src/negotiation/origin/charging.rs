@@ -10,7 +10,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{Fence, MemberId, TaskId};
 use smol_str::SmolStr;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Runs recorded with one task. With the largest terms, they still fit the extensions of a message.
 const RUNS_MAX: usize = 8;
@@ -43,12 +43,27 @@ impl OwnOutage {
     }
 }
 
-/// The price of egress in each pool's latest offer, unless it was free.
+/// The price of egress in each pool's latest offer, unless it was free. Also the pools and classes whose latest offer of
+/// chips had only declared ones.
 #[derive(Debug, Default)]
-pub(super) struct EgressPrices(BTreeMap<MemberId, BTreeMap<SmolStr, u64>>);
+pub(super) struct EgressPrices(
+    BTreeMap<MemberId, BTreeMap<SmolStr, u64>>,
+    BTreeMap<MemberId, BTreeSet<(SmolStr, SmolStr)>>,
+);
 
 impl Origin {
     pub(crate) fn note_egress_price(&mut self, from: MemberId, offer: &Offer, terms: Option<ChargingTerms>) {
+        if offer.quantity.chip_milli > 0 {
+            let declared = self.egress_prices.1.entry(from).or_default();
+            let class = (offer.target.pool.clone(), offer.target.class.clone());
+            declared.remove(&class);
+            if terms.as_ref().is_some_and(ChargingTerms::has_declared_chips) {
+                if declared.len() == POOLS_MAX {
+                    declared.pop_first();
+                }
+                declared.insert(class);
+            }
+        }
         let (pools, pool) = (self.egress_prices.0.entry(from).or_default(), &offer.target.pool);
         pools.remove(pool);
         if let Some(price @ 1..) = terms.map(|terms| terms.egress_gib_micro()) {
@@ -123,6 +138,12 @@ impl Negotiator {
     pub fn note_stored_checkpoint(&mut self, now: Now, run: Attempt, checkpoint: CheckpointMark) {
         self.origin.note_stored_checkpoint(run, checkpoint, &mut self.out);
         self.settle(now);
+    }
+
+    /// Whether the chips in an offer of `member` are only declared.
+    pub fn offers_declared_chips(&self, member: MemberId, offer: &Offer) -> bool {
+        let class = (offer.target.pool.clone(), offer.target.class.clone());
+        offer.quantity.chip_milli > 0 && self.origin.egress_prices.1.get(&member).is_some_and(|it| it.contains(&class))
     }
 
     /// The most that a run's results can cost under an offer of `member`, in millionths of its currency. An acceptance with

@@ -14,7 +14,8 @@ const DAY_MS: u64 = 86_400_000;
 const STEPS_MAX: usize = 4 * PERIODS_MAX;
 
 impl Provider {
-    /// The terms for `holder` of a run in `fit`. `None` if the run is free, or the holder's release does not know terms.
+    /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips, or the holder's
+    /// release does not know terms.
     pub(super) fn charging_terms(
         &self,
         now: Timestamp,
@@ -27,13 +28,16 @@ impl Provider {
             return None;
         }
         let pool = self.capacity.pool(fit.chance.slot.pool);
+        let is_declared = fit.quantity.chip_milli > 0
+            && self.details.get(&pool.name).is_some_and(|it| it.declared_chips.contains(fit.target.class.as_str()));
+        let terms = ChargingTerms::new(now).with_declared_chips(is_declared);
         let Some(schedule) = self.schedule_of(&pool.name) else {
-            return (fit.price > 0).then(|| ChargingTerms::new(now));
+            return (fit.price > 0 || is_declared).then_some(terms);
         };
         let place = self.accounts.get(&holder).and_then(|account| account.place.as_ref());
         let partner = place.map_or("", |place| place.region.as_str());
         let egress = if holder == self.me { 0 } else { schedule.egress_gib_micro(partner, now) };
-        let mut terms = ChargingTerms::new(now).with_egress(egress, fit.quantity.storage_bytes);
+        let mut terms = terms.with_egress(egress, fit.quantity.storage_bytes);
         // Staging, a platform's queue and frozen time delay the run beyond what the offer expects.
         let expected_ms = fit.start_in_ms.saturating_add(need.max_runtime_ms);
         let end = now.0.saturating_add(expected_ms).saturating_add(expected_ms.min(7 * DAY_MS) + DAY_MS);
@@ -49,7 +53,7 @@ impl Provider {
             }
             at.0 += ms;
         }
-        (fit.price > 0 || egress > 0).then_some(terms)
+        (fit.price > 0 || egress > 0 || is_declared).then_some(terms)
     }
 }
 

@@ -28,6 +28,9 @@ pub enum HostInput {
     Displace(Attempt, Reason),
     /// Replaces the chips that are not offered.
     Withhold(WithheldChips),
+    /// Replaces the runs that hold withheld chips, each with the number of them. Those are not subtracted from the free
+    /// chips until the run has ended.
+    FaultyInUse(BTreeMap<Attempt, u32>),
     /// Replaces the runs whose machine cannot be reached. Their leases are not renewed, so their origins decide how
     /// long to wait.
     Unreachable(BTreeSet<Attempt>),
@@ -35,7 +38,8 @@ pub enum HostInput {
 
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
-    pub withheld: WithheldChips,
+    withheld: WithheldChips,
+    faulty_in_use: BTreeMap<Attempt, u32>,
     unreachable_since: BTreeMap<Attempt, Monotonic>,
 }
 
@@ -49,6 +53,31 @@ impl Hosts {
 }
 
 impl Provider {
+    /// Takes the faulty chips that no run holds out of the free capacity.
+    pub(super) fn withhold_chips(&mut self) {
+        let mut withheld = self.hosts.withheld.clone();
+        for (attempt, held) in &self.hosts.faulty_in_use {
+            let Some(lease) = self.leases.get(attempt).filter(|lease| lease.slot.is_some()) else { continue };
+            let record = &lease.record;
+            // The rest of a shared chip would be offered, and it is not known which rank holds a gang's.
+            if record.quantity.chip_milli.is_multiple_of(1000) && record.seats.others.is_empty() {
+                let class = withheld.get_mut(&(record.target.pool.to_string(), record.target.class.to_string()));
+                if let Some(count) = class.and_then(|servers| servers.get_mut(&record.server)) {
+                    *count = count.saturating_sub(*held);
+                }
+            }
+        }
+        self.capacity.withhold_chips(&withheld);
+        self.changes += 1;
+    }
+
+    /// Withholds the faulty chips that a run has just given back.
+    pub(super) fn withhold_chips_of(&mut self, attempt: &Attempt) {
+        if self.hosts.faulty_in_use.remove(attempt).is_some() {
+            self.withhold_chips();
+        }
+    }
+
     pub(crate) fn handle_host(&mut self, now: Now, input: HostInput, out: &mut Outbox) {
         match input {
             HostInput::Displace(attempt, reason) => {
@@ -61,9 +90,12 @@ impl Provider {
                 }
             }
             HostInput::Withhold(withheld) => {
-                self.capacity.withhold_chips(&withheld);
                 self.hosts.withheld = withheld;
-                self.changes += 1;
+                self.withhold_chips();
+            }
+            HostInput::FaultyInUse(runs) => {
+                self.hosts.faulty_in_use = runs;
+                self.withhold_chips();
             }
             HostInput::Unreachable(attempts) => {
                 let before = std::mem::take(&mut self.hosts.unreachable_since);

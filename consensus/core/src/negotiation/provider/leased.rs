@@ -276,6 +276,7 @@ impl Provider {
             if let Some(begun) = self.begun_in.get_mut(&slot.pool) {
                 *begun = begun.saturating_sub(u128::from(lease.granted.0));
             }
+            self.withhold_chips_of(attempt);
             self.allocate_displaced();
             self.given_back(slot);
             self.changes += 1;

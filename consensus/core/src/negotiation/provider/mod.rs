@@ -379,8 +379,8 @@ impl Provider {
         let mut capacity = CapacityTable::new(pools.into_iter().map(|p| p.spec).collect());
         capacity.remember_shapes_of(&self.capacity);
         capacity.close_servers(&self.restrictions.closed_servers);
-        capacity.withhold_chips(&self.hosts.withheld);
         self.capacity = capacity;
+        self.withhold_chips();
         self.update_prices();
         self.leases_of_pool.clear();
         self.begun_in.clear();

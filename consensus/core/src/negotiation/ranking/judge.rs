@@ -293,7 +293,9 @@ pub(crate) fn fit(
     }
     let Some(each) = way.at(class.chip.as_ref(), volumes) else {
         return Err(refuse(request, Clause::Chips, ReasonCode::ChipUnavailable, || {
-            let has = class.chip.as_ref().map_or("no chips", |c| c.model.as_str());
+            let models = pool.classes.iter().filter_map(|class| Some(class.chip.as_ref()?.model.as_str()));
+            let models = Vec::from_iter(models.collect::<std::collections::BTreeSet<_>>());
+            let has = if models.is_empty() { "no chips".to_owned() } else { models.join(", ") };
             format!("{place}/{} has {has}", pool.name)
         }));
     };

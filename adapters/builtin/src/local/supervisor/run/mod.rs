@@ -207,6 +207,11 @@ impl<'a> Supervision<'a> {
                 Err(reason) => return Ok(Err(reason)),
             }
         }
+        if let Some((image, driver)) = image.as_ref().zip(record.grant.cuda.as_ref())
+            && let Err(why) = driver.admit(&image.env, &request.env)
+        {
+            return failed(ReasonCode::BackendUnsupported, why);
+        }
         let started_ms = clock::boot_ms();
         let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
