@@ -110,14 +110,24 @@ async fn detected_gpus_are_offered_and_each_run_opens_only_its_own() {
     ok(&ring, 0, &format!("task cancel {first} --yes"));
     ended(&ring.client(0).unwrap(), &first, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(hold(&ring, "next", Some("H800:1")).await.1, with("nvidia2", "0"));
+
+    // A chip that is out of service and in use is subtracted once.
+    let client = ring.client(0).unwrap();
+    let free =
+        async || client.get("/v1/pools/main/inventory", vec![]).await.unwrap()["pool"]["classes"][0]["free"].clone();
+    ok(&ring, 0, "host exclude @node --chip GPU-a --reason test");
+    assert_eq!(free().await["chip_milli"], 1000);
+    ok(&ring, 0, "task cancel next --yes");
+    assert_eq!(hold(&ring, "last", Some("H800:1")).await.1, with("nvidia0", "0"));
+    assert_eq!(free().await["chip_milli"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
-    let table = "NPU ID  Chip ID  Chip Logic ID  Chip Name\n3  0  3  Ascend 910B3\n\
-        4  0  4  Ascend 910B3\n4  1  -  Mcu\n5  0  5  Ascend 910B3";
+    let table = "NPU ID  Chip ID  Chip Logic ID  Chip Name\n3  0  0  Ascend 910B3\n\
+        4  0  1  Ascend 910B3\n4  1  -  Mcu\n5  0  2  Ascend 910B3";
     let health = |card, status| format!("'info -t health -i {card} -c 0') echo 'Health Status : {status}';;");
     let healths = [health(3, "Alarm"), health(4, "OK"), health(5, "Warning")].concat();
     script(&dir.join("npu-smi"), &format!("case \"$*\" in 'info -m') echo '{table}';; {healths} *) exit 2;; esac"));
@@ -144,7 +154,15 @@ async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() 
         assert_eq!(hold(&ring, name, Some(gpus)).await.1, expected);
     }
     assert!(doctor(&ring).contains("chip 3 of the node's machine is quarantined: npu-smi reports Alarm"));
-    assert!(doctor(&ring).contains("the declared chip NVH800S80 was not detected"));
+    let findings = doctor(&ring);
+    assert!(findings.contains("chips local") && findings.contains("chip NVH800S80 was not detected"), "{findings}");
+
+    for (gpus, expected) in [("910B3:0.5", "cannot allocate 0.5 chips"), ("T4", "has AMMI300X, HWA910B3, NVH800S80")] {
+        let mut task = shell_task("refused", "true", &[]);
+        task["resources"]["gpus"] = json!(gpus);
+        let plan = ring.client(0).unwrap().post("/v1/plans", task).await.unwrap().to_string();
+        assert!(plan.contains(expected), "{plan}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -73,8 +73,9 @@ fn push(dir: &Path, image: &str) {
             r#"mkdir -p fs/app fs/bin fs/etc fs/root; cp /bin/busybox fs/bin; touch fs/etc/ld.so.conf; echo kept > canary; ln -s "$PWD/canary" fs/etc/hosts
             for name in $(/bin/busybox --list); do [ $name = busybox ] || ln -s busybox fs/bin/$name; done
             echo 'echo $PWD "$@"' > fs/app/show
+            mkdir -p fs/usr/local/cuda/compat; touch fs/usr/local/cuda/compat/libcuda.so.560.35.03
             echo model > fs/root/weights; chmod -R go= fs/root; chmod 640 fs/root/weights
-            tar -C fs -c . | ./podman import -q -c 'ENTRYPOINT ["sh", "show"]' -c 'CMD ["default"]' -c WORKDIR=/app -c ENV=A=image -c ENV=B=image - {image}
+            tar -C fs -c . | ./podman import -q -c 'ENTRYPOINT ["sh", "show"]' -c 'CMD ["default"]' -c WORKDIR=/app -c ENV=A=image -c ENV=B=image -c 'ENV=NVIDIA_REQUIRE_CUDA=cuda>=12.4' - {image}
             ./podman push -q {image}; ./podman rmi --all"#
         ),
     );
@@ -93,6 +94,42 @@ async fn end(ring: &Ring, id: &str) -> Value {
 async fn assert_fails(ring: &Ring, task: &Value, reason: &str) {
     let done = end(ring, &start(ring, task).await).await;
     assert_eq!(done["reason"]["code"], reason, "{done}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let registry = Registry::start(dir, "").await;
+    let (engine, image) = (podman(dir, &[&registry.address]), format!("{}/busybox:1", registry.address));
+    push(dir, &image);
+    let pools = [("535.216.01", "12.2"), ("550.90.12", "12.4")].map(|(driver, cuda)| {
+        let tools = dir.join(driver);
+        std::fs::create_dir(&tools).unwrap();
+        let settings = nvidia(&tools);
+        let listing = std::fs::read_to_string(tools.join("nvidia-smi")).unwrap();
+        script(
+            &tools.join("nvidia-smi"),
+            &format!("echo 'Driver Version : {driver}\nCUDA Version : {cuda}'\n{listing}"),
+        );
+        Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n{settings}", pool(&[("", 0)])))
+    });
+    let ring = Ring::start(RingOptions { nodes: 2, pools: pools.into(), ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+
+    ok(&ring, 1, "pool cordon main");
+    let mut task = task("cuda", &image, "echo $LD_LIBRARY_PATH");
+    task["resources"]["gpus"] = json!("H800:1");
+    let id = start(&ring, &task).await;
+    let events = || ok(&ring, 0, &format!("task events {id}"));
+    let refused = until(WAIT_TIMEOUT, || async { events().contains("the driver is 535.216.01 with CUDA 12.2") }).await;
+    assert!(refused.is_ok(), "{}", events());
+    ok(&ring, 1, "pool uncordon main");
+    let done = end(&ring, &id).await;
+    assert_eq!(done["state"], "succeeded", "its only attempt was used: {done}");
+    assert_eq!(printed(&ring, &id).await, "/usr/local/cuda/compat:/usr/local/nvidia/lib64\n");
+    let purchase = client.get(&format!("/v1/tasks/{id}/purchase"), vec![]).await.unwrap();
+    assert_eq!(purchase["declared_chips"], false, "{purchase}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,11 +47,16 @@ async fn a_task_gets_its_chips_share_and_shows_what_it_buys() {
     let planned = plan().await;
     assert_eq!(amounts(&planned["purchase"]), share);
     assert_eq!(planned["purchase"]["price"]["max_micro"], 2_393_840);
+    assert_eq!((&planned["declared_chips"], &planned["purchase"]["declared_chips"]), (&json!(["r1"]), &json!(true)));
     let (file, id) = (ring.folder().join("task.json"), planned["id"].as_str().unwrap());
     std::fs::write(&file, document.to_string()).unwrap();
     let [_, shown] = cli(&format!("task run {} --plan {id}", file.display()));
-    assert!(shown.contains("2.21 CNY per hour in r1"), "{shown}");
+    assert!(shown.contains("2.21 CNY per hour in r1") && shown.contains("chips are only declared"), "{shown}");
     assert_eq!(bought(id).await, share);
+    let has_receipt = async || cli(&format!("receipt show {id}"))[0].contains("the chips were only declared");
+    until(WAIT_TIMEOUT, has_receipt).await.unwrap();
+    let agreement: Value = serde_json::from_str(&cli(&format!("receipt agreement {id} -o json"))[0]).unwrap();
+    assert_eq!(agreement["items"][0]["charging"]["declared_chips"], true, "{agreement}");
 
     // A new federation's dictionary has the A40, but no pool does.
     for (arguments, field) in [("A40", "`resources.gpus`"), ("1 --time 14d", "`max_runtime` to 1d")] {
