@@ -11,6 +11,8 @@ export const PASSWORD = 'portal-test-1';
 export const HOME = 'beijing';
 /** The region that keeps only 1 MiB of a log. */
 export const SHORT_LOGS = 'dalian';
+/** The region with single sign-on. Its public host is `localhost`, so the provider is another site to the browser. */
+export const SINGLE_SIGN_ON = 'guangzhou';
 
 function program() {
   if (!process.env.CAUSEWAY_BIN)
@@ -50,18 +52,46 @@ async function freePorts(count) {
   return ports;
 }
 
+/** Starts the OpenID provider of `tests/oidc` for the node at `publicUrl`, and returns that node's settings. */
+async function startProvider(folder, publicUrl) {
+  const packages = execFileSync('../scripts/npm.sh', [join(process.env.CAUSEWAY_BIN, '../tmp')], { encoding: 'utf8' });
+  const [accounts, secret] = [join(folder, 'accounts.json'), join(folder, 'oidc.secret')];
+  writeFileSync(accounts, JSON.stringify({ u1: { preferred_username: 'Li.Wei@example.org', groups: ['/ml'] } }));
+  writeFileSync(secret, PASSWORD, { mode: 0o600 });
+  const script = readFileSync('../tests/oidc/provider.js', 'utf8');
+  // It ends when this process closes its input.
+  const provider = spawn(process.execPath, ['--input-type=module', '--eval', script], {
+    cwd: packages.trim(),
+    env: { ACCOUNTS: accounts, CLIENT_SECRET: PASSWORD, REDIRECT_URI: `${publicUrl}/v1/sso/callback` },
+    stdio: ['pipe', 'pipe', 'ignore'],
+  });
+  const issuer = await new Promise((resolve, reject) => {
+    createInterface(provider.stdout).on('line', (line) => line.startsWith('issuer ') && resolve(line.slice(7)));
+    provider.on('exit', () => reject(new Error('the OpenID provider did not start')));
+  });
+  return `
+[oidc]
+issuer = "${issuer}"
+client_id = "causeway"
+client_secret_file = "${secret}"
+public_url = "${publicUrl}"
+groups = { "/ml" = "research" }
+`;
+}
+
 async function start() {
   const folder = mkdtempSync(join(tmpdir(), 'causeway-portal-'));
   // Runs have their own user ids, and must be able to pass through.
   chmodSync(folder, 0o711);
   cpSync('../configs/lab', folder, { recursive: true });
   const ports = await freePorts(20);
+  const oidc = await startProvider(folder, `http://localhost:${ports[3]}`);
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.toml'))) {
     const limit = name === `${SHORT_LOGS}.toml` ? '\nlog_bytes_max = 1048576' : '';
     const text = readFileSync(join(folder, name), 'utf8').replace(/^\[adapters\.local\]/m, `$&${limit}`);
     writeFileSync(
       join(folder, name),
-      text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]),
+      text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]) + (name === `${SINGLE_SIGN_ON}.toml` ? oidc : ''),
     );
   }
   process.env.CAUSEWAY_RING = join(folder, 'data');

@@ -1,5 +1,5 @@
 import { expect, expectAccessible, loaded, openAs, submit, test } from './fixtures';
-import { cli, PASSWORD } from './ring';
+import { call, cli, node, PASSWORD, SINGLE_SIGN_ON } from './ring';
 
 test('a password signs in to the page that was asked for, and signing out ends the session', async ({
   page,
@@ -22,6 +22,41 @@ test('a password signs in to the page that was asked for, and signing out ends t
   await page.getByRole('button', { name: 'Sign out' }).click();
   await expect(page.getByRole('heading', { name: 'Sign in to Causeway' })).toBeVisible();
   expect((await page.request.get('/v1/whoami')).status()).toBe(401);
+});
+
+test('single sign-on returns to the page that was asked for, with the roles of the groups', async ({
+  page,
+  context,
+  expectedErrors,
+}) => {
+  await call('POST', '/v1/groups', { name: 'research' }, SINGLE_SIGN_ON);
+  await call('POST', '/v1/grants', { role: 'viewer', group: 'research' }, SINGLE_SIGN_ON);
+  // The provider's own pages load a font from the internet, and have no icon.
+  await context.route(/^https:/, (route) => route.fulfill({ contentType: 'text/css', body: '' }));
+  expectedErrors.push(/favicon/, /40[13].*\/v1\/sso\/callback/);
+  const base = node(SINGLE_SIGN_ON).url.replace('127.0.0.1', 'localhost');
+  const begin = async () => {
+    await page.goto(`${base}/resources/identifiers?class=IC`);
+    await page.getByRole('link', { name: 'Continue with single sign-on' }).click();
+  };
+
+  await begin();
+  await page.getByRole('link', { name: '[ Cancel ]' }).click();
+  await expect(page.getByText('End-User aborted interaction')).toBeVisible();
+
+  await begin();
+  await page.locator('[name=login]').fill('u1');
+  await page.locator('[name=password]').fill('any');
+  await page.getByRole('button', { name: 'Sign-in' }).click();
+  await page.getByRole('button', { name: 'Continue' }).click();
+  await expect(page.getByRole('heading', { name: 'Identifiers' })).toBeVisible();
+  await expect(page).toHaveURL(`${base}/resources/identifiers?class=IC`);
+  await loaded(page);
+  const identity = await page.evaluate(async () => (await fetch('/v1/whoami')).json());
+  expect(identity).toMatchObject({ principal: `li.wei@${SINGLE_SIGN_ON}`, groups: ['research'] });
+
+  await page.getByRole('button', { name: 'Sign out' }).click();
+  await expect(page.getByRole('heading', { name: 'Sign in to Causeway' })).toBeVisible();
 });
 
 test("the ring's link signs in once, and the first load is at most 600 kB from this node alone", async ({
