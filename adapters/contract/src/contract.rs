@@ -6,7 +6,7 @@
 pub use crate::run_key::RunKey;
 
 use crate::host::{HostReport, HostRequest};
-use crate::job::{CheckpointFound, RunOptions};
+use crate::job::{CheckpointFound, FolderHold, RunOptions};
 use crate::limits::PoolLimits;
 use crate::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
@@ -352,6 +352,13 @@ pub trait Adapter: Send + Sync + 'static {
             return Err(AdapterError::unsupported("run a task with these options"));
         }
         self.submit(request).await
+    }
+
+    /// Keeps a folder in the backend's own cache until the run `key` is removed, and returns whether it is complete.
+    /// Called before the run is submitted, and only with the job feature `CACHE`.
+    async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
+        let _ = (key, folder);
+        Err(AdapterError::unsupported("cache folders"))
     }
 
     /// Returns the run's latest checkpoint if its sequence number is greater than `after`.

@@ -1,5 +1,6 @@
 //! The options of a run beyond its [`RunRequest`](crate::contract::RunRequest), for backends with job features.
 
+use crate::contract::RunInput;
 use crate::vault::Secret;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{Download, JobFeatures, Upload};
@@ -43,6 +44,9 @@ pub struct RunOptions {
     pub uploads: Vec<Upload>,
     /// The folder to save periodically and at termination.
     pub checkpoint: Option<RunCheckpoint>,
+    /// Folders that the run gets without a copy. Only for a backend with the job feature `MOUNTS`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<RunMount>,
     /// Whether the inputs' `source` files were verified, exist for this run alone, and are deleted once it has started.
     /// A backend in the node's process may then give the files themselves to the run, instead of copies.
     #[serde(skip)]
@@ -60,6 +64,7 @@ impl RunOptions {
             && self.downloads.is_empty()
             && self.uploads.is_empty()
             && self.checkpoint.is_none()
+            && self.mounts.is_empty()
             && self.secrets.values().next().is_none()
     }
 }
@@ -71,6 +76,69 @@ pub struct RunArchive {
     pub input: String,
     /// The folder to unpack it in, relative to the run's folder; `.` for that folder itself.
     pub into: String,
+}
+
+/// A folder of the backend's machine that appears in the run's folder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunMount {
+    /// Relative path in the run's folder.
+    pub path: String,
+    /// The folder's absolute path, unless it is `cached`.
+    #[serde(default)]
+    pub source: PathBuf,
+    /// Whether the run may change it.
+    #[serde(default)]
+    pub writable: bool,
+    /// The key of a folder that the backend holds for the run; see [`crate::contract::Adapter::hold_folder`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached: Option<ContentDigest>,
+}
+
+impl RunMount {
+    /// A folder that the run can only read.
+    pub fn read_only(path: impl Into<String>, source: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), source: source.into(), writable: false, cached: None }
+    }
+
+    /// A folder that the run can change.
+    pub fn writable(path: impl Into<String>, source: impl Into<PathBuf>) -> Self {
+        Self { writable: true, ..Self::read_only(path, source) }
+    }
+
+    /// A read-only folder of the backend's own cache.
+    pub fn cached(path: impl Into<String>, key: ContentDigest) -> Self {
+        Self { cached: Some(key), ..Self::read_only(path, PathBuf::new()) }
+    }
+}
+
+/// The contents of a folder, as files that can be sent to a backend.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FolderParts {
+    /// Large files, with their paths in the folder.
+    pub files: Vec<RunInput>,
+    /// Tar archives of everything else, unpacked in this order after the files are placed. Their paths are only labels.
+    pub archives: Vec<RunInput>,
+}
+
+/// A request to keep a folder in a backend's own cache.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FolderHold {
+    /// Identifies the contents, which never change.
+    pub key: ContentDigest,
+    /// The disk space that it takes.
+    pub size_bytes: u64,
+    /// The contents. `None` only asks whether the backend has them, and lets it make room if not.
+    pub parts: Option<FolderParts>,
+}
+
+impl FolderHold {
+    /// A request with these fields.
+    pub fn new(key: ContentDigest, size_bytes: u64, parts: Option<FolderParts>) -> Self {
+        Self { key, size_bytes, parts }
+    }
 }
 
 /// The folder that holds a run's checkpoint.

@@ -3,6 +3,8 @@
 
 pub mod archive;
 #[cfg(target_os = "linux")]
+pub mod cache;
+#[cfg(target_os = "linux")]
 pub mod checkpoint;
 pub mod folder;
 pub mod limits;

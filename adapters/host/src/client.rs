@@ -2,6 +2,7 @@
 
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
+use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use tonic::transport::Channel;
@@ -11,6 +12,7 @@ use tonic::{Code, Response, Status};
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) adapter: AdapterClient<Channel>,
+    pub(super) folders: FoldersClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
 }
@@ -21,6 +23,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         adapter: AdapterClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),
+        folders: FoldersClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
         jobs: JobsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -4,7 +4,7 @@ use crate::client::{Client, or_default, send, send_job, status_text};
 use crate::life::StartFailed;
 use crate::remote::PluginAdapter;
 use adapter_contract::contract::{AdapterError, LogChunk, RunKey, RunRequest, RunStatus};
-use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, features_of, proto};
 use cpi::reason::Reason;
@@ -15,6 +15,8 @@ use tonic::{Code, Response, Status};
 
 /// The slowest rate at which a plugin is expected to copy inputs into a run's folder, in bytes per ms.
 const PLACING_BYTES_PER_MS: u64 = 10_000;
+/// The time for deleting other folders, and for creating many small files, when a plugin caches a folder.
+const HOLDING_MS: u64 = 3_600_000;
 
 /// What a plugin's `Jobs` service offers.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +61,7 @@ impl PluginAdapter {
         let inputs_written = self.unit.transfers_files() && !request.inputs.is_empty();
         if inputs_written && self.platform_status(key).await?.is_none() {
             let began = Instant::now();
-            self.write_inputs(&request).await?;
+            self.write_inputs(key, &request.inputs).await?;
             // The lease runs during the transfer.
             request.lease_ttl_ms = request.lease_ttl_ms.saturating_sub(began.elapsed().as_millis() as u64).max(1);
         }
@@ -77,6 +79,28 @@ impl PluginAdapter {
             return Err(self.broken("submit", &WireError { field: "key", expected: "the key of the request" }));
         }
         Ok(self.with_local_outputs(status))
+    }
+
+    /// Sends the folder's parts, if it has any, and asks the plugin to keep it.
+    pub(super) async fn plugin_hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
+        let inputs_written = self.unit.transfers_files() && folder.parts.is_some();
+        if let Some(parts) = folder.parts.as_ref().filter(|_| inputs_written) {
+            self.write_inputs(key, &parts.files).await?;
+            self.write_inputs(key, &parts.archives).await?;
+        }
+        let request = proto::HoldFolderRequest {
+            run: Some(key.into()),
+            folder: folder.key.0.to_vec(),
+            size_bytes: folder.size_bytes,
+            parts: folder.parts.map(Into::into),
+            inputs_written,
+        };
+        let hold = |mut client: Client, request| async move {
+            client.folders.hold_folder(request).await.map(Response::into_inner)
+        };
+        let extra_ms = HOLDING_MS.saturating_add(request.size_bytes / PLACING_BYTES_PER_MS);
+        let reply: proto::HoldFolderReply = self.call_slowly("hold_folder", extra_ms, request, hold).await?;
+        Ok(reply.complete)
     }
 
     pub(super) async fn plugin_limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {

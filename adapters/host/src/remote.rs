@@ -9,12 +9,14 @@ use adapter_contract::contract::{
     RunState, RunStatus, on_one_server,
 };
 use adapter_contract::host::{HostReport, HostRequest, RECHECK_TIMEOUT};
-use adapter_contract::job::{CheckpointFound, RunOptions, image_features};
+use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions, image_features};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
-use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, proto, reason_from_wire, resource_of};
+use adapter_protocol::wire::{
+    LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, proto, reason_from_wire, resource_of, write_mounts,
+};
 use async_trait::async_trait;
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::reason::{Reason, ReasonCode};
@@ -144,7 +146,13 @@ impl Adapter for PluginAdapter {
         }
     }
 
-    async fn submit_job(&self, request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+    async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
+        self.plugin_hold_folder(key, folder).await
+    }
+
+    async fn submit_job(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+        write_mounts(&options.mounts, &mut request.env)
+            .map_err(|error| AdapterError::fatal(ReasonCode::Internal, error.to_string()))?;
         if request.inputs.iter().any(|input| input.source.to_str().is_none()) {
             return Err(AdapterError::fatal(ReasonCode::Internal, "an input path is not UTF-8"));
         }

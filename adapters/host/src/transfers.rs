@@ -5,9 +5,7 @@
 
 use crate::client::send_job;
 use crate::remote::PluginAdapter;
-use adapter_contract::contract::{
-    AdapterError, OutputFound, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus,
-};
+use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, RunInput, RunKey, RunState, RunStatus};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
@@ -60,8 +58,8 @@ impl Fetched {
 
 impl PluginAdapter {
     /// Sends the parts of the inputs that the plugin does not have yet.
-    pub(super) async fn write_inputs(&self, request: &RunRequest) -> Result<(), AdapterError> {
-        for input in &request.inputs {
+    pub(super) async fn write_inputs(&self, run: RunKey, inputs: &[RunInput]) -> Result<(), AdapterError> {
+        for input in inputs {
             let lost = |error| AdapterError::passing(ReasonCode::InputLost, format!("input {}: {error}", input.path));
             let mut file = File::open(&input.source).await.map_err(lost)?;
             let size = file.metadata().await.map_err(lost)?.len();
@@ -70,7 +68,7 @@ impl PluginAdapter {
                 let mut bytes = vec![0; (size - offset).min(FILE_PIECE_BYTES_MAX as u64) as usize];
                 file.seek(io::SeekFrom::Start(offset)).await.map_err(lost)?;
                 file.read_exact(&mut bytes).await.map_err(lost)?;
-                let (key, digest) = (Some(request.key.into()), input.digest.0.to_vec());
+                let (key, digest) = (Some(run.into()), input.digest.0.to_vec());
                 let piece = proto::WriteInputRequest { key, digest, offset, bytes };
                 let stored = self.call("write_input", piece, send_job!(write_input)).await?.stored;
                 if stored >= size {

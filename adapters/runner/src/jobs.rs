@@ -15,6 +15,7 @@ pub(crate) const RUNNER_FEATURES: JobFeatures = JobFeatures::FOLDERS
     .with(JobFeatures::URLS)
     .with(JobFeatures::SECRETS)
     .with(JobFeatures::CHECKPOINTS)
+    .with(JobFeatures::MOUNTS)
     .with(JobFeatures::GRACE_PERIOD);
 
 /// The time for uploads that is added to the platform's limit.

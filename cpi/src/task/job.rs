@@ -2,14 +2,16 @@
 //!
 //! In JSON both are one flat object. A document without options or omitted amounts serialises exactly as its `TaskSpec` does.
 
+mod datasets;
 mod features;
 mod json;
 mod notify;
 mod omitted;
 mod variables;
 
+pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, PinnedDataset};
 pub use features::JobFeatures;
-pub(super) use json::InputKind;
+pub(super) use json::{InputKind, is_upload};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
@@ -105,7 +107,13 @@ pub struct JobOptions {
     /// The `inputs` whose `from` is `task:TASK/OUTPUT`. The origin replaces them with files and folders.
     #[serde(skip)]
     pub task_inputs: Vec<TaskInput>,
-    /// The `outputs` that have a `to`.
+    /// The `inputs` whose `from` is `data:NAME`.
+    #[serde(skip)]
+    pub datasets: Vec<DatasetInput>,
+    /// The `outputs` whose `to` is `data:NAME`. They are also in [`TaskSpec::outputs`].
+    #[serde(skip)]
+    pub dataset_outputs: Vec<DatasetOutput>,
+    /// The `outputs` whose `to` is a URL.
     #[serde(skip)]
     pub uploads: Vec<Upload>,
     #[serde(skip)]

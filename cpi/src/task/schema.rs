@@ -28,15 +28,14 @@ impl JsonSchema for TaskDocument {
             input["description"] = json!("A file or folder that is placed in the run's directory.");
             input["properties"]["from"]["description"] = json!(
                 "A file, folder or pattern on the submitter's machine, which the CLI uploads; an `s3://`, `https://` \
-                 or `http://` URL; or `task:TASK/OUTPUT`."
+                 or `http://` URL; `task:TASK/OUTPUT`; or a dataset, `data:NAME[@VERSION]`."
             );
             input["properties"]["folder"] =
                 json!({ "type": "boolean", "description": "Whether `digest` names the manifest of a folder." });
         }
         if let Some(output) = definitions.get_mut("OutputFile") {
             output["description"] = json!("A file, folder or pattern that is collected after the run.");
-            output["properties"]["to"] =
-                json!({ "type": "string", "description": "An `s3://` URL that receives it instead of the origin." });
+            output["properties"]["to"] = json!({ "type": "string", "description": "An `s3://` URL or a dataset, `data:NAME`, that receives it instead of the origin." });
         }
         schema
     }

@@ -122,6 +122,7 @@ fn check_all(task: &TaskSpec, job: &JobOptions, dictionary: &Dictionary) -> Resu
     check.placement(&task.placement);
     check.inputs(task, job);
     check.outputs(task, job);
+    check.datasets(task, job);
     check.volumes(task, job);
     check.limits(task);
     check.options(task, job);

@@ -20,6 +20,7 @@ const LEFT_OUT: &[&str] = &[
     "artifacts/inputs",
     "artifacts/partial",
     "ballast",
+    "cache",
     "http.pem",
     "lock",
     "lost+found",

@@ -1,8 +1,10 @@
 //! This node's backends by name, and the backend of each pool. Both can change at runtime.
 
 use crate::review::{Reviewer, RunEnding};
+use crate::shared::FolderSource;
 use adapter_contract::contract::Adapter;
 use cpi::resource::PoolSpec;
+use cpi::task::job::TaskDocument;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
@@ -20,6 +22,7 @@ struct Inner {
     /// The declared pools; each names its backend.
     pools: Vec<PoolSpec>,
     reviewer: Option<Reviewer>,
+    folder_sources: Vec<Arc<dyn FolderSource>>,
 }
 
 impl Backends {
@@ -47,6 +50,20 @@ impl Backends {
     /// Shows the end of each run to `reviewer` before it is reported.
     pub fn review_with(&self, reviewer: Reviewer) {
         self.write(|inner| inner.reviewer = Some(reviewer));
+    }
+
+    /// Lets runs have the folders of `source`. Call it before the executor starts.
+    pub fn add_folder_source(&self, source: Arc<dyn FolderSource>) {
+        self.write(|inner| inner.folder_sources.push(source));
+    }
+
+    pub(crate) fn folder_sources(&self) -> Vec<Arc<dyn FolderSource>> {
+        self.read(|inner| inner.folder_sources.clone())
+    }
+
+    /// The sources of a task's folders.
+    pub(crate) fn folder_sources_of(&self, spec: &TaskDocument) -> Vec<Arc<dyn FolderSource>> {
+        self.folder_sources().into_iter().filter(|source| source.is_used_by(spec)).collect()
     }
 
     pub(crate) async fn review(&self, ending: RunEnding) {

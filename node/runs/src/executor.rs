@@ -220,6 +220,7 @@ impl RunExecutor {
                     release: false,
                     stop: CancellationToken::new(),
                     bound: None,
+                    folders: Vec::new(),
                     saver: None,
                     activity: Activity::default(),
                 };
@@ -240,7 +241,8 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         let trace = job.lease.trace;
         tracing::debug!(%trace, task_id = %key.task, fence = %key.fence, origin = %job.lease.origin, "preparing run");
-        if job.spec.inputs.is_empty() && job.spec.job.folders.is_empty() {
+        let sources = self.backends.folder_sources_of(&job.spec);
+        if job.spec.inputs.is_empty() && job.spec.job.folders.is_empty() && sources.is_empty() {
             job.phase = Phase::Staged;
             self.report(key, RunReportState::Staged);
             return;
@@ -248,8 +250,17 @@ impl RunExecutor {
         let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
         let (fetcher, done, bytes_max) =
             (self.fetcher.clone(), self.done.clone(), self.input_bytes_max.load(Ordering::Relaxed));
+        let run = crate::shared::StagingRun {
+            lease: lease.clone(),
+            spec: Arc::clone(&spec),
+            adapter: Arc::clone(&job.adapter),
+            done: done.clone(),
+        };
         tokio::spawn(async move {
-            let staging = trace.scope(stage::stage(&lease, &spec, &fetcher, bytes_max));
+            let staging = trace.scope(async {
+                stage::stage(&lease, &spec, &fetcher, bytes_max).await?;
+                crate::shared::stage(&sources, &run, fetcher.store()).await
+            });
             let staged = stop.run_until_cancelled(staging).await;
             if let Some(staged) = staged {
                 let _ = done.send(Done::Staged(key, staged));
@@ -323,6 +334,7 @@ impl RunExecutor {
         {
             return self.fail(key, reason);
         }
+        crate::shared::add(&job.folders, &mut request, &mut options);
         if let Some(inputs) = &mut job.bound {
             inputs.add_to(&mut request, &mut options, self.fetcher.store());
         }
@@ -483,6 +495,8 @@ impl RunExecutor {
                     Err(reason) => self.fail(key, reason),
                 }
             }
+            Done::Folders(key, folders) => drop(self.jobs.entry(key).and_modify(|job| job.folders = folders)),
+            Done::Progress(key, text) => self.report(key, RunReportState::Activity(text)),
             Done::StagedBound(key, inputs) => {
                 let Some(job) = self.jobs.get_mut(&key).filter(|job| job.phase == Phase::Staging) else { return };
                 match inputs {
@@ -570,6 +584,11 @@ impl RunExecutor {
         }
         let (done, waits) = (self.done.clone(), self.done.clone());
         let finisher = Finisher {
+            keepers: crate::shared::Keepers {
+                sources: self.backends.folder_sources_of(&job.spec),
+                lease: job.lease.clone(),
+                spec: Arc::clone(&job.spec),
+            },
             key,
             readers: job.lease.readers(),
             adapter: Arc::clone(&job.adapter),

@@ -38,6 +38,7 @@ pub(super) struct Finisher {
     pub adapter: Arc<dyn Adapter>,
     pub store: ArtifactStore,
     pub log_bytes_max: u64,
+    pub keepers: crate::shared::Keepers,
     /// Ends the wait for space, during which the results stay in the run's backend, and the wait for that backend.
     pub stop: CancellationToken,
     /// Receives a line for the task's history when that wait begins.
@@ -49,15 +50,16 @@ impl Finisher {
     pub async fn finish(&self, mut end: RunEnd) -> RunOutcome {
         let (store, mut outcome) = (self.store.for_results(), figures_of(&end));
         let (mut report, left_behind) = report::take(&mut end).await;
-        let mut is_executable = Vec::new();
+        let mut executable = Vec::new();
         for output in end.outputs.iter().take(OUTPUTS_MAX) {
             // A run that has stored one output must not wait for the space that this takes up.
             let may_wait = outcome.outputs.is_empty();
             match self.retry(|| self.put_output(&store, output, may_wait)).await {
                 Ok(Stored { digest, size_bytes }) => {
                     outcome.outputs.push(FileRef { path: output.path.clone(), digest, size_bytes });
-                    is_executable
-                        .push(output.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0));
+                    if output.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0) {
+                        executable.push(output.path.clone());
+                    }
                 }
                 Err(error) => {
                     let why = format!("the provider failed to store it: {error}");
@@ -68,6 +70,15 @@ impl Finisher {
                 }
             }
         }
+        let kept = self.retry(|| self.keepers.keep(outcome.clone())).await;
+        match kept {
+            Ok(rest) => outcome = rest,
+            Err(error) => {
+                let why = format!("failed to keep an output in this region, so it is returned instead: {error}");
+                outcome.reason.get_or_insert(Reason::new(ReasonCode::OutputMissing, why));
+            }
+        }
+        let is_executable: Vec<bool> = outcome.outputs.iter().map(|file| executable.contains(&file.path)).collect();
         match self.retry(|| self.copy_logs(&store)).await {
             Ok(logs) => outcome.logs = logs,
             Err(error) => report.note("stdout and stderr", NoteKind::NotReturned, &error.to_string()),

@@ -26,13 +26,15 @@ impl RunExecutor {
     pub(super) fn forget(&mut self, key: RunKey, adapters: Vec<Arc<dyn Adapter>>) {
         self.table.remove(&key);
         let (store, grace_ms) = (self.fetcher.store().clone(), self.cancel_grace_ms);
+        let sources = self.backends.folder_sources();
         tokio::spawn(async move {
+            let mut ending = Vec::new();
             for adapter in adapters {
                 match adapter.status(key).await {
                     // Call `remove` for an unknown run too: a submission that never started can leave a record.
                     Ok(None | Some(RunStatus { state: RunState::Ended(_), .. })) => {}
                     Ok(Some(_)) => {
-                        tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms));
+                        ending.push(tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
                         continue;
                     }
                     Err(_) => {}
@@ -41,12 +43,16 @@ impl RunExecutor {
                     // The run may have been reported failed or ended during a platform outage, and still be running and
                     // incurring cost.
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to remove run from its backend; will retry");
-                    tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms));
+                    ending.push(tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
                 }
             }
             let unpinned = tokio::task::spawn_blocking(move || store.unpin(PinOwner::Run(key))).await;
             if let Ok(Err(error)) = unpinned {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to unpin the files of an ended run");
+            }
+            futures::future::join_all(ending).await;
+            for source in sources {
+                source.release(key).await;
             }
         });
     }

@@ -54,6 +54,8 @@ pub(super) struct Job {
     pub stop: CancellationToken,
     /// Set once the secrets and the checkpoint are staged, if the task has any.
     pub bound: Option<Box<BoundInputs>>,
+    /// The staged folders that outlive it.
+    pub folders: Vec<crate::shared::Delivery>,
     /// Copies its checkpoints while it runs.
     pub saver: Option<Saver>,
     pub activity: crate::activity::Activity,
@@ -78,6 +80,10 @@ impl Job {
 pub(super) enum Done {
     /// Input staging finished.
     Staged(RunKey, Result<(), Reason>),
+    /// The folders that outlive the run were staged. `Staged` follows.
+    Folders(RunKey, Vec<crate::shared::Delivery>),
+    /// A line for the task's history, about the staging of such a folder.
+    Progress(RunKey, String),
     /// The secrets and the checkpoint were staged.
     StagedBound(RunKey, Result<Box<BoundInputs>, Reason>),
     /// `Adapter::submit`.

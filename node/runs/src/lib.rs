@@ -16,6 +16,7 @@
 
 mod activity;
 pub mod backends;
+pub mod cache;
 pub mod channel;
 pub mod custodians;
 mod events;
@@ -29,6 +30,7 @@ mod outage;
 mod report;
 mod resupply;
 pub mod review;
+pub mod shared;
 mod stage;
 mod table;
 

@@ -27,6 +27,7 @@ use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
 use node_mesh::MeshHandle;
 use node_runs::backends::Backends;
+use node_runs::cache::RegionCache;
 use node_runs::logs::LogService;
 use node_runs::{ExecutorParts, ExecutorSettings, RunExecutor, RunTable};
 use node_scheduling::{Scheduling, SchedulingParts, StoredPolicy};
@@ -204,6 +205,10 @@ impl Placement {
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
+        let cache_dir = config.data.dir.join("cache");
+        let cache = RegionCache::open(&cache_dir, config.data.free_bytes_min)
+            .map_err(|source| OpenStoreError::Folder { path: cache_dir, source })?;
+        backends.add_folder_source(Arc::new(cache.clone()));
         let table = RunTable::sparing(TaskRecords::new(parts.records.clone()).awaited()?);
         let egress = observer.clone();
         let note_egress = move |run, bytes| egress.iter().for_each(|observer| observer.sent(run, bytes));

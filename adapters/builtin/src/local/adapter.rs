@@ -11,13 +11,13 @@ use super::launcher::Launcher;
 use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, secrets, shutdown, uids};
+use super::{Network, Warning, folder, mounts, secrets, shutdown, uids};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
-use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_files::log;
@@ -121,7 +121,9 @@ impl LocalAdapter {
             let accelerators = Accelerators::detect(&options.accelerators, &cancelled).await;
             let disk = DiskCheck::default();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
+            let cache = mounts::OwnCache::open(&config.runs_dir, &options).map_err(folder_error(&given))?;
             let inner = Arc::new(Runs {
+                cache,
                 disk,
                 accelerators,
                 engine,
@@ -141,6 +143,9 @@ impl LocalAdapter {
             *lock(&inner.hello) = hello;
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(secrets::serve(Arc::clone(&inner), secrets)));
+            if inner.cache.is_some() {
+                tokio::spawn(cancelled.clone().run_until_cancelled_owned(mounts::keep_swept(Arc::clone(&inner))));
+            }
             for name in unstarted {
                 if let Err(error) = inner.launcher.launch(&name).await {
                     tracing::warn!(run = name, %error, "failed to launch a submitted run; will retry");
@@ -317,6 +322,8 @@ impl Adapter for LocalAdapter {
 
     fn job_features(&self) -> JobFeatures {
         let files = JobFeatures::FOLDERS.with(JobFeatures::URLS).with(JobFeatures::CHECKPOINTS);
+        let cache = if self.inner.cache.is_some() { JobFeatures::CACHE } else { JobFeatures::NONE };
+        let files = if self.has_namespaces() { files.with(JobFeatures::MOUNTS).with(cache) } else { files };
         let owns_images = lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.owns_images);
         let has_root = owns_images && !self.inner.launcher.options.images.root_pools.is_empty();
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
@@ -334,8 +341,22 @@ impl Adapter for LocalAdapter {
         Ok(folder::read_json(&self.folder(key).join(folder::PROGRESS)).ok())
     }
 
-    async fn submit_job(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+    async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
+        let inner = Arc::clone(&self.inner);
+        let hold = move || match &inner.cache {
+            Some(cache) => cache.hold(key, &folder).map_err(|reason| AdapterError { retryable: false, reason }),
+            None => Err(AdapterError::unsupported("cache folders")),
+        };
+        let held = tokio::task::spawn_blocking(hold).await;
+        held.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string())))
+    }
+
+    async fn submit_job(&self, mut request: RunRequest, mut options: RunOptions) -> Result<RunStatus, AdapterError> {
         check(&request)?;
+        if !options.mounts.is_empty() && !self.has_namespaces() {
+            return Err(AdapterError::unsupported("mount folders without a mount namespace"));
+        }
+        mounts::resolve(&self.inner, &mut options.mounts)?;
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
@@ -485,6 +506,9 @@ impl Adapter for LocalAdapter {
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
         let name = folder::name_of(&key);
+        if let (Some(cache), None | Some(RunState::Ended(_))) = (&self.inner.cache, self.inner.state_of(&name)) {
+            cache.folders.release(key);
+        }
         let uid = {
             let mut runs = lock(&self.inner.runs);
             match runs.get(&name) {

@@ -1,5 +1,6 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
+use super::mounts::PluginMounts;
 use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_protocol::plugin::Backend;
@@ -25,6 +26,9 @@ struct Config {
     cgroup: Option<String>,
     #[serde(default)]
     readable: Vec<PathBuf>,
+    #[serde(default)]
+    mountable: Vec<PathBuf>,
+    cache_bytes: Option<u64>,
     #[serde(default)]
     isolation_required: bool,
     log_bytes_max: Option<u64>,
@@ -79,6 +83,10 @@ impl Backend for LocalBackend {
                 "cgroup": { "type": "string", "default": "causeway", "description": "Parent of the runs' cgroups." },
                 "readable": { "type": "array", "items": { "type": "string" },
                     "description": "Paths that runs may read beyond the usual ones." },
+                "mountable": { "type": "array", "items": { "type": "string" },
+                    "description": "Folders whose contents the node may mount into a run, such as a shared file system." },
+                "cache_bytes": { "type": "integer", "minimum": 0,
+                    "description": "The size of the cache of datasets. Default: half of the disk." },
                 "isolation_required": { "type": "boolean", "default": false },
                 "log_bytes_max": { "type": "integer", "minimum": 1 },
                 "network": { "enum": ["host", "none", "outbound"], "default": "host",
@@ -116,6 +124,7 @@ impl Backend for LocalBackend {
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
         let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
         let mut options = LocalOptions { networks, ..LocalOptions::default() };
+        options.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
         options.accelerators.detect = config.detect_chips.unwrap_or(true);
         options.accelerators.models = config.chip_models;
         options.accelerators.tools_dir = config.chip_tools_dir;

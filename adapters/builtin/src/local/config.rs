@@ -83,6 +83,8 @@ pub struct LocalOptions {
     pub accelerators: AcceleratorOptions,
     /// How container images are pulled. Default: tasks with an image are refused.
     pub images: ImageOptions,
+    /// Set outside the node's process.
+    pub(crate) plugin_mounts: Option<super::mounts::PluginMounts>,
 }
 
 impl LocalOptions {

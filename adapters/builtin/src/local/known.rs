@@ -54,6 +54,7 @@ pub(super) struct Runs {
     pub(super) controllers: Controllers,
     pub(super) accelerators: Accelerators,
     pub(super) disk: DiskCheck,
+    pub(super) cache: Option<super::mounts::OwnCache>,
     pub(super) engine: EngineState,
     pub(super) launcher: Launcher,
     pub(super) hello: Mutex<Result<LaunchHello, String>>,
@@ -72,7 +73,7 @@ impl Runs {
         for entry in std::fs::read_dir(&self.config.runs_dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES {
+            if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES || name == super::mounts::CACHE {
                 continue;
             }
             if name.starts_with('.') {

@@ -26,6 +26,7 @@ mod inputs;
 mod known;
 mod launcher;
 mod memory;
+mod mounts;
 mod network;
 pub mod pids;
 mod prepare;

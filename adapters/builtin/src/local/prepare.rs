@@ -53,6 +53,9 @@ pub(super) fn fill(
     for volume in &request.volumes {
         inputs::make_folder(&work, &volume.path, uid)?;
     }
+    for mount in &options.mounts {
+        adapter_files::cache::mount_point(&work, &mount.path, uid).map_err(inputs::archive_failure)?;
+    }
     let has_secrets = options.secrets.values().next().is_some();
     let record = RunRecord {
         version: 1,

@@ -87,14 +87,19 @@ pub fn scan(selection: &Selection<'_>) -> Result<Scan, ArchiveError> {
 /// Lists a selection. `.git` and Python virtual environments are left out. A link that leaves the folder is replaced by
 /// its target with `follows_links`, or if it leads from a named folder to a file in a cache. Otherwise it is an error.
 pub fn list(selection: &Selection<'_>, follows_links: bool) -> Result<Listing, ArchiveError> {
+    list_up_to(selection, follows_links, ENTRIES_MAX)
+}
+
+/// Like [`list`], with another limit on the number of entries.
+pub fn list_up_to(selection: &Selection<'_>, follows_links: bool, entries_max: u64) -> Result<Listing, ArchiveError> {
     // A repository ignores its data sets, which is why they are named as inputs.
     let (first, fallback) = match selection.is_named {
         true => (Inherited::None, None),
         false => (Inherited::All, Some(Inherited::Specific)),
     };
-    let mut listing = Scanner::run(selection, Some(first), follows_links)?;
+    let mut listing = Scanner::run(selection, Some(first), follows_links, entries_max)?;
     if !listing.has_content && !listing.scan.ignored.is_empty() {
-        listing = Scanner::run(selection, fallback, follows_links)?;
+        listing = Scanner::run(selection, fallback, follows_links, entries_max)?;
     }
     if selection.is_named
         && selection.pattern.is_none()
@@ -113,6 +118,7 @@ struct Scanner<'a> {
     /// `None` disregards all ignore files.
     inherited: Option<Inherited>,
     follows_links: bool,
+    entries_max: u64,
     /// The rules of `.causewayignore` files.
     own_rules: Rules,
     git_rules: Rules,
@@ -126,6 +132,7 @@ impl<'a> Scanner<'a> {
         selection: &Selection<'a>,
         inherited: Option<Inherited>,
         follows_links: bool,
+        entries_max: u64,
     ) -> Result<Listing, ArchiveError> {
         let root = selection.folder.canonicalize().map_err(|error| ArchiveError::io(selection.folder, error))?;
         let mut own_rules = Rules::default();
@@ -142,6 +149,7 @@ impl<'a> Scanner<'a> {
             pattern,
             inherited,
             follows_links,
+            entries_max,
             own_rules,
             git_rules,
             is_excluded: false,
@@ -222,8 +230,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn add(&mut self, path: &Path, source: PathBuf, mut meta: Metadata, is_match: bool) -> Result<(), ArchiveError> {
-        if self.listing.scan.entries.len() as u64 == ENTRIES_MAX {
-            return Err(ArchiveError::TooManyEntries(ENTRIES_MAX));
+        if self.listing.scan.entries.len() as u64 == self.entries_max {
+            return Err(ArchiveError::TooManyEntries(self.entries_max));
         }
         let mut link = None;
         if meta.is_symlink() {

@@ -3,7 +3,7 @@
 use super::credentials;
 use super::service::{Answer, Service, key, wrong};
 use crate::wire::proto::jobs_server;
-use crate::wire::{LOG_CHUNK_BYTES_MAX, WireError, digest, proto, status_of};
+use crate::wire::{LOG_CHUNK_BYTES_MAX, MOUNTS_VARIABLE, WireError, digest, proto, read_mounts, status_of};
 use adapter_contract::contract::{RunRequest, RunState};
 use adapter_contract::job::RunOptions;
 use cpi::reason::ReasonCode;
@@ -31,7 +31,8 @@ impl jobs_server::Jobs for Service {
         let (headers, _, job) = request.into_parts();
         let run = job.run.ok_or_else(|| wrong(WireError { field: "run", expected: "a value" }))?;
         let mut run = RunRequest::try_from(run).map_err(wrong)?;
-        let options = RunOptions::try_from(job.options.unwrap_or_default()).map_err(wrong)?;
+        let mut options = RunOptions::try_from(job.options.unwrap_or_default()).map_err(wrong)?;
+        options.mounts = read_mounts(run.env.remove(MOUNTS_VARIABLE)).map_err(wrong)?;
         let key = run.key;
         if job.inputs_written {
             run.inputs.iter_mut().for_each(|input| input.source = files.input(&key, &input.digest));

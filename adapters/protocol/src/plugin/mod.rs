@@ -6,6 +6,7 @@
 mod credentials;
 mod dial;
 mod files;
+mod folders;
 mod host;
 mod jobs;
 mod serve;

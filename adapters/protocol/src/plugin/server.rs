@@ -5,6 +5,7 @@ use super::service::Service;
 use crate::wire::MESSAGE_BYTES_MAX;
 use crate::wire::proto::adapter_server;
 use crate::wire::proto::adapter_server::AdapterServer;
+use crate::wire::proto::folders_server::FoldersServer;
 use crate::wire::proto::host_server::HostServer;
 use crate::wire::proto::jobs_server::JobsServer;
 use std::path::PathBuf;
@@ -60,8 +61,9 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let jobs = JobsServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
-    builder.add_service(bounded(service)).add_service(jobs).add_service(host)
+    builder.add_service(bounded(service)).add_service(folders).add_service(jobs).add_service(host)
 }
 
 pub(super) fn builder() -> Server {

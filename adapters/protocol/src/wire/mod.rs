@@ -4,6 +4,7 @@
 //! contract does not allow.
 
 mod fault;
+mod folders;
 mod host;
 mod jobs;
 mod machines;
@@ -11,6 +12,7 @@ mod tasks;
 mod tether;
 
 pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
+pub use folders::{MOUNTS_VARIABLE, read_mounts, write_mounts};
 pub use jobs::{features_of, sending_ms};
 pub use machines::resource_of;
 pub(crate) use tasks::digest;

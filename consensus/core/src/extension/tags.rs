@@ -67,6 +67,10 @@ tags! {
     /// On a task: its document has `args` or `user`, which earlier releases cannot read.
     pub(crate) IMAGE_FIELDS: bool = critical(136);
 
+    // Datasets: from 230.
+    /// On a task: its document names datasets, which earlier releases cannot read.
+    pub(crate) DATASET_FIELDS: bool = critical(230);
+
     // Machines: from 48.
 
     // Pools: from 64.

@@ -28,6 +28,8 @@ pub fn long_contents(all: impl IntoIterator<Item = (ContentDigest, u64)>) -> Vec
 pub struct Contents {
     seen: BTreeMap<ContentDigest, Monotonic>,
     by_age: BTreeSet<(Monotonic, ContentDigest)>,
+    /// For this node's own region, which has all other inputs: those that only other regions store.
+    remote: BTreeSet<ContentDigest>,
 }
 
 impl Contents {
@@ -55,6 +57,25 @@ impl Contents {
         let is_there =
             |digest: &ContentDigest| self.seen.get(digest).is_some_and(|at| now.since_ms(*at) < ENTRY_TTL_MS);
         inputs.iter().filter(|(digest, _)| is_there(digest)).map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
+    }
+
+    /// The number of bytes of `inputs` that their origin would have to fetch.
+    pub(crate) fn remote_bytes(&self, inputs: &[(ContentDigest, u64)]) -> u64 {
+        let remote = inputs.iter().filter(|(digest, _)| self.remote.contains(digest));
+        remote.map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
+    }
+}
+
+impl super::Negotiator {
+    /// Records whether an input of the tasks of `me`, this region, is stored only elsewhere. It is not persisted.
+    pub fn set_remote_input(&mut self, me: cpi::ids::MemberId, digest: ContentDigest, is_remote: bool) {
+        let Some(region) = self.origin.directory_mut().get_mut(me) else { return };
+        let remote = &mut region.contents.remote;
+        remote.remove(&digest);
+        if remote.len() == ENTRIES_MAX {
+            remote.pop_first();
+        }
+        remote.extend(is_remote.then_some(digest));
     }
 }
 

@@ -26,7 +26,13 @@ fn may_omit_amounts(spec: &TaskSpec) -> bool {
     may_omit(&spec.resources) || spec.variants.iter().any(|variant| may_omit(&variant.resources))
 }
 
-/// Total size of the uploaded files and folders that declare one.
+/// Total size of the uploaded files and folders that declare one, and of the datasets.
 pub fn input_bytes(task: &TaskDocument) -> u64 {
-    task.job.folders.iter().map(|folder| folder.size_bytes).fold(super::need::stated_bytes(task), u64::saturating_add)
+    let datasets = task.job.pinned_datasets().map(|dataset| dataset.size_bytes);
+    task.job
+        .folders
+        .iter()
+        .map(|folder| folder.size_bytes)
+        .chain(datasets)
+        .fold(super::need::stated_bytes(task), u64::saturating_add)
 }

@@ -24,6 +24,9 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
     if features.contains(JobFeatures::ARGS) || features.contains(JobFeatures::ROOT) {
         extensions.set(tags::IMAGE_FIELDS, &true);
     }
+    if features.contains(JobFeatures::DATASETS) {
+        extensions.set(tags::DATASET_FIELDS, &true);
+    }
     extensions
 }
 

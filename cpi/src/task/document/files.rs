@@ -4,7 +4,7 @@ use super::Places;
 use super::fields::{Field, INPUT, OUTPUT};
 use super::reader::{Read, Reader, invalid};
 use crate::task::is_run_path;
-use crate::task::job::{InputKind, is_url};
+use crate::task::job::{DATASET_SCHEME, InputKind, is_upload, is_url};
 use crate::text::{Content, Node};
 use serde_json::{Map, Value};
 
@@ -66,7 +66,7 @@ pub(super) fn renumber(task: &Map<String, Value>, places: &mut Places) {
         }
     };
     group("inputs", |input| InputKind::of(input) as u8);
-    group("outputs", |output| u8::from(!output["to"].is_null()));
+    group("outputs", |output| u8::from(is_upload(output)));
 }
 
 /// Removes leading `./` and trailing slashes.
@@ -93,6 +93,9 @@ fn default_path(from: &str) -> String {
         Some((fixed, _)) => fixed.rsplit_once('/').map_or(".", |(folder, _)| folder).to_owned(),
         None => path.to_owned(),
     };
+    if let Some(dataset) = from.strip_prefix(DATASET_SCHEME) {
+        return dataset.split('@').next().unwrap_or_default().to_owned();
+    }
     if let Some((scheme, rest)) = from.split_once("://") {
         let is_http = scheme.starts_with("http");
         return last_name(if is_http { rest.split(['?', '#']).next().unwrap_or(rest) } else { rest });

@@ -27,8 +27,14 @@ impl JobFeatures {
     pub const ARGS: Self = Self(1 << 6);
     /// Root inside an image.
     pub const ROOT: Self = Self(1 << 7);
+    /// The backend gives a run folders of its machine without copying them.
+    pub const MOUNTS: Self = Self(1 << 8);
+    /// The backend keeps folders in a cache of its own.
+    pub const CACHE: Self = Self(1 << 9);
+    /// Datasets as inputs and outputs. The node provides this on every backend that has [`Self::FOLDERS`].
+    pub const DATASETS: Self = Self(1 << 10);
 
-    const NAMES: [(Self, &'static str); 8] = [
+    const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
         (Self::URLS, "URLs"),
         (Self::SECRETS, "secrets"),
@@ -37,6 +43,9 @@ impl JobFeatures {
         (Self::IMAGE_PULL_SECRET, "image_pull_secret"),
         (Self::ARGS, "args"),
         (Self::ROOT, "user: root"),
+        (Self::MOUNTS, "mounted folders"),
+        (Self::CACHE, "cached folders"),
+        (Self::DATASETS, "datasets"),
     ];
 
     /// The union.
@@ -70,6 +79,7 @@ impl TaskDocument {
         let has_folders = !job.folders.is_empty() || self.outputs.iter().any(|output| is_many(&output.path));
         [
             (has_folders, JobFeatures::FOLDERS),
+            (!job.datasets.is_empty() || !job.dataset_outputs.is_empty(), JobFeatures::DATASETS),
             (!job.downloads.is_empty() || !job.uploads.is_empty(), JobFeatures::URLS),
             (!job.secrets.is_empty(), JobFeatures::SECRETS),
             (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),

@@ -1,6 +1,6 @@
 //! The canonical JSON form of a [`TaskDocument`]: one flat object, with all kinds of inputs and outputs in their lists.
 
-use super::{JobOptions, TaskDocument, TaskInput, is_url};
+use super::{DATASET_SCHEME, DatasetOutput, JobOptions, TaskDocument, TaskInput, is_url};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value, from_value, json, to_value};
 
@@ -27,6 +27,7 @@ pub(in crate::task) enum InputKind {
     Folder,
     Download,
     Task,
+    Dataset,
 }
 
 impl InputKind {
@@ -39,10 +40,17 @@ impl InputKind {
             Self::Download
         } else if from.starts_with("task:") && entry["digest"].is_null() {
             Self::Task
+        } else if from.starts_with(DATASET_SCHEME) && entry["digest"].is_null() {
+            Self::Dataset
         } else {
             Self::File
         }
     }
+}
+
+/// Whether an entry of `outputs` is sent to a URL.
+pub(in crate::task) fn is_upload(entry: &Value) -> bool {
+    !entry["to"].is_null() && !entry["to"].as_str().is_some_and(|to| to.starts_with(DATASET_SCHEME))
 }
 
 impl Serialize for TaskDocument {
@@ -65,6 +73,11 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     let mut fields: Map<String, Value> = from_value(to_value(&document.spec)?)?;
     fields.extend(from_value::<Map<String, Value>>(to_value(job)?)?);
     document.remove_omitted(&mut fields);
+    for DatasetOutput { index, to } in &job.dataset_outputs {
+        if let Some(entry) = fields.get_mut("outputs").and_then(|outputs| outputs.get_mut(*index)) {
+            entry["to"] = json!(to);
+        }
+    }
     let mut append = |list: &str, entry: Value| {
         if let Value::Array(entries) = fields.entry(list).or_insert_with(|| json!([])) {
             entries.push(entry);
@@ -81,6 +94,9 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     for TaskInput { path, task, output } in &job.task_inputs {
         append("inputs", json!({ "path": path, "from": format!("task:{task}/{output}") }));
     }
+    for dataset in &job.datasets {
+        append("inputs", to_value(dataset)?);
+    }
     for upload in &job.uploads {
         append("outputs", to_value(upload)?);
     }
@@ -96,6 +112,7 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
                 InputKind::File => inputs.push(entry),
                 InputKind::Folder => job.folders.push(from_value(entry)?),
                 InputKind::Download => job.downloads.push(from_value(entry)?),
+                InputKind::Dataset => job.datasets.push(from_value(entry)?),
                 InputKind::Task => {
                     let source = entry["from"].as_str().and_then(|from| from.strip_prefix("task:")).unwrap_or_default();
                     let (task, output) = source.split_once('/').unwrap_or((source, ""));
@@ -106,8 +123,13 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
         }
     }
     if let Some(Value::Array(outputs)) = fields.get_mut("outputs") {
-        for entry in outputs.extract_if(.., |entry| !entry["to"].is_null()) {
+        for entry in outputs.extract_if(.., |entry| is_upload(entry)) {
             job.uploads.push(from_value(entry)?);
+        }
+        for (index, entry) in outputs.iter_mut().enumerate().filter(|(_, entry)| entry["to"].is_string()) {
+            if let Some(Value::String(to)) = entry.as_object_mut().and_then(|entry| entry.remove("to")) {
+                job.dataset_outputs.push(DatasetOutput { index, to });
+            }
         }
     }
     job.omitted = super::omitted::Omitted::of(&fields);

@@ -125,6 +125,8 @@ impl TaskDocument {
             .chain(job.downloads.iter_mut().map(|input| &mut input.path))
             .chain(job.task_inputs.iter_mut().map(|input| &mut input.path));
         inputs.enumerate().for_each(|(at, path)| visit("inputs", at, "path", path));
+        let first_mounted = first_download + job.downloads.len() + job.task_inputs.len();
+        (first_mounted..).zip(job.mounted_paths_mut()).for_each(|(at, path)| visit("inputs", at, "path", path));
         let outputs = spec.outputs.iter_mut().map(|output| &mut output.path);
         let outputs = outputs.chain(job.uploads.iter_mut().map(|output| &mut output.path));
         outputs.enumerate().for_each(|(at, path)| visit("outputs", at, "path", path));

@@ -1,14 +1,16 @@
 //! Validates inputs, outputs and volumes.
 //!
-//! Entries are numbered as in the canonical JSON form: files, folders, downloads, then outputs of other tasks.
+//! Entries are numbered as in the canonical JSON form: files, folders, downloads, outputs of other tasks, then datasets.
 
 use super::{Check, FILES_MAX, VOLUMES_MAX, is_run_path, is_volume_name};
-use crate::task::job::{JobOptions, is_url};
+use crate::task::job::{DatasetRef, JobOptions, is_url};
 use crate::task::{InputFile, TaskSpec};
 use std::collections::BTreeSet;
 
 /// Minimum size of a scratch volume.
 const VOLUME_BYTES_MIN: u64 = 1 << 20;
+/// Maximum number of inputs that are read-only folders.
+const MOUNTED_MAX: usize = 32;
 /// Maximum length of a URL. Presigned ones are long.
 const URL_BYTES_MAX: usize = 8192;
 
@@ -33,6 +35,7 @@ fn input_paths<'a>(task: &'a TaskSpec, job: &'a JobOptions) -> Vec<(&'a str, boo
         .chain(job.folders.iter().map(|folder| (folder.path.as_str(), true)))
         .chain(job.downloads.iter().map(|download| (download.path.as_str(), is_prefix(&download.from))))
         .chain(job.task_inputs.iter().map(|input| (input.path.as_str(), is_folder(&input.output))))
+        .chain(job.mounted_paths().map(|path| (path.as_str(), true)))
         .collect()
 }
 
@@ -86,6 +89,45 @@ impl Check<'_> {
         }
     }
 
+    /// Checks the names of datasets, and that nothing else goes into a read-only folder.
+    pub(super) fn datasets(&mut self, task: &TaskSpec, job: &JobOptions) {
+        let first = task.inputs.len() + job.folders.len() + job.downloads.len() + job.task_inputs.len();
+        for (index, input) in (first..).zip(&job.datasets) {
+            if let Err(message) = input.from.parse::<DatasetRef>() {
+                self.wrong(format!("inputs[{index}].from"), message);
+            }
+        }
+        let inputs = input_paths(task, job);
+        self.unless(inputs.len() - first <= MOUNTED_MAX, "inputs", "at most 32 inputs may be read-only folders");
+        for (index, &(path, _)) in inputs.iter().enumerate().skip(first).take(MOUNTED_MAX) {
+            let at = format!("inputs[{index}].path");
+            if path == "." {
+                self.path(&at, path);
+            }
+            let others = inputs.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, other)| other.0);
+            let outputs = output_paths(task, job).map(|output| output.trim_end_matches('/'));
+            let saved = job.checkpoint.iter().map(|checkpoint| checkpoint.path.as_str());
+            let mut written = outputs.chain(saved).filter(|other| *other == "." || overlap(other, path));
+            let mut inside = others.filter(|other| other.len() >= path.len() && overlap(other, path));
+            if let Some(other) = inside.next().or_else(|| written.next()) {
+                self.wrong(at, format!("overlaps {other:?}; this folder is read-only, so give it a path of its own"));
+            }
+        }
+        let mut names = BTreeSet::new();
+        for output in &job.dataset_outputs {
+            let message = match output.to.parse::<DatasetRef>() {
+                Err(message) => message,
+                Ok(dataset) if dataset.version.is_some() => "write data:NAME; the output gets the next version".into(),
+                Ok(_) if job.array.is_some() => {
+                    "an array cannot write a dataset; add a task that takes its outputs with `from: task:`".into()
+                }
+                Ok(dataset) if names.insert(dataset.name.clone()) => continue,
+                Ok(_) => "another output goes to this dataset".into(),
+            };
+            self.wrong(format!("outputs[{}].to", output.index), message);
+        }
+    }
+
     pub(super) fn outputs(&mut self, task: &TaskSpec, job: &JobOptions) {
         self.unless(task.outputs.len() + job.uploads.len() <= FILES_MAX, "outputs", "at most 1000 outputs");
         for (index, path) in output_paths(task, job).enumerate() {
@@ -101,7 +143,10 @@ impl Check<'_> {
             if upload.to.starts_with("s3://") {
                 self.url(&at, &upload.to);
             } else {
-                self.wrong(at, "an s3:// URL is required; without `to`, the output is returned to the origin");
+                self.wrong(
+                    at,
+                    "an s3:// URL is required, or data:NAME; without `to`, the output is returned to the origin",
+                );
             }
         }
     }

@@ -158,6 +158,11 @@ async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
         adapter: Arc::new(region.fake.clone()),
         store: region.store.clone(),
         log_bytes_max: 1 << 20,
+        keepers: crate::shared::Keepers {
+            sources: Vec::new(),
+            spec: Arc::new(crate::stage::read_document(&lease).unwrap()),
+            lease: lease.clone(),
+        },
         stop: CancellationToken::new(),
         on_wait: Box::new(|_| ()),
     };

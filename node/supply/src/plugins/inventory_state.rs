@@ -143,7 +143,9 @@ pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &Inven
 pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeMap<String, JobFeatures> {
     let of = |pool: &PoolSpec| {
         let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
-        started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features())
+        let own = started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features());
+        // The node copies a dataset to a backend that cannot mount it.
+        if own.contains(JobFeatures::FOLDERS) { own.with(JobFeatures::DATASETS) } else { own }
     };
     declared.iter().map(|pool| (pool.name.clone(), of(pool))).collect()
 }

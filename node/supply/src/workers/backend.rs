@@ -5,7 +5,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
 use adapter_host::WORKER_POOL;
@@ -226,6 +226,10 @@ impl Adapter for Workers {
         }
         lock(&self.runs).remove(&key);
         Ok(())
+    }
+
+    async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
+        self.required_worker_of(key).await?.adapter.hold_folder(key, folder).await
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {

@@ -88,7 +88,11 @@ pub struct Inbox {
     notices: Arc<PeerQueue<(MemberId, Extensions)>>,
     answer: Arc<OnceLock<Responder>>,
     stats: InboxStats,
+    held: std::sync::RwLock<Vec<HeldFolders>>,
 }
+
+/// Returns whether the region holds a folder, such as a dataset, for the tasks of an origin. It must not block.
+pub type HeldFolders = Arc<dyn Fn(MemberId, &ContentDigest) -> bool + Send + Sync>;
 
 /// Creates the inbox and the queues that the driver reads.
 pub fn inbox(me: MemberId, federation: Federation, members: KnownMembers) -> (Arc<Inbox>, Queues) {
@@ -105,13 +109,32 @@ pub fn inbox(me: MemberId, federation: Federation, members: KnownMembers) -> (Ar
         notices: Arc::clone(&notices),
         answer: Arc::clone(&answer),
     };
-    (Arc::new(Inbox { me, federation, members, asks, contracts, custody, notices, answer, stats }), queues)
+    (
+        Arc::new(Inbox {
+            me,
+            federation,
+            members,
+            asks,
+            contracts,
+            custody,
+            notices,
+            answer,
+            stats,
+            held: Default::default(),
+        }),
+        queues,
+    )
 }
 
 impl Inbox {
     /// Counters of rejected and dropped input.
     pub fn stats(&self) -> &InboxStats {
         &self.stats
+    }
+
+    /// Also reports these folders to an origin that asks which of its inputs are here.
+    pub fn report_held(&self, folders: HeldFolders) {
+        self.held.write().unwrap_or_else(std::sync::PoisonError::into_inner).push(folders);
     }
 
     fn verify(&self, from: MemberId, envelope: &[u8]) -> Result<Vec<u8>, String> {
@@ -203,7 +226,11 @@ impl Inbox {
     /// Replies immediately, so the reply precedes the offer for an ask in the same frame.
     fn report_contents(&self, origin: MemberId, about: Attempt, contents: Vec<ContentDigest>) {
         let Some(answering) = self.answer.get() else { return };
-        let looked_up = contents.into_iter().map(|content| (content, answering.store.has_for(origin, &content)));
+        let held = self.held.read().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let has = |content: &ContentDigest| {
+            answering.store.has_for(origin, content) || held.iter().any(|holds| holds(origin, content))
+        };
+        let looked_up = contents.into_iter().map(|content| (content, has(&content)));
         let message = Message::Has(about, looked_up.collect());
         send_now(answering.peers.as_ref(), &answering.seal, origin, &[message.into()]);
     }

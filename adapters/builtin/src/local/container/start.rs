@@ -51,6 +51,7 @@ fn has_files(RunRecord { request, options, .. }: &RunRecord) -> bool {
     request.outputs.iter().any(|output| ![REPORT_OUTPUT, LEFT_BEHIND_OUTPUT].contains(&output.path.as_str()))
         || !request.inputs.is_empty()
         || !request.volumes.is_empty()
+        || !options.mounts.is_empty()
         || !options.downloads.is_empty()
         || !options.uploads.is_empty()
         || options.checkpoint.is_some()

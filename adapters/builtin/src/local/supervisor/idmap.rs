@@ -16,6 +16,22 @@ const NONE: Option<&str> = None;
 
 /// Returns a detached, read-only mount of `folder`, in which the node's files have `id` as their user and group.
 pub(super) fn owned_by(folder: &Path, id: u32) -> io::Result<OwnedFd> {
+    sys::mapped_mount(folder, &mapping(id)?, false)
+}
+
+/// Enters a new mount namespace, in which `id` owns the node's files in `folder` and may change them. On a file system
+/// that cannot map ids, such as NFS, the folder's own modes apply.
+pub(super) fn lend(folder: &Path, id: u32) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
+    match mapping(id).and_then(|mapping| sys::mapped_mount(folder, &mapping, true)) {
+        Ok(mapped) => sys::attach_mount(&mapped, folder),
+        Err(_) => Ok(()),
+    }
+}
+
+/// A user namespace that maps the node's ids to `id`.
+fn mapping(id: u32) -> io::Result<File> {
     // The kernel takes the mapping from a user namespace, which only a process can create.
     let (mut ours, mut theirs) = UnixStream::pair()?;
     let Some(helper) = sys::fork()? else {
@@ -34,7 +50,7 @@ pub(super) fn owned_by(folder: &Path, id: u32) -> io::Result<OwnedFd> {
     });
     drop(ours);
     let _ = nix::sys::wait::waitpid(helper, None);
-    sys::mapped_mount(folder, &namespace?)
+    namespace
 }
 
 /// Tries such a mount of `folder` as a layer of an overlay. Enters a mount namespace, so call it in a child process.

@@ -228,6 +228,7 @@ impl Sandbox {
             shm_bytes: child.record.request.need.memory_bytes.max(SHM_BYTES_MIN),
             files: environment::own_files(ids, child.network),
             renamed: vec![(self.etc.copy.clone(), ETC.into())],
+            mounts: child.record.options.mounts.clone(),
             links: Vec::new(),
         };
         if let Some(group) = child.group {
@@ -235,6 +236,9 @@ impl Sandbox {
         }
         let grant = &child.record.grant;
         own.renamed.extend(grant.nodes.iter().map(|node| (node.source.clone(), node.target.clone())));
+        if let Some(id) = child.record.uid {
+            own.mounts.iter().filter(|mount| mount.writable).try_for_each(|mount| idmap::lend(&mount.source, id))?;
+        }
         if let Some(image) = child.image {
             image::mount_overlay(child, image, &mut own)?;
         }

@@ -82,14 +82,15 @@ pub(super) fn isolate_mounts(command: &mut Command) {
 }
 
 /// Returns a detached, read-only mount of `folder`, whose owners are translated by the user namespace `mapping`.
-pub(super) fn mapped_mount(folder: &Path, mapping: &File) -> io::Result<OwnedFd> {
+pub(super) fn mapped_mount(folder: &Path, mapping: &File, writable: bool) -> io::Result<OwnedFd> {
     let path = CString::new(folder.as_os_str().as_encoded_bytes())?;
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: the path ends with NUL.
     let fd = Errno::result(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) })?;
     // SAFETY: the descriptor is new, so nothing else owns it.
     let tree = unsafe { OwnedFd::from_raw_fd(fd as RawFd) };
-    let attributes: [u64; 4] = [libc::MOUNT_ATTR_IDMAP | libc::MOUNT_ATTR_RDONLY, 0, 0, mapping.as_raw_fd() as u64];
+    let access = if writable { libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV } else { libc::MOUNT_ATTR_RDONLY };
+    let attributes: [u64; 4] = [libc::MOUNT_ATTR_IDMAP | access, 0, 0, mapping.as_raw_fd() as u64];
     let (fd, size) = (tree.as_raw_fd(), size_of_val(&attributes));
     // SAFETY: `struct mount_attr` is these four words: flags to set, flags to clear, propagation, user namespace.
     Errno::result(unsafe {

@@ -4,6 +4,7 @@
 
 use super::environment::OWN_FILES;
 use super::etc::ETC;
+use adapter_contract::job::RunMount;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
@@ -66,6 +67,8 @@ pub(super) struct Own {
     pub files: [String; 5],
     /// Folders that are mounted read-only under other names, as source and target.
     pub renamed: Vec<(PathBuf, PathBuf)>,
+    /// Folders that are mounted on existing folders in `work`.
+    pub mounts: Vec<RunMount>,
     /// Symbolic links, as path and content.
     pub links: Vec<(PathBuf, PathBuf)>,
 }
@@ -91,6 +94,12 @@ impl View {
         let devices = DEVICES.into_iter().filter(|device| Path::new(device).exists());
         binds.extend(devices.map(|device| bind(Path::new(device), device, false)));
         binds.extend(own.renamed.into_iter().map(|(source, target)| Bind { source, target, writable: false }));
+        let target = |mount: &RunMount| Path::new(WORK).join(&mount.path);
+        binds.extend(own.mounts.iter().map(|it| Bind {
+            source: it.source.clone(),
+            target: target(it),
+            writable: it.writable,
+        }));
         let links = LINKS.map(|(path, content)| (path.into(), content.into())).into_iter().chain(own.links);
         let mut view =
             Self { stage: own.tmp, binds, links: links.collect(), shm_bytes: own.shm_bytes, files: own.files };
@@ -211,7 +220,12 @@ pub(super) fn below(root: &Path, path: &Path) -> PathBuf {
 
 fn attach(source: &Path, target: &Path) -> io::Result<()> {
     let source = below(Path::new(HOST), source);
-    if source.is_dir() {
+    if target.parent().is_some_and(|parent| parent.starts_with(WORK)) {
+        // An earlier step of the run may have put a link on the way, which could lead to the machine's files.
+        if target.canonicalize()? != target {
+            return Err(io::Error::other("the path has become a link"));
+        }
+    } else if source.is_dir() {
         std::fs::create_dir_all(target)?;
     } else {
         target.parent().map(std::fs::create_dir_all).transpose()?;

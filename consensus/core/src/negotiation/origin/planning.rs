@@ -142,8 +142,11 @@ impl Origin {
         let terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
         let (wishes, dictionary) = (&plan.request.wishes, self.directory.dictionary());
         let terms = with_lead_time(terms, self.directory.get(from), &offer.target, wishes, dictionary);
-        let region = self.directory.get(from).filter(|_| from != self.me);
-        let missing = |region: &Region| region.missing_bytes(&plan.request.need, &plan.request.wishes, now.mono);
+        let (region, is_own) = (self.directory.get(from), from == self.me);
+        let missing = |region: &Region| match is_own {
+            true => region.contents.remote_bytes(&plan.request.wishes.inputs),
+            false => region.missing_bytes(&plan.request.need, &plan.request.wishes, now.mono),
+        };
         let data_bytes = region.map_or(0, missing);
         plan.offers.push(PlannedOffer {
             member: from,

@@ -27,7 +27,10 @@ impl Origin {
         let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         let has_all = |member: MemberId| {
             let region = self.directory.get(member);
-            member == self.me || region.is_some_and(|r| r.contents.bytes_of(&task.wishes.inputs, now.mono) == bytes)
+            if member == self.me {
+                return region.is_none_or(|r| r.contents.remote_bytes(&task.wishes.inputs) == 0);
+            }
+            region.is_some_and(|r| r.contents.bytes_of(&task.wishes.inputs, now.mono) == bytes)
         };
         if ranking.candidates.first().is_none_or(|best| has_all(best.member)) {
             // The best candidate needs no transfer, so do not spend time asking.
@@ -36,7 +39,9 @@ impl Origin {
         let mut timeout_ms = self.config.ask_deadline_ms_min;
         let mut asked = false;
         for member in ranking.candidates.iter().take(ASKED_MAX).map(|candidate| candidate.member) {
-            let Some(region) = self.directory.get(member).filter(|_| !has_all(member)) else { continue };
+            let Some(region) = self.directory.get(member).filter(|_| member != self.me && !has_all(member)) else {
+                continue;
+            };
             timeout_ms = timeout_ms.max(region.answers.timeout_ms(region.rtt_ms));
             out.send(member, seek(Attempt { task: id, fence: task.custody.fence }, &task.wishes));
             asked = true;

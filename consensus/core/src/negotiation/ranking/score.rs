@@ -81,9 +81,13 @@ fn left_over_permille(class: &ClassDigest, chip_milli: u64) -> u32 {
     counts.min().map_or(0, |tightest| permille(tightest - asked, server))
 }
 
-/// Bytes of the inputs that would leave this region.
+/// Bytes of the inputs that would move between regions.
 fn moved_bytes(request: &RankingRequest<'_>, member: MemberId, region: &Region) -> u64 {
-    if member == request.me { 0 } else { region.missing_bytes(request.need, request.wishes, request.now) }
+    if member == request.me {
+        region.contents.remote_bytes(&request.wishes.inputs)
+    } else {
+        region.missing_bytes(request.need, request.wishes, request.now)
+    }
 }
 
 /// A run's maximum cost: its time limit at this price, plus input egress.

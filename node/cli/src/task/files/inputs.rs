@@ -136,6 +136,7 @@ fn replaced(folder: &LocalFolder, folders: &[LocalFolder], spec: &TaskDocument) 
     (files.filter_map(|path| below(path)))
         .chain(others.filter_map(|path| below(path)).filter(|path| !is_folder(path)))
         .chain(same)
+        .chain(job.mounted_paths().filter_map(|path| below(path)))
         // The run's own files go there.
         .chain(below(".causeway"))
         .collect()

@@ -1,0 +1,113 @@
+//! Decides which folders of the machine a run may mount, and keeps the cache of a backend that has its own.
+
+use super::config::LocalOptions;
+use super::known::{Runs, lock};
+use adapter_contract::contract::{AdapterError, RunKey};
+use adapter_contract::job::{FolderHold, RunMount};
+use adapter_files::cache::{FolderCache, assemble};
+use cpi::reason::{Reason, ReasonCode};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The cache's folder, next to the run folders.
+pub(super) const CACHE: &str = "cache";
+const FREE_BYTES_MIN: u64 = 1 << 30;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// A hold ends after this time if its run was never submitted.
+const UNSUBMITTED_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+/// The settings of a backend that runs outside the node's process, such as a worker's.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PluginMounts {
+    /// The folders in which the node may name mounts.
+    pub mountable: Vec<PathBuf>,
+    /// The size of the cache. Default: half of the disk.
+    pub cache_bytes: Option<u64>,
+}
+
+/// The backend's own cache.
+pub(super) struct OwnCache {
+    pub folders: FolderCache,
+    filling: Mutex<()>,
+}
+
+impl OwnCache {
+    /// Returns `None` in the node's process, where runs mount the node's cache.
+    pub fn open(runs_dir: &Path, options: &LocalOptions) -> io::Result<Option<Self>> {
+        let Some(settings) = &options.plugin_mounts else { return Ok(None) };
+        let folders = FolderCache::open(&runs_dir.join(CACHE), FREE_BYTES_MIN)?;
+        folders.set_limit(settings.cache_bytes);
+        Ok(Some(Self { folders, filling: Mutex::default() }))
+    }
+
+    /// Blocking.
+    pub fn hold(&self, run: RunKey, folder: &FolderHold) -> Result<bool, Reason> {
+        let (key, label) = (folder.key, "a folder for this machine");
+        let disk = |error: io::Error| Reason::new(ReasonCode::DiskFull, format!("{label}: {error}"));
+        if self.folders.hold(key, run).map_err(disk)?.is_some() {
+            return Ok(true);
+        }
+        let Some(parts) = &folder.parts else {
+            return self.folders.reserve(folder.size_bytes).map(|_| false).map_err(|error| error.reason(label));
+        };
+        let _filling = lock(&self.filling);
+        if self.folders.find(&key).is_none() {
+            // Parts that were sent here have no other use. Those on the node's own disk are read-only.
+            let is_writable = |path: &Path| path.metadata().is_ok_and(|meta| !meta.permissions().readonly());
+            let may_take = parts.files.iter().all(|part| is_writable(&part.source));
+            let copied = parts.archives.iter().chain(parts.files.iter().filter(|_| !may_take));
+            let bytes = copied.filter_map(|part| part.source.metadata().ok()).map(|meta| meta.len()).sum();
+            let (draft, _reservation) = self.folders.begin(&key, bytes).map_err(|error| error.reason(label))?;
+            assemble(&draft, parts, may_take)?;
+            self.folders.publish(&key, label).map_err(disk)?;
+        }
+        Ok(true)
+    }
+}
+
+/// Evicts from the backend's own cache for ever.
+pub(super) async fn keep_swept(runs: Arc<Runs>) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let runs = Arc::clone(&runs);
+        let sweep = move || {
+            let Some(cache) = &runs.cache else { return Ok(()) };
+            cache
+                .folders
+                .release_orphans(UNSUBMITTED_MAX, |run| runs.state_of(&super::folder::name_of(&run)).is_some());
+            cache.folders.sweep()
+        };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(sweep).await {
+            tracing::warn!(%error, "failed to evict cached folders");
+        }
+    }
+}
+
+/// Gives each mount a source without links, or refuses it.
+pub(super) fn resolve(runs: &Runs, mounts: &mut [RunMount]) -> Result<(), AdapterError> {
+    for mount in mounts {
+        let path = mount.path.clone();
+        let refused = |why: String| AdapterError::fatal(ReasonCode::StartFailed, format!("{path}: {why}"));
+        if let Some(key) = &mount.cached {
+            let found = runs.cache.as_ref().and_then(|cache| cache.folders.find(key));
+            mount.source = found.ok_or_else(|| refused("it is not in this machine's cache".to_owned()))?;
+            mount.writable = false;
+            continue;
+        }
+        let shown = mount.source.display().to_string();
+        let source = mount.source.canonicalize().ok().filter(|source| source.is_dir());
+        if let Some(settings) = &runs.launcher.options.plugin_mounts {
+            let readable = runs.config.read_paths.iter().filter(|_| !mount.writable);
+            let mut allowed = settings.mountable.iter().chain(readable).filter_map(|folder| folder.canonicalize().ok());
+            if !allowed.any(|folder| source.as_ref().is_some_and(|source| source.starts_with(folder))) {
+                return Err(refused(format!("{shown} is not a folder below this machine's `mountable` folders")));
+            }
+        }
+        mount.source = source.ok_or_else(|| refused(format!("{shown} is not a folder on this machine")))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,404 @@
+//! A cache of read-only folders, such as datasets, with least-recently-used eviction. A folder that a run holds is never
+//! evicted. All calls block.
+//!
+//! ```text
+//! <random name>/           a complete folder. Others may enter the root but not list it, so the name grants access.
+//! index/<key>.json         its name and size; written last, and modified at each use
+//! index/<key>.<run>.hold   a run holds it
+//! index/<key>.draft/       a folder that is being filled; it survives a restart
+//! index/<key>.parts/       archives of its small files, for backends that need a copy
+//! index/<name>.trash/      being deleted
+//! ```
+
+#[cfg(test)]
+mod tests;
+mod tree;
+
+pub use tree::{assemble, mount_point};
+
+use adapter_contract::contract::RunKey;
+use adapter_contract::job::FolderParts;
+use adapter_contract::run_key::{key_of, name_of};
+use adapter_contract::sync::lock;
+use cpi::ids::ContentDigest;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::units::ByteSize;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+const INDEX: &str = "index";
+/// A folder that no run has used for this long is evicted.
+const IDLE_MAX: Duration = Duration::from_secs(30 * 86_400);
+/// The same for a draft that no run holds.
+const DRAFT_IDLE_MAX: Duration = Duration::from_secs(86_400);
+/// Eviction keeps a tenth of the disk free for other writers, up to this.
+const RESERVE_BYTES_MAX: u64 = 100 << 30;
+
+/// Why a folder cannot be cached.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CacheError {
+    /// It does not fit, even after eviction.
+    #[error("it needs {needed} in the cache, and the disk has {available} available")]
+    Full {
+        /// The space that it takes.
+        needed: ByteSize,
+        /// The free space beyond what must stay free.
+        available: ByteSize,
+    },
+    /// The disk failed.
+    #[error("the cache cannot be used: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl CacheError {
+    /// The reason for a run that needs the folder `label`.
+    pub fn reason(&self, label: &str) -> Reason {
+        let code = if matches!(self, Self::Full { .. }) { ReasonCode::StagingFull } else { ReasonCode::DiskFull };
+        Reason::new(code, format!("{label}: {self}"))
+    }
+}
+
+/// A complete folder.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CachedFolder {
+    /// What it is, for operators.
+    pub label: String,
+    /// The disk space that it takes.
+    pub size_bytes: u64,
+    /// When a run last began or ceased to hold it.
+    #[serde(skip, default = "SystemTime::now")]
+    pub used: SystemTime,
+    /// The number of runs that hold it.
+    #[serde(skip)]
+    pub runs: usize,
+    name: String,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    folders: BTreeMap<ContentDigest, CachedFolder>,
+    holds: BTreeSet<(ContentDigest, RunKey)>,
+    /// Folders to evict as soon as no run holds them.
+    unwanted: BTreeSet<ContentDigest>,
+    /// Space promised to fills in progress.
+    reserved_bytes: u64,
+    bytes_max: Option<u64>,
+}
+
+impl State {
+    fn is_held(&self, key: &ContentDigest) -> bool {
+        self.holds.iter().any(|(held, _)| held == key)
+    }
+}
+
+/// Space that other fills leave alone, until this is dropped.
+#[derive(Debug)]
+pub struct Reservation(Arc<Mutex<State>>, u64);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        lock(&self.0).reserved_bytes -= self.1;
+    }
+}
+
+/// A cache in one folder, which only this process uses. Clones share it.
+#[derive(Debug, Clone)]
+pub struct FolderCache {
+    root: PathBuf,
+    free_bytes_min: u64,
+    state: Arc<Mutex<State>>,
+    /// Held while the files of an entry are created or removed. `state` is never held during I/O.
+    changing: Arc<Mutex<()>>,
+}
+
+impl FolderCache {
+    /// Opens the cache in `root`, which is created if necessary. No fill leaves less than `free_bytes_min` on its disk.
+    pub fn open(root: &Path, free_bytes_min: u64) -> io::Result<Self> {
+        fs::create_dir_all(root.join(INDEX))?;
+        fs::set_permissions(root, Permissions::from_mode(0o711))?;
+        fs::set_permissions(root.join(INDEX), Permissions::from_mode(0o700))?;
+        let cache =
+            Self { root: root.canonicalize()?, free_bytes_min, state: Arc::default(), changing: Arc::default() };
+        let mut state = State::default();
+        for (path, key, kind) in cache.index()? {
+            if kind == "json" {
+                match serde_json::from_slice::<CachedFolder>(&fs::read(&path)?) {
+                    Ok(folder) if cache.root.join(&folder.name).is_dir() => {
+                        state.folders.insert(key, CachedFolder { used: path.metadata()?.modified()?, ..folder });
+                    }
+                    _ => fs::remove_file(path)?,
+                }
+            } else if let Some(run) = kind.strip_suffix(".hold").and_then(key_of) {
+                state.holds.insert((key, run));
+            }
+        }
+        for entry in fs::read_dir(&cache.root)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if key_named(&name).is_some() && state.folders.values().all(|folder| folder.name != name) {
+                cache.discard(&cache.root.join(name))?;
+            }
+        }
+        *lock(&cache.state) = state;
+        Ok(cache)
+    }
+
+    /// The folder that holds the cache.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    fn path(&self, key: &ContentDigest, kind: &str) -> PathBuf {
+        self.root.join(INDEX).join(format!("{}.{kind}", key.hex()))
+    }
+
+    fn hold_path(&self, key: &ContentDigest, run: &RunKey) -> PathBuf {
+        self.path(key, &format!("{}.hold", name_of(run)))
+    }
+
+    /// The entries of the index, each with its key and the rest of its name.
+    fn index(&self) -> io::Result<Vec<(PathBuf, ContentDigest, String)>> {
+        let parse = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok()?;
+            let (key, kind) = name.split_once('.')?;
+            Some((entry.path(), key_named(key)?, kind.to_owned()))
+        };
+        Ok(fs::read_dir(self.root.join(INDEX))?.flatten().filter_map(parse).collect())
+    }
+
+    /// Sets the size above which folders are evicted. The default is half of the disk.
+    pub fn set_limit(&self, bytes_max: Option<u64>) {
+        lock(&self.state).bytes_max = bytes_max;
+    }
+
+    /// The size above which folders are evicted.
+    pub fn limit_bytes(&self) -> io::Result<u64> {
+        let bytes_max = lock(&self.state).bytes_max;
+        bytes_max.map_or_else(|| self.disk().map(|(_, total)| total / 2), Ok)
+    }
+
+    /// The free and the total bytes of the disk.
+    pub fn disk(&self) -> io::Result<(u64, u64)> {
+        let disk = nix::sys::statvfs::statvfs(&self.root)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+        Ok((bytes(disk.blocks_available()), bytes(disk.blocks())))
+    }
+
+    /// The path of a complete folder. It does not block.
+    pub fn find(&self, key: &ContentDigest) -> Option<PathBuf> {
+        lock(&self.state).folders.get(key).map(|folder| self.root.join(&folder.name))
+    }
+
+    /// The complete folders. It does not block.
+    pub fn list(&self) -> Vec<(ContentDigest, CachedFolder)> {
+        let state = lock(&self.state);
+        let runs = |key: &ContentDigest| state.holds.iter().filter(|(held, _)| held == key).count();
+        state.folders.iter().map(|(key, folder)| (*key, CachedFolder { runs: runs(key), ..folder.clone() })).collect()
+    }
+
+    /// The runs that hold anything. It does not block.
+    pub fn holders(&self) -> BTreeSet<RunKey> {
+        lock(&self.state).holds.iter().map(|(_, run)| *run).collect()
+    }
+
+    /// Protects a folder, or its draft, until `run` is released, also across restarts. Returns its path if it is complete.
+    pub fn hold(&self, key: ContentDigest, run: RunKey) -> io::Result<Option<PathBuf>> {
+        let _changing = lock(&self.changing);
+        File::create(self.hold_path(&key, &run))?;
+        let mut state = lock(&self.state);
+        state.holds.insert((key, run));
+        state.unwanted.remove(&key);
+        drop(state);
+        self.touch(&key);
+        match self.find(&key) {
+            // Somebody has cleaned up the disk.
+            Some(path) if !path.is_dir() => self.unlist(&key).map(|()| None),
+            found => Ok(found),
+        }
+    }
+
+    fn touch(&self, key: &ContentDigest) {
+        let now = SystemTime::now();
+        lock(&self.state).folders.entry(*key).and_modify(|folder| folder.used = now);
+        let _ = File::open(self.path(key, "json")).and_then(|file| file.set_modified(now));
+    }
+
+    /// Ends the holds of a run.
+    pub fn release(&self, run: RunKey) {
+        let released: Vec<_> = lock(&self.state).holds.extract_if(.., |(_, holder)| *holder == run).collect();
+        for (key, _) in released {
+            let _ = fs::remove_file(self.hold_path(&key, &run));
+            self.touch(&key);
+        }
+    }
+
+    /// Ends the holds that are older than `age`, of runs that are not `known`.
+    pub fn release_orphans(&self, age: Duration, is_known: impl Fn(RunKey) -> bool) {
+        let holds = lock(&self.state).holds.clone();
+        for (key, run) in holds {
+            if !is_known(run) && is_older(&self.hold_path(&key, &run), age) {
+                self.release(run);
+            }
+        }
+    }
+
+    /// Makes room for `bytes` more, and reserves it. The limit is exceeded if runs hold too much.
+    pub fn reserve(&self, bytes: u64) -> Result<Reservation, CacheError> {
+        let available = |free: u64, reserved: u64| free.saturating_sub(self.free_bytes_min).saturating_sub(reserved);
+        let full = |available| CacheError::Full { needed: ByteSize(bytes), available: ByteSize(available) };
+        // Evict nothing for a folder that cannot fit.
+        let unheld = self.list().into_iter().filter(|(_, folder)| folder.runs == 0).map(|(_, it)| it.size_bytes);
+        let most = available(unheld.fold(self.disk()?.0, u64::saturating_add), 0);
+        if bytes > most {
+            return Err(full(most));
+        }
+        self.evict(bytes)?;
+        let (free, _) = self.disk()?;
+        let mut state = lock(&self.state);
+        if bytes > available(free, state.reserved_bytes) {
+            return Err(full(available(free, state.reserved_bytes)));
+        }
+        state.reserved_bytes += bytes;
+        Ok(Reservation(Arc::clone(&self.state), bytes))
+    }
+
+    /// Returns the draft of a held folder, with space for `size_bytes` in all. Fill only one draft of a key at a time.
+    pub fn begin(&self, key: &ContentDigest, size_bytes: u64) -> Result<(PathBuf, Reservation), CacheError> {
+        let draft = self.path(key, "draft");
+        fs::create_dir_all(&draft)?;
+        let reservation = self.reserve(size_bytes.saturating_sub(tree::size_of(&draft)?))?;
+        Ok((draft, reservation))
+    }
+
+    /// Makes a draft read-only and durable, and returns its final path.
+    pub fn publish(&self, key: &ContentDigest, label: &str) -> io::Result<PathBuf> {
+        let draft = self.path(key, "draft");
+        let size_bytes = tree::seal(&draft)?;
+        let (label, name) = (label.to_owned(), random_name()?);
+        let (path, _changing) = (self.root.join(&name), lock(&self.changing));
+        fs::rename(draft, &path)?;
+        self.write(key, CachedFolder { label, size_bytes, used: SystemTime::now(), runs: 0, name })?;
+        Ok(path)
+    }
+
+    fn write(&self, key: &ContentDigest, folder: CachedFolder) -> io::Result<()> {
+        write_durably(&self.path(key, "json"), &serde_json::to_vec(&folder)?)?;
+        lock(&self.state).folders.insert(*key, folder);
+        Ok(())
+    }
+
+    /// Returns a held, complete folder as parts. The first call reads all of it; make only one call for a key at a time.
+    pub fn parts(&self, key: &ContentDigest) -> Result<FolderParts, CacheError> {
+        let (folder, list) = (self.path(key, "parts"), self.path(key, "parts").join("list"));
+        let stored = fs::read(&list).ok().and_then(|json| serde_json::from_slice::<FolderParts>(&json).ok());
+        // The paths are absolute, and the cache may have been moved.
+        if let Some(parts) = stored.filter(|parts| parts.archives.iter().all(|part| part.source.exists())) {
+            return Ok(parts);
+        }
+        let source = self.find(key).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let _reservation = self.reserve(tree::archived_bytes(&source)?)?;
+        fs::create_dir_all(&folder)?;
+        let parts = tree::split(&source, &folder)?;
+        write_durably(&list, &serde_json::to_vec(&parts).map_err(io::Error::from)?)?;
+        let (added, _changing) = (tree::size_of(&folder)?, lock(&self.changing));
+        let entry = lock(&self.state).folders.get(key).cloned();
+        if let Some(entry) = entry {
+            self.write(key, CachedFolder { size_bytes: entry.size_bytes + added, ..entry })?;
+        }
+        Ok(parts)
+    }
+
+    /// Evicts a folder now or, if a run holds it, at the first sweep after that run's release.
+    pub fn remove(&self, key: &ContentDigest) -> io::Result<()> {
+        lock(&self.state).unwanted.insert(*key);
+        self.evict(0)
+    }
+
+    /// Evicts what is idle or exceeds the limit, and deletes abandoned drafts.
+    pub fn sweep(&self) -> io::Result<()> {
+        for (path, key, _) in self.index()?.into_iter().filter(|(.., kind)| kind == "draft") {
+            let _changing = lock(&self.changing);
+            if !lock(&self.state).is_held(&key) && is_older(&path, DRAFT_IDLE_MAX) {
+                self.discard(&path)?;
+            }
+        }
+        self.evict(0)
+    }
+
+    /// Evicts folders, least recently used first, until `bytes` more are within the limit and the disk's reserve.
+    fn evict(&self, bytes: u64) -> io::Result<()> {
+        self.empty_trash()?;
+        let ((free, total), limit) = (self.disk()?, self.limit_bytes()?);
+        let changing = lock(&self.changing);
+        let mut folders = self.list();
+        let (unwanted, coming) = {
+            let mut state = lock(&self.state);
+            let held: BTreeSet<_> = state.holds.iter().map(|(key, _)| *key).collect();
+            let unwanted: BTreeSet<_> = state.unwanted.extract_if(.., |key| !held.contains(key)).collect();
+            (unwanted, state.reserved_bytes.saturating_add(bytes))
+        };
+        let used = folders.iter().map(|(_, folder)| folder.size_bytes).fold(coming, u64::saturating_add);
+        let kept_free = self.free_bytes_min.saturating_add((total / 10).min(RESERVE_BYTES_MAX));
+        let mut excess = used.saturating_sub(limit).max(kept_free.saturating_add(coming).saturating_sub(free));
+        folders.sort_by_key(|(key, folder)| (!unwanted.contains(key), folder.used));
+        for (key, folder) in folders.iter().filter(|(_, folder)| folder.runs == 0) {
+            if excess > 0 || unwanted.contains(key) || folder.used.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
+                self.unlist(key)?;
+                excess = excess.saturating_sub(folder.size_bytes);
+            }
+        }
+        unwanted.iter().try_for_each(|key| self.discard(&self.path(key, "draft")))?;
+        drop(changing);
+        self.empty_trash()
+    }
+
+    /// Removes a folder from the index. The caller holds `changing`.
+    fn unlist(&self, key: &ContentDigest) -> io::Result<()> {
+        let Some(folder) = lock(&self.state).folders.remove(key) else { return Ok(()) };
+        self.discard(&self.path(key, "parts"))?;
+        self.discard(&self.root.join(folder.name))?;
+        unless_missing(fs::remove_file(self.path(key, "json")))
+    }
+
+    fn discard(&self, path: &Path) -> io::Result<()> {
+        unless_missing(fs::rename(path, self.root.join(INDEX).join(format!("{}.trash", random_name()?))))
+    }
+
+    fn empty_trash(&self) -> io::Result<()> {
+        let mut trash = self.index()?.into_iter().filter(|(.., kind)| kind == "trash");
+        trash.try_for_each(|(path, ..)| unless_missing(fs::remove_dir_all(path)))
+    }
+}
+
+fn key_named(hex: &str) -> Option<ContentDigest> {
+    format!("sha256:{hex}").parse().ok()
+}
+
+fn random_name() -> io::Result<String> {
+    let mut bytes = [0; 32];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(ContentDigest(bytes).hex())
+}
+
+fn is_older(path: &Path, age: Duration) -> bool {
+    path.metadata().and_then(|meta| meta.modified()).is_ok_and(|at| at.elapsed().is_ok_and(|since| since >= age))
+}
+
+fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let draft = path.with_extension("new");
+    let mut file = File::create(&draft)?;
+    file.write_all(bytes)?;
+    file.sync_data()?;
+    fs::rename(draft, path)
+}

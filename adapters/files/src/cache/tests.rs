@@ -1,0 +1,79 @@
+use super::*;
+use cpi::ids::{Epoch, Fence, MemberId, TaskId};
+
+fn run(n: u8) -> RunKey {
+    RunKey { task: TaskId([n; 16]), fence: Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 } }
+}
+
+fn key(n: u8) -> ContentDigest {
+    ContentDigest([n; 32])
+}
+
+/// Caches a folder of 1 MiB for run `n`.
+fn fill(cache: &FolderCache, n: u8) -> PathBuf {
+    assert_eq!(cache.hold(key(n), run(n)).unwrap(), None);
+    let (draft, _reservation) = cache.begin(&key(n), 1 << 20).unwrap();
+    fs::write(draft.join("file"), vec![n; 1 << 20]).unwrap();
+    cache.publish(&key(n), "test").unwrap()
+}
+
+fn cached(cache: &FolderCache) -> Vec<u8> {
+    cache.list().into_iter().map(|(key, _)| key.0[0]).collect()
+}
+
+#[test]
+fn a_held_folder_is_never_evicted_even_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = fill(&FolderCache::open(dir.path(), 0).unwrap(), 1);
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    cache.set_limit(Some(0));
+    fill(&cache, 2);
+    cache.remove(&key(1)).unwrap();
+    cache.sweep().unwrap();
+    assert_eq!((cached(&cache), cache.find(&key(1))), (vec![1, 2], Some(path.clone())));
+    assert_eq!(path.join("file").metadata().unwrap().permissions().mode() & 0o777, 0o444);
+    cache.release_orphans(Duration::ZERO, |known| known == run(2));
+    cache.sweep().unwrap();
+    assert_eq!((cached(&cache), path.exists()), (vec![2], false));
+}
+
+#[test]
+fn the_least_recently_used_folder_makes_room_unless_that_cannot_help() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    cache.set_limit(Some(5 << 19));
+    for n in [1, 2] {
+        fill(&cache, n);
+    }
+    [2, 1].into_iter().for_each(|n| cache.release(run(n)));
+    assert!(matches!(cache.reserve(u64::MAX / 2), Err(CacheError::Full { .. })));
+    assert_eq!(cached(&cache), [1, 2]);
+    fill(&cache, 3);
+    assert!(cache.find(&key(2)).is_none() && cache.find(&key(3)).is_some());
+    // A nearly full disk evicts more.
+    let (free, total) = cache.disk().unwrap();
+    assert!(cache.find(&key(1)).is_some() || free < total / 5);
+}
+
+#[test]
+fn parts_make_the_same_folder_and_are_verified() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(&dir.path().join("cache"), 0).unwrap();
+    cache.hold(key(1), run(1)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
+    fs::create_dir_all(draft.join("a/empty")).unwrap();
+    fs::write(draft.join("a/small"), "small").unwrap();
+    File::create(draft.join("a/large")).unwrap().set_len(64 << 20).unwrap();
+    std::os::unix::fs::symlink("a/small", draft.join("link")).unwrap();
+    cache.publish(&key(1), "test").unwrap();
+    let mut parts = cache.parts(&key(1)).unwrap();
+    assert_eq!((parts.files.len(), parts.archives.len(), &cache.parts(&key(1)).unwrap()), (1, 1, &parts));
+    let copy = dir.path().join("copy");
+    fs::create_dir(&copy).unwrap();
+    assemble(&copy, &parts, true).unwrap();
+    assert_eq!(fs::read_to_string(copy.join("link")).unwrap(), "small");
+    assert!(copy.join("a/empty").is_dir() && copy.join("a/large").metadata().unwrap().len() == 64 << 20);
+    assert!(mount_point(&copy, "link/x", None).is_err() && mount_point(&copy, "a/x", None).is_ok());
+    (parts.files, parts.archives[0].digest) = (Vec::new(), key(9));
+    assert_eq!(assemble(&copy, &parts, true).unwrap_err().code, ReasonCode::InputCorrupt);
+}
