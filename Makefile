@@ -14,6 +14,7 @@ SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20
 LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
+	packaging/postrm scripts/package-programs.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
 LINTED_PYTHON := sdk/python examples scripts/api tests/chat
 # A stage uses all cores, not a share of make's job slots.
@@ -65,7 +66,7 @@ release: setup ## all programs, with full optimisation
 runner: setup ## a static causeway-runner for any container image; prints its path
 	@CARGO="$(CARGO)" scripts/runner.sh
 
-package: setup ## a .deb and a tarball, in dist/
+package: setup ## a .deb, an RPM and a tarball for glibc 2.28, in dist/ (options: scripts/package.sh)
 	@scripts/setup.sh package
 	@CARGO="$(CARGO)" scripts/package.sh
 
@@ -160,6 +161,11 @@ soak: release ## five nodes under load and seeded faults for MINUTES minutes, 30
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
 		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::
+
+.PHONY: test-host
+test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; slow; options: tests/host/run.sh)
+	@scripts/setup.sh host
+	@$(if $(DEB)$(PROGRAMS),,$(MAKE) --no-print-directory setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/host/run.sh
 
 .PHONY: idle-traffic
 idle-traffic: build ## measure the idle traffic of 30 regions (POOLS=20 each; OLD=path/to/causeway runs one of them; needs root)

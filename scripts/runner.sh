@@ -4,6 +4,8 @@
 #
 # Only the program itself is linked once more, from the libraries that the workspace is built with. To tell cargo of other flags
 # would build all of them anew, for half an hour: so cargo calls rustc through this script, which calls it a second time.
+#
+#   STATIC_SYSROOT=DIR   link the glibc of this sysroot
 set -euo pipefail
 
 if [ -n "${CAUSEWAY_STATIC_TO:-}" ]; then # as cargo's wrapper: RUSTC ARGUMENTS...
@@ -18,7 +20,7 @@ if [ -n "${CAUSEWAY_STATIC_TO:-}" ]; then # as cargo's wrapper: RUSTC ARGUMENTS.
     esac
     shift
   done
-  exec "${arguments[@]}" -C target-feature=+crt-static >&2
+  exec "${arguments[@]}" -C target-feature=+crt-static ${STATIC_SYSROOT:+"-Clink-arg=--sysroot=$STATIC_SYSROOT"} >&2
 fi
 
 cd "$(dirname "$0")/.."

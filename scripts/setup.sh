@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Gets a fresh Debian or Ubuntu machine ready to build Causeway. Quick and silent when all is there; otherwise says
-# what is missing, why it is needed, and installs it with apt where that is allowed.
+# Gets a fresh machine ready to build Causeway. Quick and silent when all is there; otherwise says what is missing and
+# why it is needed, and installs it where that is allowed: with apt, or for building and packaging also with dnf.
 #
 #   scripts/setup.sh          install what is missing
-#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint` and `package`
+#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `package` and `host`
 #   scripts/setup.sh --check  only say what is missing; exit code 1 if anything is
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -58,7 +58,13 @@ case ${1:-} in
            want busybox-static "the content of those images"      sh -c 'test -x /bin/busybox && ! ldd /bin/busybox'
            want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;
-  package) want dpkg-dev   "builds the .deb"                      command -v dpkg-shlibdeps ;;
+  host)    want mmdebstrap "builds the guest"                     command -v mmdebstrap
+           want e2fsprogs  "makes its disks"                      command -v mkfs.ext4
+           want openssh-client "runs commands in it"              command -v ssh ;;
+esac
+case ${1:-} in
+  package | host) want binutils "strips and checks the programs"  command -v readelf
+                  [[ ${FORMATS:-rpm} != *rpm* ]] || want rpm "builds the RPM" command -v rpmbuild ;;
 esac
 case ${1:-} in
   test | soak) want nftables "the firewalls of runs and tests"     test -x /usr/sbin/nft
@@ -74,14 +80,16 @@ esac
 fetch_registry() { [ "${1:-}" != test ] || scripts/registry.sh >/dev/null; }
 [ ${#missing[@]} -eq 0 ] && { fetch_registry "$@"; exit 0; }
 
-install="apt-get install -y --no-install-recommends ${missing[*]}"
-[ "${1:-}" = --check ] && die "not ready. To install: sudo $install"
-if ! command -v apt-get >/dev/null; then
-  say "this is not Debian or Ubuntu, so nothing was installed. The same things elsewhere:"
-  say "  Fedora: sudo dnf install make gcc gcc-c++ clang clang-devel"
-  say "  Arch:   sudo pacman -S --needed base-devel clang"
-  die "then run this again."
+if command -v apt-get >/dev/null; then
+  installer=(apt-get install -y --no-install-recommends)
+elif command -v dnf >/dev/null && [[ ${1:-package} =~ ^(package|--check)$ ]]; then
+  installer=(dnf install -y)
+  mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sed 's/^g++$/gcc-c++/; s/^libclang-dev$/clang-devel/; s/^rpm$/rpm-build/')
+else
+  die "those are Debian's names. Install the same things with this system's package manager, then run this again."
 fi
+install="${installer[*]} ${missing[*]}"
+[ "${1:-}" = --check ] && die "not ready. To install: sudo $install"
 as_root=()
 if [ "$(id -u)" -ne 0 ]; then
   if command -v sudo >/dev/null && { sudo -n true 2>/dev/null || [ -t 0 ]; }; then
@@ -95,11 +103,10 @@ if [ "$(id -u)" -ne 0 ]; then
     die "nothing was changed."
   fi
 fi
-say "installing with apt: ${missing[*]}"
-export DEBIAN_FRONTEND=noninteractive
+say "installing with ${installer[0]}: ${missing[*]}"
 log=$(mktemp); trap 'rm -f "$log"' EXIT
-apt_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}" >"$log" 2>&1; }
-apt_install || { "${as_root[@]}" apt-get update -q >>"$log" 2>&1 || true; apt_install; } \
-  || { tail -n 20 "$log" >&2; die "apt could not install them (its last lines are above). Fix that, or install by hand: sudo $install"; }
+try_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive "${installer[@]}" "${missing[@]}" >"$log" 2>&1; }
+try_install || { [ "${installer[0]}" = dnf ] || "${as_root[@]}" apt-get update -q >>"$log" 2>&1 || true; try_install; } \
+  || { tail -n 20 "$log" >&2; die "${installer[0]} could not install them (its last lines are above). Fix that, or install by hand: sudo $install"; }
 fetch_registry "$@"
 say "done"
