@@ -6,6 +6,7 @@ pub mod archive;
 pub mod cache;
 #[cfg(target_os = "linux")]
 pub mod checkpoint;
+pub mod chunks;
 pub mod folder;
 pub mod limits;
 pub mod log;

@@ -75,6 +75,7 @@ impl ArtifactStore {
             }
         }
         self.clear_stale_holders()?;
+        self.clear_stale_lists()?;
         Ok(removed)
     }
 }

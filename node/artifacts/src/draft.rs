@@ -1,5 +1,6 @@
 //! An artifact being written: hashed and encrypted into a temporary file, then renamed once it is complete and synced.
 
+use crate::chunked::lists::BackgroundChunker;
 use crate::error::PutError;
 use crate::store::ArtifactStore;
 use cpi::ids::{ContentDigest, MemberId};
@@ -41,6 +42,7 @@ pub(super) struct Draft {
     /// Buffered plaintext, at most one piece. It is held back until we know whether it is the last piece.
     piece: Vec<u8>,
     hash: sha2::Sha256,
+    chunker: Option<BackgroundChunker>,
     size: u64,
     unseen: u64,
     /// The last background sync. The kernel reports a write error only once, so its result must not be lost.
@@ -60,6 +62,12 @@ impl Draft {
         Ok(Self::of(store, path, file.map_err(PutError::disk)?, Seal::new(store.keys())))
     }
 
+    /// Also computes and stores the chunk list, if the content is large.
+    pub fn with_list(mut self) -> Self {
+        self.chunker = Some(BackgroundChunker::default());
+        self
+    }
+
     /// Resumes the partial file of a transfer from `from`, even one of an earlier process, or starts a new one.
     pub fn resume(
         store: &ArtifactStore,
@@ -68,7 +76,29 @@ impl Draft {
         turn: DraftLock,
     ) -> Result<Self, PutError> {
         let path = store.partial_path(from, digest);
-        let mut draft = match PartialFile::read(&path, store.keys(), digest) {
+        let partial = PartialFile::read(&path, store.keys(), digest, false);
+        Self::continuing(store, path, digest, partial, Some(turn))
+    }
+
+    /// Like [`Self::resume`], for a `path` at which only one content is ever written. A torn end is cut off.
+    pub fn resume_fixed(
+        store: &ArtifactStore,
+        path: PathBuf,
+        digest: &ContentDigest,
+        turn: Option<DraftLock>,
+    ) -> Result<Self, PutError> {
+        let partial = PartialFile::read(&path, store.keys(), digest, true);
+        Self::continuing(store, path, digest, partial, turn)
+    }
+
+    fn continuing(
+        store: &ArtifactStore,
+        path: PathBuf,
+        digest: &ContentDigest,
+        partial: Option<PartialFile>,
+        turn: Option<DraftLock>,
+    ) -> Result<Self, PutError> {
+        let mut draft = match partial {
             Some(PartialFile { file, seal, hash, pieces }) => {
                 let mut draft = Self::of(store, path, file, seal);
                 (draft.pieces, draft.hash, draft.size) = (pieces, hash, pieces * PIECE_BYTES);
@@ -80,7 +110,7 @@ impl Draft {
                 draft
             }
         };
-        (draft.resumable, draft._turn) = (true, Some(turn));
+        (draft.resumable, draft._turn) = (true, turn);
         Ok(draft)
     }
 
@@ -92,6 +122,7 @@ impl Draft {
             pieces: 0,
             piece: Vec::new(),
             hash: sha2::Sha256::new(),
+            chunker: None,
             size: 0,
             unseen: 0,
             write_back: None,
@@ -124,6 +155,9 @@ impl Draft {
         if self.unseen > SPACE_CHECK_BYTES {
             self.unseen = 0;
             self.store.check_space()?;
+        }
+        if let Some(chunker) = &mut self.chunker {
+            chunker.update(bytes).map_err(PutError::Disk)?;
         }
         self.hash.update(bytes);
         while !bytes.is_empty() {
@@ -166,6 +200,9 @@ impl Draft {
             return Err(PutError::Mismatch { found: digest, expected });
         }
         let stored = Stored { digest, size_bytes: self.size };
+        if let Some(list) = self.chunker.take().and_then(BackgroundChunker::finish) {
+            store.save_list(&digest, &list);
+        }
         // If the artifact is already stored, just restart its grace period.
         if store.touch(&digest) {
             return Ok(stored);
@@ -208,23 +245,29 @@ struct PartialFile {
 
 impl PartialFile {
     /// Returns `None` if any piece fails to decrypt, even just a torn last one. Encrypting different bytes under the
-    /// same piece number would reuse the nonce and reveal both, so the caller must start over with a new key.
-    fn read(path: &Path, keys: &NodeKeys, digest: &ContentDigest) -> Option<Self> {
+    /// same piece number would reuse the nonce and reveal both, so the caller must start over with a new key. If the
+    /// bytes cannot differ (`is_fixed`), the file is cut before that piece instead.
+    fn read(path: &Path, keys: &NodeKeys, digest: &ContentDigest, is_fixed: bool) -> Option<Self> {
         let file = File::options().read(true).write(true).open(path).ok()?;
         let mut head = [0; HEAD_BYTES as usize];
         file.read_exact_at(&mut head, 0).ok()?;
         let seal = Seal::of_file(keys, &head, digest)?;
         let sealed = file.metadata().ok()?.len().checked_sub(HEAD_BYTES)?;
-        if !sealed.is_multiple_of(SEALED_PIECE_BYTES) {
-            return None;
-        }
-        let pieces = sealed / SEALED_PIECE_BYTES;
-        let (mut hash, mut piece) = (sha2::Sha256::new(), Vec::new());
-        for number in 0..pieces {
+        let (mut hash, mut piece, mut pieces) = (sha2::Sha256::new(), Vec::new(), 0);
+        while pieces < sealed / SEALED_PIECE_BYTES {
             piece.resize(SEALED_PIECE_BYTES as usize, 0);
-            file.read_exact_at(&mut piece, offset_of(number)).ok()?;
-            seal.open(number, false, &mut piece).ok()?;
+            file.read_exact_at(&mut piece, offset_of(pieces)).ok()?;
+            if seal.open(pieces, false, &mut piece).is_err() {
+                break;
+            }
             hash.update(&piece);
+            pieces += 1;
+        }
+        if sealed != pieces * SEALED_PIECE_BYTES {
+            if !is_fixed {
+                return None;
+            }
+            file.set_len(offset_of(pieces)).ok()?;
         }
         Some(Self { file, seal, hash, pieces })
     }

@@ -1,15 +1,18 @@
 //! The client side of transfers: fetches an artifact from another member, resumes after interruptions, and verifies its
-//! digest.
+//! digest. A large one travels in chunks (`chunked`); a small one, or one from an older release, on one stream.
 
 use crate::draft::{Draft, DraftLock};
 use crate::error::PutError;
+use crate::limits::Pacer;
+use crate::progress::{FileProgress, Progress};
 use crate::proof::is_proved;
 use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,18 +21,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc};
 
 /// Maximum concurrent fetches across all members. Each has its own flow-control window, and a member serves only a few
-/// at once. This leaves one of a link's eight bulk streams for acknowledgements.
+/// at once. This leaves a bulk stream of each link for acknowledgements. Chunks do not count.
 const FETCHES_MAX: usize = 7;
 /// A stream that delivers nothing for this long is reopened.
 pub(super) const STALL: Duration = Duration::from_secs(20);
 /// Maximum consecutive attempts without progress.
-const TRIES: u32 = 6;
+pub(super) const TRIES: u32 = 6;
 /// The bytes that are passed to the disk writer at once.
 const CHUNK_BYTES: usize = 128 << 10;
 /// Chunks queued for the disk writer. The bound applies backpressure to the sender.
 const CHUNKS_WAITING: usize = 8;
 /// Initial retry delay; doubles up to 5 s.
-const BACK_OFF: Duration = Duration::from_millis(100);
+pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -40,12 +43,72 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub trait StreamOpener: Send + Sync {
     /// Opens a bulk stream to `to`; `header` identifies the request.
     async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>>;
+
+    /// Opens one of the parallel streams of a large transfer. Also returns whether it has a connection of its own, which
+    /// is tried if `_direct` is set.
+    async fn open_parallel(
+        &self,
+        to: MemberId,
+        header: Bytes,
+        _direct: bool,
+    ) -> io::Result<(Box<dyn ByteStream>, bool)> {
+        Ok((self.open_stream(to, header).await?, false))
+    }
 }
 
 #[async_trait]
 impl StreamOpener for node_mesh::MeshHandle {
     async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
         Ok(Box::new(self.open_bulk(to, header).await.map_err(io::Error::other)?))
+    }
+
+    async fn open_parallel(
+        &self,
+        to: MemberId,
+        header: Bytes,
+        direct: bool,
+    ) -> io::Result<(Box<dyn ByteStream>, bool)> {
+        let stream = node_mesh::MeshHandle::open_parallel(self, to, header, direct).await.map_err(io::Error::other)?;
+        let is_direct = stream.is_direct();
+        let stream: Box<dyn ByteStream> = Box::new(stream);
+        Ok((stream, is_direct))
+    }
+}
+
+/// An artifact to fetch.
+#[derive(Debug, Clone)]
+pub struct Wanted {
+    pub(super) task: TaskId,
+    pub(super) digest: ContentDigest,
+    pub(super) size_bytes_max: u64,
+    pub(super) also_from: BTreeSet<MemberId>,
+    pub(super) project: Option<String>,
+    progress: Option<Progress>,
+}
+
+impl Wanted {
+    /// `digest`, which its holders have pinned for `task`.
+    pub fn new(task: TaskId, digest: ContentDigest, size_bytes_max: u64) -> Self {
+        Self { task, digest, size_bytes_max, also_from: BTreeSet::new(), project: None, progress: None }
+    }
+
+    /// Also takes chunks from those of `members` that have it and confirm that the origin may read it.
+    #[must_use]
+    pub fn also_from(mut self, members: impl IntoIterator<Item = MemberId>) -> Self {
+        self.also_from.extend(members);
+        self
+    }
+
+    /// Reuses the chunks of `project`, named as in [`ArtifactStore::set_task_projects`], instead of the task's.
+    #[must_use]
+    pub fn in_project(self, project: String) -> Self {
+        Self { project: Some(project), ..self }
+    }
+
+    /// Counts into `progress` instead of the task's.
+    #[must_use]
+    pub fn reporting(self, progress: &Progress) -> Self {
+        Self { progress: Some(progress.clone()), ..self }
     }
 }
 
@@ -95,12 +158,12 @@ pub enum FetchError {
 /// Fetches artifacts into this node's store.
 #[derive(Clone)]
 pub struct ArtifactFetcher {
-    me: MemberId,
-    store: ArtifactStore,
+    pub(super) me: MemberId,
+    pub(super) store: ArtifactStore,
     /// Limit on the total size of stored and in-flight artifacts.
     bytes_max: u64,
     coming: Arc<AtomicU64>,
-    opener: Arc<dyn StreamOpener>,
+    pub(super) opener: Arc<dyn StreamOpener>,
     slots: Arc<Semaphore>,
     running: Arc<Mutex<TransferLocks>>,
 }
@@ -116,7 +179,7 @@ enum Reuse {
 }
 
 /// Store capacity reserved for an in-flight artifact; released on drop.
-struct SpaceReservation {
+pub(super) struct SpaceReservation {
     coming: Arc<AtomicU64>,
     bytes: u64,
 }
@@ -167,7 +230,7 @@ impl ArtifactFetcher {
         digest: ContentDigest,
         size_bytes_max: u64,
     ) -> Result<Transfer, FetchError> {
-        self.obtain(member, task, digest, size_bytes_max, Reuse::Allowed).await
+        self.fetch_for(member, member, task, digest, size_bytes_max).await
     }
 
     /// Like [`Self::fetch`], for a result whose caller tries again until there is space. One that does not fit is refused
@@ -182,7 +245,7 @@ impl ArtifactFetcher {
         if !self.store.has(&digest) && member != self.me {
             let store = self.store.clone();
             let admit = move || {
-                let written = std::fs::metadata(store.partial_path(member, &digest)).map_or(0, |file| file.len());
+                let written = store.partial_bytes(&member.to_string(), &digest);
                 store.admit(Some(task), digest, size_bytes, written)
             };
             tokio::task::spawn_blocking(admit).await.map_err(broken_task)??;
@@ -203,34 +266,62 @@ impl ArtifactFetcher {
         digest: ContentDigest,
         size_bytes_max: u64,
     ) -> Result<Transfer, FetchError> {
-        if member == origin {
-            return self.fetch(member, task, digest, size_bytes_max).await;
-        }
+        self.fetch_wanted(origin, member, &Wanted::new(task, digest, size_bytes_max)).await
+    }
+
+    /// Like [`Self::fetch_for`], with further sources and options.
+    pub async fn fetch_wanted(
+        &self,
+        origin: MemberId,
+        member: MemberId,
+        wanted: &Wanted,
+    ) -> Result<Transfer, FetchError> {
+        let (task, digest) = (wanted.task, wanted.digest);
+        let is_vouched = member == origin || self.vouch(origin, member, task, digest).await?;
+        let reuse = if is_vouched { Reuse::Allowed } else { Reuse::Never };
+        let progress = wanted.progress.clone().unwrap_or_else(|| self.progress(task)).of_file(digest);
+        let transfer = self.obtain((origin, member), wanted, reuse, &progress).await?;
+        let size_bytes = self.store.size(&digest).unwrap_or(0);
+        progress.begin(size_bytes, size_bytes);
+        Ok(transfer)
+    }
+
+    /// The progress into which every fetch for `task` counts.
+    pub fn progress(&self, task: TaskId) -> Progress {
+        self.store.progress(task)
+    }
+
+    /// Asks `member` to confirm that `origin` may read the artifact. False if its release cannot.
+    pub(super) async fn vouch(
+        &self,
+        origin: MemberId,
+        member: MemberId,
+        task: TaskId,
+        digest: ContentDigest,
+    ) -> Result<bool, FetchError> {
         let unreachable = |source| FetchError::Unreachable { member, digest, source };
         let header = Check::Vouch { task, digest, member: origin }.to_header();
-        let slot = self.slots.acquire().await.expect("the semaphore is never closed");
+        let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
         let mut stream = self.opener.open_stream(member, header).await.map_err(unreachable)?;
-        let reuse = match tokio::time::timeout(STALL, Answer::read(&mut stream)).await {
-            Ok(Ok(Answer::Here { .. })) => Reuse::Allowed,
-            Ok(Ok(Answer::Missing)) => return Err(FetchError::Missing { member, digest }),
-            Ok(Ok(Answer::Denied)) => return Err(FetchError::Denied { member, digest }),
+        match tokio::time::timeout(STALL, Answer::read(&mut stream)).await {
+            Ok(Ok(Answer::Here { .. })) => Ok(true),
+            Ok(Ok(Answer::Missing)) => Err(FetchError::Missing { member, digest }),
+            Ok(Ok(Answer::Denied)) => Err(FetchError::Denied { member, digest }),
             // An older release closes the stream. It still checks that this node takes part in the task.
-            Ok(Err(_)) if member != self.me => Reuse::Never,
-            Ok(Err(error)) => return Err(unreachable(error)),
-            Err(_) => return Err(unreachable(io::ErrorKind::TimedOut.into())),
-        };
-        drop((stream, slot));
-        self.obtain(member, task, digest, size_bytes_max, reuse).await
+            Ok(Err(_)) if member != self.me => Ok(false),
+            Ok(Err(error)) => Err(unreachable(error)),
+            Err(_) => Err(unreachable(io::ErrorKind::TimedOut.into())),
+        }
     }
 
     async fn obtain(
         &self,
-        member: MemberId,
-        task: TaskId,
-        digest: ContentDigest,
-        size_bytes_max: u64,
+        (origin, member): (MemberId, MemberId),
+        wanted: &Wanted,
         reuse: Reuse,
+        progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
+        let (task, digest) = (wanted.task, wanted.digest);
         if reuse == Reuse::Allowed && self.reuse(member, task, digest).await {
             return Ok(Transfer::default());
         }
@@ -244,7 +335,9 @@ impl ArtifactFetcher {
             drop(held);
             Ok(Transfer::default())
         } else {
-            self.fetch_alone(member, task, digest, size_bytes_max, held).await
+            // Without a confirmation, nothing is done in the origin's name.
+            let origin = if reuse == Reuse::Allowed { origin } else { member };
+            self.fetch_alone((origin, member), wanted, held, progress).await
         };
         let mut running = self.running.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if Arc::strong_count(&turn) <= 2 {
@@ -285,13 +378,13 @@ impl ArtifactFetcher {
 
     async fn fetch_alone(
         &self,
-        member: MemberId,
-        task: TaskId,
-        digest: ContentDigest,
-        size_bytes_max: u64,
+        (origin, member): (MemberId, MemberId),
+        wanted: &Wanted,
         turn: DraftLock,
+        progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
-        let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
+        let (task, digest, size_bytes_max) = (wanted.task, wanted.digest, wanted.size_bytes_max);
+        let slot = self.slots.acquire().await.expect("the semaphore is never closed");
         if is_proved(&self.store, &*self.opener, member, (task, digest), size_bytes_max).await {
             let store = self.store.clone();
             let noted = tokio::task::spawn_blocking(move || store.add_holder(member, &digest));
@@ -300,13 +393,19 @@ impl ArtifactFetcher {
                 return Ok(Transfer::default());
             }
         }
+        if size_bytes_max >= CHUNKED_BYTES_MIN
+            && let Some(listed) = self.request_list(member, wanted).await?
+        {
+            drop(slot);
+            return self.fetch_chunks((origin, member), wanted, listed, turn, progress).await;
+        }
         let (mut tries, mut wait, mut corrupt) = (0, BACK_OFF, false);
         let mut draft = None;
         loop {
             if draft.is_none() {
                 draft = Some(self.resume(member, digest, &turn).await?);
             }
-            match self.step(member, task, digest, size_bytes_max, &mut draft).await? {
+            match self.step(member, task, digest, size_bytes_max, &mut draft, progress).await? {
                 Step::Done(transfer) => return Ok(transfer),
                 Step::Corrupt if corrupt => return Err(FetchError::Corrupt { member, digest }),
                 // A stale partial file may be the cause, so retry once from the start.
@@ -328,7 +427,7 @@ impl ArtifactFetcher {
     }
 
     /// Reserves store capacity for an artifact of `bytes`.
-    fn room(&self, bytes: u64) -> Result<SpaceReservation, PutError> {
+    pub(super) fn room(&self, bytes: u64) -> Result<SpaceReservation, PutError> {
         let here = self.store.stats().bytes;
         let with = |coming: u64| {
             let coming = coming.checked_add(bytes)?;
@@ -357,6 +456,7 @@ impl ArtifactFetcher {
         digest: ContentDigest,
         size_bytes_max: u64,
         draft: &mut Option<Draft>,
+        progress: &FileProgress,
     ) -> Result<Step, FetchError> {
         let offset = draft.as_ref().map_or(0, Draft::size_bytes);
         let header = Ask { task, digest, offset }.to_header();
@@ -400,10 +500,12 @@ impl ArtifactFetcher {
             }
             Ok::<_, PutError>(writing)
         });
-        let mut came_bytes = 0;
+        progress.begin(size_bytes, offset);
+        let (mut came_bytes, limits) = (0, self.store.limits());
         let mut broken: Option<io::Error> = None;
         while offset + came_bytes < size_bytes {
-            let (chunk, failure) = read_chunk(&mut stream, size_bytes - offset - came_bytes).await;
+            let (chunk, failure) = read_chunk(&mut stream, size_bytes - offset - came_bytes, &limits.receive).await;
+            progress.add(chunk.len() as u64);
             came_bytes += chunk.len() as u64;
             broken = failure;
             // A send fails if the writer has failed; its error is returned below.
@@ -439,8 +541,8 @@ impl ArtifactFetcher {
 
 /// Reads a whole chunk, or the `left` bytes that remain. A single read often returns only a few packets, which are not
 /// worth waking the writer for. After a failure, returns what had arrived.
-async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64) -> (Bytes, Option<io::Error>) {
-    let mut chunk = vec![0; left.min(CHUNK_BYTES as u64) as usize];
+async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64, pacer: &Pacer) -> (Bytes, Option<io::Error>) {
+    let mut chunk = vec![0; left.min(CHUNK_BYTES.min(pacer.slice_bytes()) as u64) as usize];
     let (mut filled, mut failure) = (0, None);
     while filled < chunk.len() && failure.is_none() {
         match tokio::time::timeout(STALL, stream.read(&mut chunk[filled..])).await {
@@ -450,10 +552,11 @@ async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64) -> (Bytes, Opti
             Err(_) => failure = Some(io::ErrorKind::TimedOut.into()),
         }
     }
+    pacer.take(filled).await;
     chunk.truncate(filled);
     (chunk.into(), failure)
 }
 
-fn broken_task(error: tokio::task::JoinError) -> PutError {
+pub(super) fn broken_task(error: tokio::task::JoinError) -> PutError {
     PutError::Disk(io::Error::other(error))
 }

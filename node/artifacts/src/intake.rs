@@ -101,7 +101,7 @@ impl ArtifactStore {
     fn draft(&self) -> Result<Draft, PutError> {
         self.check_space()?;
         let number = self.inner.drafts.fetch_add(1, Ordering::Relaxed);
-        Draft::begin(self, self.root().join("partial").join(format!(".draft-{number}")))
+        Draft::begin(self, self.root().join("partial").join(format!(".draft-{number}"))).map(Draft::with_list)
     }
 
     /// Moves a verified file to its final path. `from` must be in `partial/` and already synced.

@@ -8,6 +8,7 @@
 //! artifacts/sha256/<2>/<hex>.sealed   encrypted artifacts; always complete and verified
 //! artifacts/pins/<owner>              the artifacts that a task or run needs, and the members that may fetch them
 //! artifacts/holders/<hex>.<member>    empty; the member is known to have that content
+//! artifacts/chunks/                   the chunk lists of large artifacts (`chunked`)
 //! artifacts/partial/                  incomplete uploads and fetches, also encrypted
 //! artifacts/inputs/<run>/<hex>        decrypted inputs of runs that have not started, because backends read files
 //! ```
@@ -18,6 +19,7 @@
 //! Knowing a digest gives no access to its content. A stored artifact replaces a transfer from a member only if that
 //! member is a known holder: it sent the content before, its run produced it, or it proves that it has it (`proof`).
 
+mod chunked;
 mod collector;
 mod deletion;
 mod draft;
@@ -27,9 +29,11 @@ mod folders;
 mod holders;
 mod inputs;
 mod intake;
+mod limits;
 pub mod metrics;
 mod pins;
 pub mod port;
+mod progress;
 pub mod projects;
 mod proof;
 mod protocol;
@@ -44,11 +48,12 @@ pub use collector::Retention;
 pub use deletion::Deletion;
 pub use draft::Stored;
 pub use error::PutError;
-pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener};
+pub use fetch::{ArtifactFetcher, ByteStream, FetchError, StreamOpener, Wanted};
 pub use folders::FolderError;
 pub use node_storage::encrypted::content::Content;
 pub use node_storage::encrypted::keys::OpenStoreError;
 pub use pins::{PinOwner, Pins};
+pub use progress::{Progress, ask_progress};
 pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
 pub use serve::ArtifactServer;
 pub use store::{ArtifactStore, StoreStats};

@@ -19,6 +19,7 @@ const UPLOADS: Table<(ContentDigest, String), u64> = Table::plain(tables::ARTIFA
 pub struct ProjectArtifacts {
     pub(crate) store: ArtifactStore,
     records: Records,
+    pub(crate) sessions: std::sync::Arc<crate::chunked::upload::Sessions>,
 }
 
 fn failed(error: StoreError) -> ApiError {
@@ -28,7 +29,7 @@ fn failed(error: StoreError) -> ApiError {
 impl ProjectArtifacts {
     /// Creates the service.
     pub fn new(store: ArtifactStore, records: Records) -> Self {
-        Self { store, records }
+        Self { store, records, sessions: Default::default() }
     }
 
     /// Whether `project` has uploaded this content.
@@ -60,6 +61,7 @@ impl ProjectArtifacts {
 
     /// Removes the rows of artifacts that are no longer stored. Blocking.
     pub fn prune(&self) -> Result<(), StoreError> {
+        self.sessions.drop_idle();
         for key in UPLOADS.rows(&self.records).keys() {
             let key = key?;
             if self.store.size(&key.0).is_none() {

@@ -15,6 +15,8 @@ const RECEIPT_TAG: &[u8] = b"artifact-kept";
 const CHECK_TAG: &[u8] = b"artifact-check";
 /// Header prefix of a [`DeletionNotice`]. Older releases drop it likewise.
 const DELETION_TAG: &[u8] = b"artifact-deleted";
+/// Header prefix of a [`Chunked`] request. Older releases drop it likewise.
+const CHUNKED_TAG: &[u8] = b"artifact-chunks";
 const VERSION: u8 = 1;
 const HEADER_BYTES_MAX: usize = 256;
 /// Minimum size of a transfer that is timed and acknowledged. Smaller ones measure latency, not bandwidth.
@@ -91,6 +93,32 @@ impl Check {
     }
 }
 
+/// A request of a chunked transfer. It is authorized like an [`Ask`], and the response begins with an [`Answer`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Chunked {
+    /// `Here` is followed by any number of [`LIST_PENDING`], and then by [`LIST_ABSENT`] or [`LIST_FOLLOWS`].
+    List { task: TaskId, digest: ContentDigest },
+    /// After `Here` the requester sends ranges, each as a 64-bit offset and a 32-bit length, and gets their bytes.
+    Ranges { task: TaskId, digest: ContentDigest },
+}
+
+/// The list is being computed.
+pub(super) const LIST_PENDING: u8 = 0;
+/// Then come 32 bytes that stand for the task's project or are zero, the list's 64-bit length, and the list.
+pub(super) const LIST_FOLLOWS: u8 = 1;
+/// The artifact travels whole.
+pub(super) const LIST_ABSENT: u8 = 2;
+
+impl Chunked {
+    pub fn to_header(self) -> bytes::Bytes {
+        [CHUNKED_TAG, &codec::encode(VERSION, &self).expect("a request has only plain fields")].concat().into()
+    }
+
+    pub fn from_header(header: &[u8]) -> Option<Self> {
+        codec::decode(VERSION, header.strip_prefix(CHUNKED_TAG)?, HEADER_BYTES_MAX).ok()
+    }
+}
+
 /// A custodian's confirmation that all inputs of a task are stored and pinned. The response is one byte: 1 if it was
 /// recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,6 +191,7 @@ impl Answer {
 fn golden_messages() {
     golden::binary::<Ask>("messages/artifact-ask", VERSION);
     golden::binary::<Check>("messages/artifact-check", VERSION);
+    golden::binary::<Chunked>("messages/artifact-chunks", VERSION);
     let (ack, deletion) = (TransferAck(TaskId([1; 16])).to_header(), DeletionNotice(TaskId([2; 16])).to_header());
     golden::exact("messages/artifact-headers", &[TAG, CHECK_TAG, &ack, &deletion].concat());
 }

@@ -3,11 +3,11 @@
 
 use crate::error::PutError;
 use crate::store::ArtifactStore;
-use cpi::ids::{ContentDigest, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_api::storage::StorageView;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,56 @@ impl Refusals {
     }
 }
 
+/// Disk space that a transfer will still take. Other transfers do not count on it.
+pub(super) struct Promise {
+    store: ArtifactStore,
+    bytes: AtomicU64,
+}
+
+impl Promise {
+    /// Records that `bytes` were written.
+    pub fn redeem(&self, bytes: u64) {
+        let rest = |left: u64| Some(left.saturating_sub(bytes));
+        let before = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest).unwrap_or(0);
+        self.store.inner.promised_bytes.fetch_sub(before.min(bytes), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Promise {
+    fn drop(&mut self) {
+        self.redeem(u64::MAX);
+    }
+}
+
 impl ArtifactStore {
+    /// Sets aside the space for an artifact of `bytes`, of which `written` are on disk already. Blocking.
+    pub(super) fn promise(&self, bytes: u64, written: u64) -> Result<Promise, PutError> {
+        let (left, promised) = (bytes.saturating_sub(written), &self.inner.promised_bytes);
+        self.check_limit(bytes)?;
+        // The first check bounds the sum.
+        self.check_space_for(left)?;
+        let others = promised.fetch_add(left, Ordering::Relaxed);
+        let promise = Promise { store: self.clone(), bytes: left.into() };
+        self.check_space_for(others.saturating_add(left))?;
+        Ok(promise)
+    }
+
+    /// Checks, before any of them is fetched, that these artifacts of `member` fit, and `extra_bytes` outside the store.
+    /// Those that are stored or begun count only with what they lack. Blocking.
+    pub fn check_room_for(
+        &self,
+        member: MemberId,
+        artifacts: &BTreeMap<ContentDigest, u64>,
+        extra_bytes: u64,
+    ) -> Result<(), PutError> {
+        let absent = artifacts.iter().filter(|(digest, _)| !self.has(digest));
+        let bytes = absent.map(|(_, size_bytes)| *size_bytes).fold(0, u64::saturating_add);
+        let partials = self.partials_of(&member.to_string());
+        let written = partials.iter().filter(|it| artifacts.contains_key(&it.digest)).map(|it| it.bytes).sum::<u64>();
+        self.check_limit(bytes)?;
+        self.check_space_for(bytes.saturating_sub(written).saturating_add(extra_bytes))
+    }
+
     /// Fails if free disk space is below the configured minimum.
     ///
     /// # Errors
@@ -48,7 +97,7 @@ impl ArtifactStore {
     }
 
     /// Checks that `bytes` more fit both the store's limit and the disk.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), PutError> {
+    pub fn check_room(&self, bytes: u64) -> Result<(), PutError> {
         self.check_limit(bytes)?;
         self.check_space_for(bytes)
     }

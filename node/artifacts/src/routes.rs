@@ -1,5 +1,7 @@
 //! `/v1/artifacts`: streaming upload and download by content digest.
 
+mod chunks;
+
 use crate::projects::{ProjectArtifacts, may_read};
 use axum::body::{Body, HttpBody as _};
 use axum::extract::State;
@@ -34,6 +36,7 @@ async fn store(
     let _ = artifacts.store.check_limit(length);
     let (digest, size_bytes) = artifacts.store.project_bytes().upload(project, length, pieces, put).await?;
     artifacts.add(project, &digest, size_bytes).await?;
+    artifacts.store.add_to_scope(artifacts.store.scope(project), &digest);
     Ok((digest, size_bytes))
 }
 
@@ -179,6 +182,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         get => Region(Catalog),
         head => AnyProject(Submit),
         post => AnyProject(Submit),
+        chunks::begin_upload => AnyProject(Submit),
+        chunks::continue_upload => AnyProject(Submit),
     ]
     .layer(axum::extract::DefaultBodyLimit::disable())
     .merge(node_http::routes![missing => AnyProject(Submit)])

@@ -1,7 +1,7 @@
 //! The server side of transfers: sends an artifact to a member that takes part in a task that pins it.
 
 use crate::pins::PinOwner;
-use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
+use crate::protocol::{Answer, Ask, Check, Chunked, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
 
-/// A transfer is aborted if the receiver accepts nothing for this long.
+/// How long the acknowledgement of a transfer is awaited.
 const STALL: Duration = Duration::from_secs(60);
 
 type TakesPart = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
@@ -26,13 +26,14 @@ type DeleteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 /// Serves artifact streams.
 #[derive(Clone)]
 pub struct ArtifactServer {
-    store: ArtifactStore,
+    pub(super) store: ArtifactStore,
     takes_part: Arc<TakesPart>,
     decides: Arc<Decides>,
     note_copy: Arc<NoteCopy>,
     delete_copy: Arc<DeleteCopy>,
-    note_transfer: Arc<NoteTransfer>,
-    note_egress: Arc<NoteEgress>,
+    pub(super) note_transfer: Arc<NoteTransfer>,
+    pub(super) note_egress: Arc<NoteEgress>,
+    pub(super) sendings: Arc<crate::chunked::serve::Sendings>,
 }
 
 impl ArtifactServer {
@@ -47,6 +48,7 @@ impl ArtifactServer {
             delete_copy: Arc::new(|_, _| false),
             note_transfer: Arc::new(|_, _| ()),
             note_egress: Arc::new(|_, _| ()),
+            sendings: Arc::default(),
         }
     }
 
@@ -103,6 +105,12 @@ impl ArtifactServer {
             }
             return;
         }
+        if let Some(request) = Chunked::from_header(header) {
+            if let Err(error) = self.serve_chunked(from, request, &mut stream).await {
+                tracing::debug!(member = %from, %error, "chunk stream interrupted");
+            }
+            return;
+        }
         let ask = match Ask::from_header(header) {
             Ok(ask) => ask,
             Err(error) => {
@@ -121,7 +129,7 @@ impl ArtifactServer {
     }
 
     /// Whether `member` may read `digest` for `task`.
-    async fn allows(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
+    pub(super) async fn allows(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
         // Use a blocking thread: the pins lock is held while a pin is written to disk.
         let store = self.store.clone();
         let find = move || {
@@ -138,7 +146,7 @@ impl ArtifactServer {
     }
 
     /// The latest run of `task` in this region that has `digest` as a result.
-    async fn run_with(&self, task: TaskId, digest: ContentDigest) -> std::io::Result<Option<RunKey>> {
+    pub(super) async fn run_with(&self, task: TaskId, digest: ContentDigest) -> std::io::Result<Option<RunKey>> {
         let store = self.store.clone();
         // Runs sort after their task.
         let owner = tokio::task::spawn_blocking(move || store.pins().owners_of(task, &digest).max()).await;
@@ -191,11 +199,9 @@ impl ArtifactServer {
         Answer::Here { size_bytes: content.size_bytes() }.write(stream).await?;
         content.skip_to(ask.offset);
         let run = self.run_with(ask.task, ask.digest).await?;
-        let (mut sent, begun) = (0, Instant::now());
+        let (mut sent, begun, limits) = (0, Instant::now(), self.store.limits());
         while let Some(piece) = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))? {
-            tokio::time::timeout(STALL, stream.write_all(&piece))
-                .await
-                .map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))??;
+            limits.send.write(stream, &piece).await?;
             sent += piece.len() as u64;
             run.into_iter().for_each(|run| (self.note_egress)(run, piece.len() as u64));
         }

@@ -60,6 +60,11 @@ pub(super) struct Inner {
     results_ms: AtomicU64,
     pub(super) project_bytes: ProjectBytes,
     pub(super) refusals: Refusals,
+    /// The disk space that transfers in flight will still take.
+    pub(super) promised_bytes: AtomicU64,
+    pub(super) limits: std::sync::OnceLock<Arc<crate::limits::Limits>>,
+    pub(super) progress: crate::progress::Registry,
+    pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
 
 impl ArtifactStore {
@@ -73,7 +78,7 @@ impl ArtifactStore {
     pub fn open(root: impl Into<PathBuf>, key: &Path, free_bytes_min: u64) -> Result<Self, OpenStoreError> {
         let root = root.into();
         let opened = || -> io::Result<Pins> {
-            for folder in ["sha256", "pins", "holders", "partial", "inputs"] {
+            for folder in ["sha256", "pins", "holders", "chunks", "partial", "inputs"] {
                 std::fs::create_dir_all(root.join(folder))?;
             }
             std::fs::set_permissions(&root, std::fs::Permissions::from_mode(0o700))?;
@@ -99,6 +104,10 @@ impl ArtifactStore {
             total_bytes_max: u64::MAX.into(),
             project_bytes: ProjectBytes::default(),
             refusals: Refusals::default(),
+            promised_bytes: 0.into(),
+            limits: Default::default(),
+            progress: Default::default(),
+            task_projects: Default::default(),
         };
         Ok(Self { inner: Arc::new(inner), free_bytes_min })
     }

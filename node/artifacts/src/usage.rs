@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// How long the body of a refused upload is read and discarded. Closing the connection at once would reset it before the
 /// client has read the refusal.
-const LINGER: Duration = Duration::from_secs(5);
+pub(crate) const LINGER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 struct Project {
@@ -109,6 +109,13 @@ impl ProjectBytes {
         Ok(())
     }
 
+    /// Reserves `bytes` of the project's limit.
+    pub(crate) fn reserve(&self, project: &str, bytes: u64) -> Result<Reservation, ApiError> {
+        let mut reservation = Reservation { all: self.clone(), project: project.to_owned(), bytes: 0, refusal: None };
+        reservation.grow_to(bytes).map_err(quotas::refusal)?;
+        Ok(reservation)
+    }
+
     /// Runs an upload within the project's limit. The declared `length` is reserved before anything is read, and further
     /// bytes as they arrive, so that concurrent uploads cannot exceed the limit together.
     pub(crate) async fn upload<F: Future<Output = Result<(ContentDigest, u64), ApiError>>>(
@@ -140,7 +147,7 @@ impl ProjectBytes {
 }
 
 /// The bytes of an upload in flight. Dropping it releases them.
-struct Reservation {
+pub(crate) struct Reservation {
     all: ProjectBytes,
     project: String,
     bytes: u64,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 /// Paths in the data folder that a node recreates, or that a backup takes from elsewhere.
 const LEFT_OUT: &[&str] = &[
+    "artifacts/chunks",
     "artifacts/inputs",
     "artifacts/partial",
     "ballast",

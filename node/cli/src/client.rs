@@ -350,6 +350,37 @@ impl Client {
         }
     }
 
+    /// Sends `length` bytes without a time limit, and parses the response.
+    pub(crate) async fn send_body<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        query: Vec<(&str, Option<String>)>,
+        length: u64,
+        body: reqwest::Body,
+    ) -> Result<T, CliError> {
+        let headers =
+            vec![("content-type", "application/octet-stream".to_owned()), ("content-length", length.to_string())];
+        let request = self.request(method, path, &Extra { query, headers, body: None }).body(body);
+        self.send(request).await?.json().await.map_err(|error| self.network_error(&error))
+    }
+
+    /// Downloads an artifact from byte `offset` on.
+    pub(crate) async fn artifact_from(
+        &self,
+        digest: ContentDigest,
+        offset: u64,
+    ) -> Result<BoxStream<'static, Result<bytes::Bytes, CliError>>, CliError> {
+        let headers = Vec::from_iter((offset > 0).then(|| ("range", format!("bytes={offset}-"))));
+        let request =
+            self.request(Method::GET, &format!("/v1/artifacts/{digest}"), &Extra { headers, ..Extra::default() });
+        let (response, client) = (self.send(request).await?, self.clone());
+        if offset > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
+            return Err(anyhow::anyhow!("{} cannot resume a download", self.base).into());
+        }
+        Ok(response.bytes_stream().map(move |piece| piece.map_err(|error| client.network_error(&error))).boxed())
+    }
+
     /// Uploads a file under its content digest. `progress` is called with the length of each chunk.
     pub async fn upload(
         &self,

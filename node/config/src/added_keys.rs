@@ -14,6 +14,8 @@ pub(crate) const REQUIRE_CHIPS: &str = "require_chips";
 pub struct AddedKeys {
     /// The `local` pools that run tasks with `user: root`.
     pub allow_root: BTreeSet<String>,
+    /// `[transfers]`.
+    pub transfers: crate::TransfersSection,
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.

@@ -101,6 +101,7 @@ impl KeyTree {
             plugin.insert("limits".to_owned(), Self::Table(limits));
             adapters.insert("plugin".to_owned(), Self::List(Box::new(Self::Table(plugin))));
         }
+        root.insert(crate::transfers::KEY.to_owned(), Self::Leaf);
         let schema = schemars::schema_for!(PoolSpec).to_value();
         let mut pool = Self::of_schema(&schema, &schema);
         if let Self::Table(keys) = &mut pool {

@@ -33,6 +33,7 @@ mod tests;
 mod text;
 mod tickets;
 mod traces;
+mod transfers;
 mod validate;
 
 pub use self::adapters::{
@@ -62,6 +63,7 @@ pub use sections::{
 pub use text::decode_text;
 pub use tickets::TicketsSection;
 pub use traces::TracesSection;
+pub use transfers::TransfersSection;
 pub use validate::validate;
 
 use cpi::resource::PoolSpec;

@@ -43,6 +43,8 @@ impl NodeConfig {
         for (table, pool) in tables.filter_map(Value::as_table_mut).zip(&self.pools) {
             table.extend(added.pool_keys(self, &pool.name));
         }
-        file.to_string() + &crate::local_devices::to_toml(&added.local_devices)
+        file.to_string()
+            + &crate::transfers::to_toml(&added.transfers)
+            + &crate::local_devices::to_toml(&added.local_devices)
     }
 }

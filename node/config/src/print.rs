@@ -106,6 +106,13 @@ pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
             }
         }
     }
+    match crate::transfers::to_toml(&loaded.added_keys().transfers).as_str() {
+        "" if detail == Detail::Documented => {
+            out.push('\n');
+            example(&mut out, crate::transfers::EXAMPLE);
+        }
+        text => out.push_str(text),
+    }
     match crate::local_devices::to_toml(&loaded.added_keys().local_devices).as_str() {
         "" if detail == Detail::Documented => {
             out.push('\n');

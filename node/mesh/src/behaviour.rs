@@ -3,19 +3,23 @@
 use crate::gate::Gate;
 use crate::members_only::MembersOnly;
 use crate::roster::Roster;
-use crate::{MeshSettings, StartMeshError, gossip, relays};
+use crate::{MeshSettings, StartMeshError, direct, gossip, relays};
 use arc_swap::ArcSwap;
+use libp2p::core::Transport as _;
+use libp2p::core::upgrade::Version;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{SwarmBuilder, connection_limits, gossipsub, identify, identity, noise, ping, relay, tcp, yamux};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 
 /// Receive window per stream. A bulk stream transfers at most this much per round trip.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// Receive window per connection. A peer's 8 bulk streams can fill at most half of it.
-const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// Maximum open streams per peer: 16 framed, 8 bulk, gossip, ping, identify, up to 128 relayed connections, and
+/// Receive window per connection. A peer's 16 bulk streams can fill at most half of it.
+const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// Maximum open streams per peer: 16 framed, 16 bulk, gossip, ping, identify, up to 128 relayed connections, and
 /// headroom for closing streams.
 const STREAMS_MAX: u32 = 256;
 /// Idle timeout for a non-member's connection without streams.
@@ -59,6 +63,7 @@ pub(super) fn build(
     seed: &[u8; 32],
     settings: &MeshSettings,
     roster: &Arc<ArcSwap<Roster>>,
+    diverted: mpsc::Sender<TcpStream>,
 ) -> Result<Swarm, StartMeshError> {
     let key = keypair(seed)?;
     let me = key.public().to_peer_id();
@@ -87,17 +92,18 @@ pub(super) fn build(
         join: libp2p_stream::Behaviour::new(),
         members: MembersOnly::new(members(relay_client), me, Arc::clone(roster)),
     };
-    let mut swarm = swarm_of(key, idle, behaviour)?;
+    let mut swarm = swarm_of(key, idle, Some(diverted), behaviour)?;
     // A reservation is valid only if the relay names an address in it.
     swarm.add_external_address(relays::placeholder_address());
     Ok(swarm)
 }
 
 /// Builds a swarm over TCP and relays (Noise, Yamux) and QUIC, with windows that keep bulk transfers from starving
-/// other streams. QUIC is dialled first.
+/// other streams. QUIC is dialled first. Direct connections go to `diverted`.
 pub(super) fn swarm_of<B: NetworkBehaviour>(
     key: identity::Keypair,
     idle: Duration,
+    diverted: Option<mpsc::Sender<TcpStream>>,
     behaviour: impl FnOnce(relay::client::Behaviour) -> B,
 ) -> Result<libp2p::Swarm<B>, StartMeshError> {
     let broken = |error: &dyn std::fmt::Display| StartMeshError::Transport(error.to_string());
@@ -106,10 +112,14 @@ pub(super) fn swarm_of<B: NetworkBehaviour>(
         config.set_max_num_streams(STREAMS_MAX as usize);
         config
     };
+    let over_tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+        .and_then(move |stream, endpoint| direct::divert(stream, endpoint, diverted))
+        .upgrade(Version::V1Lazy)
+        .authenticate(noise::Config::new(&key).map_err(|error| broken(&error))?)
+        .multiplex(yamux())
+        .boxed();
     let swarm = SwarmBuilder::with_existing_identity(key)
         .with_tokio()
-        .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux)
-        .map_err(|error| broken(&error))?
         .with_quic_config(|mut config| {
             config.handshake_timeout = HANDSHAKE_TIMEOUT;
             config.max_idle_timeout = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
@@ -119,6 +129,8 @@ pub(super) fn swarm_of<B: NetworkBehaviour>(
             config.max_connection_data = CONNECTION_WINDOW_BYTES;
             config
         })
+        .with_other_transport(|_| over_tcp)
+        .map_err(|error| broken(&error))?
         .with_relay_client(noise::Config::new, yamux)
         .map_err(|error| broken(&error))?
         .with_behaviour(|_, relay_client| behaviour(relay_client))

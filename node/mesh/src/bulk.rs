@@ -7,7 +7,7 @@ use crate::frame::{Welcome, send_welcome};
 use crate::lane::{OPEN_TIMEOUT, open_stream};
 use crate::link::Link;
 use crate::stats::add;
-use crate::{MeshError, StreamClass};
+use crate::{MeshError, MeshHandle, StreamClass, direct};
 use bytes::Bytes;
 use cpi::ids::MemberId;
 use futures::io::AsyncReadExt as _;
@@ -30,6 +30,7 @@ pub struct BulkStream {
 
 enum Inner {
     Wire(Compat<Stream>),
+    Direct(Box<direct::Connection>),
     Local(DuplexStream),
 }
 
@@ -39,6 +40,15 @@ impl BulkStream {
         let (one, other) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
         let end = |stream| Self { inner: Inner::Local(stream), _permit: None };
         (end(one), end(other))
+    }
+
+    pub(super) fn direct(connection: direct::Connection, permit: Option<OwnedSemaphorePermit>) -> Self {
+        Self { inner: Inner::Direct(Box::new(connection)), _permit: permit }
+    }
+
+    /// Whether it has a TCP connection of its own. Writes to one must be flushed.
+    pub fn is_direct(&self) -> bool {
+        matches!(self.inner, Inner::Direct(_))
     }
 }
 
@@ -73,6 +83,27 @@ pub(super) async fn open(core: &Arc<Core>, member: MemberId, header: Bytes) -> R
         .map_err(|_| MeshError::Unreachable { member })??;
     add(&core.stats.class(class).frames_out, 1);
     Ok(BulkStream { inner: Inner::Wire(stream.compat()), _permit: None })
+}
+
+impl MeshHandle {
+    /// Opens one of the parallel streams of a large transfer: a direct connection if `direct` is set and the member
+    /// takes one, and otherwise a stream of the mesh's connection. Those are few and callers queue for them, so close
+    /// one after some seconds.
+    pub async fn open_parallel(&self, to: MemberId, header: Bytes, direct: bool) -> Result<BulkStream, MeshError> {
+        let link = self.core.reach(to, OPEN_TIMEOUT).await?;
+        if direct && let Some(stream) = direct::open(self, &link, &header).await {
+            return Ok(stream);
+        }
+        let permit = Arc::clone(&link.parallel_permits).acquire_owned().await.ok();
+        Ok(BulkStream { inner: open(&self.core, to, header).await?.inner, _permit: permit })
+    }
+
+    /// Names the TCP congestion control with which direct connections send. Only the first call counts.
+    pub fn set_congestion_control(&self, name: &str) {
+        if !name.is_empty() {
+            let _ = self.core.congestion_control.set(name.into());
+        }
+    }
 }
 
 /// Reads the header of an inbound bulk stream and passes the stream to the handler.
@@ -122,6 +153,7 @@ impl AsyncRead for BulkStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
             Inner::Wire(stream) => Pin::new(stream).poll_read(cx, buf),
+            Inner::Direct(stream) => Pin::new(stream).poll_read(cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         }
     }
@@ -131,6 +163,7 @@ impl AsyncWrite for BulkStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
         match &mut self.inner {
             Inner::Wire(stream) => Pin::new(stream).poll_write(cx, buf),
+            Inner::Direct(stream) => Pin::new(stream).poll_write(cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
@@ -138,6 +171,7 @@ impl AsyncWrite for BulkStream {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
             Inner::Wire(stream) => Pin::new(stream).poll_flush(cx),
+            Inner::Direct(stream) => Pin::new(stream).poll_flush(cx),
             Inner::Local(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -145,6 +179,7 @@ impl AsyncWrite for BulkStream {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
             Inner::Wire(stream) => Pin::new(stream).poll_shutdown(cx),
+            Inner::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
             Inner::Local(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }

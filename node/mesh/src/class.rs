@@ -105,7 +105,7 @@ impl StreamClass {
             Self::Logs => (256 * KIB, 1024, 8 * MIB, 64),
             Self::Digests => (4 * KIB, 16, 64 * KIB, 4),
             Self::Billing => (MIB, 256, 8 * MIB, 4),
-            Self::Bulk => (64 * KIB, 0, 0, 8),
+            Self::Bulk => (64 * KIB, 0, 0, 16),
         };
         ClassLimits { frame_bytes_max, queue_frames_max, queue_bytes_max, serving_max }
     }

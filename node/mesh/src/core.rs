@@ -48,6 +48,9 @@ pub(super) struct Core {
     pub me: MemberId,
     pub federation: Federation,
     pub roster: Arc<ArcSwap<Roster>>,
+    pub dial_map: BTreeMap<cpi::ids::RegionName, Multiaddr>,
+    /// The algorithm with which direct connections send, unless it is the kernel's default.
+    pub congestion_control: std::sync::OnceLock<std::ffi::OsString>,
     pub links: ArcSwap<BTreeMap<MemberId, Arc<Link>>>,
     /// Expelled keys, stored apart from the roster so that the roster can be updated alone.
     pub denied: Mutex<Vec<[u8; 32]>>,

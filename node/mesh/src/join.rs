@@ -83,7 +83,7 @@ async fn ask_peer(
 ) -> Result<Bytes, AskError> {
     let streams = libp2p_stream::Behaviour::new();
     let mut control = streams.new_control();
-    let mut swarm = swarm_of(keypair(seed)?, OPEN_TIMEOUT * 2, |_| streams)?;
+    let mut swarm = swarm_of(keypair(seed)?, OPEN_TIMEOUT * 2, None, |_| streams)?;
     let unreachable = |error: &dyn std::fmt::Display| AskError::Unreachable { reason: error.to_string() };
     swarm.dial(DialOpts::peer_id(peer).addresses(member_addresses).build()).map_err(|error| unreachable(&error))?;
     loop {

@@ -17,6 +17,7 @@ mod config;
 mod connections;
 mod core;
 mod dialer;
+mod direct;
 mod endpoint;
 mod error;
 mod frame;
@@ -97,7 +98,8 @@ impl Mesh {
         for (region, text) in &config.settings.dial_map {
             dial_map.insert(region.clone(), addresses::parse("mesh.dial_map", text)?);
         }
-        let mut swarm = behaviour::build(seed, &config.settings, &roster)?;
+        let (diverted, diverted_in) = mpsc::channel(direct::HANDSHAKES_MAX);
+        let mut swarm = behaviour::build(seed, &config.settings, &roster, diverted)?;
         let listening = listen(&mut swarm, &config.settings).await?;
 
         let mut control = swarm.behaviour().members.inner.streams.new_control();
@@ -108,6 +110,8 @@ impl Mesh {
             me: config.me,
             federation: config.federation,
             roster,
+            dial_map: dial_map.clone(),
+            congestion_control: std::sync::OnceLock::new(),
             links: ArcSwap::default(),
             denied: Mutex::default(),
             joining: Mutex::default(),
@@ -150,6 +154,8 @@ impl Mesh {
         core.tasks.spawn(supervise("mesh_swarm", task.run()));
         let local = handle::serve_local(&core);
         let mesh = MeshHandle { core, local };
+        let accept = direct::accept(Arc::clone(&mesh.core), direct::grant(&mesh)?, diverted_in);
+        mesh.core.tasks.spawn(supervise("mesh_direct", accept));
         for topic in Topic::ALL {
             mesh.subscribe(topic.into(), Arc::new(handlers::BuiltInTopic(topic, mesh.core.handlers.gossip.clone())));
         }

@@ -24,6 +24,13 @@ pub(super) struct Link {
     pub cancel: CancellationToken,
     /// Limits the member's inbound bulk streams.
     pub bulk_permits: Arc<Semaphore>,
+    /// Limits the streams of parallel transfers that this node opens, so that they leave half for other transfers.
+    pub parallel_permits: Arc<Semaphore>,
+    /// Limits the member's direct connections, and identifies them.
+    pub direct_permits: Arc<Semaphore>,
+    pub direct_token: [u8; 32],
+    /// This node's direct connections to the member.
+    pub direct: tokio::sync::Mutex<crate::direct::Access>,
     /// By channel; bulk has none.
     lanes: Vec<Option<Lane>>,
     state: Mutex<LinkState>,
@@ -60,6 +67,10 @@ impl Link {
             is_kept: AtomicBool::new(false),
             cancel,
             bulk_permits: Arc::new(Semaphore::new(StreamClass::Bulk.limits().serving_max)),
+            parallel_permits: Arc::new(Semaphore::new(StreamClass::Bulk.limits().serving_max / 2)),
+            direct_permits: Arc::new(Semaphore::new(crate::direct::SERVING_MAX)),
+            direct_token: rand::random(),
+            direct: tokio::sync::Mutex::default(),
             lanes,
             state: Mutex::default(),
             inbound: Mutex::default(),

@@ -9,12 +9,13 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError};
+use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, Wanted};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum concurrent input fetches per run.
-const INPUTS_AT_ONCE: usize = 4;
+const INPUTS_AT_ONCE: usize = 6;
 /// A round of fetches that takes longer than this has made progress, so its failure begins a new outage.
 const STALLED_ROUND_MAX: Duration = Duration::from_secs(600);
 /// Bounds of the wait for an unreachable origin. The lower one covers a planned stop.
@@ -56,6 +57,10 @@ pub(super) async fn stage(
     let mut wanted: Vec<(ContentDigest, u64)> = spec.inputs.iter().map(wanted).collect::<Result<_, _>>()?;
     let too_large =
         || Reason::new(ReasonCode::StagingFull, format!("the inputs exceed this region's limit of {bytes_max} bytes"));
+    let undeclared: BTreeSet<_> =
+        spec.inputs.iter().filter(|input| input.size_bytes.is_none()).filter_map(|input| input.digest).collect();
+    let progress = fetcher.progress(lease.key.task);
+    progress.show_to(lease.readers());
     if !spec.job.folders.is_empty() {
         let folders = spec.job.folders.clone();
         if folders.iter().map(|folder| folder.size_bytes).fold(0, u64::saturating_add) > bytes_max {
@@ -71,6 +76,16 @@ pub(super) async fn stage(
         return Ok(());
     }
     let (key, digests) = (lease.key, wanted.iter().map(|(digest, _)| *digest).collect::<Vec<_>>());
+    let sizes: BTreeMap<_, _> = wanted.iter().copied().filter(|(digest, _)| !undeclared.contains(digest)).collect();
+    let (store, origin, total) =
+        (fetcher.store().clone(), lease.origin, sizes.values().copied().fold(0, u64::saturating_add));
+    progress.expect(total);
+    // The decrypted copies need as much again. The pin keeps this check from evicting the inputs themselves.
+    pin(lease, fetcher, digests.clone()).await?;
+    tokio::task::spawn_blocking(move || store.check_room_for(origin, &sizes, total))
+        .await
+        .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+        .map_err(|error| reason_of(&FetchError::Store(error)))?;
     fetch_all(lease, fetcher, wanted).await?;
     if digests.iter().filter_map(|digest| fetcher.store().size(digest)).fold(0, u64::saturating_add) > bytes_max {
         return Err(too_large());
@@ -88,22 +103,25 @@ pub(super) async fn stage(
         })
 }
 
-/// Pins and fetches artifacts, each of at most the given length.
-async fn fetch_all(
-    lease: &RunLease,
-    fetcher: &ArtifactFetcher,
-    wanted: Vec<(ContentDigest, u64)>,
-) -> Result<(), Reason> {
-    // Pin before fetching, so the garbage collector cannot remove an input that has just arrived. The pin has no
-    // readers, so it gives nobody access to an input that turns out not to be the origin's.
-    let pinned: Vec<ContentDigest> = wanted.iter().map(|(digest, _)| *digest).collect();
+/// Pins inputs before they are fetched, so the garbage collector cannot remove one that has just arrived. The pin has no
+/// readers, so it gives nobody access to an input that turns out not to be the origin's.
+async fn pin(lease: &RunLease, fetcher: &ArtifactFetcher, pinned: Vec<ContentDigest>) -> Result<(), Reason> {
     let (store, key) = (fetcher.store().clone(), lease.key);
     tokio::task::spawn_blocking(move || {
         store.pin(PinOwner::Run(key), pinned, []).and_then(|()| store.mark_unsubmitted(key))
     })
     .await
     .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-    .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))?;
+    .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))
+}
+
+/// Pins and fetches artifacts, each of at most the given length.
+async fn fetch_all(
+    lease: &RunLease,
+    fetcher: &ArtifactFetcher,
+    wanted: Vec<(ContentDigest, u64)>,
+) -> Result<(), Reason> {
+    pin(lease, fetcher, wanted.iter().map(|(digest, _)| *digest).collect()).await?;
     let began = Instant::now();
     futures::stream::iter(wanted)
         .map(|(digest, size_bytes_max)| async move { fetch_from_any(lease, fetcher, digest, size_bytes_max, began).await })
@@ -122,10 +140,11 @@ async fn fetch_from_any(
     began: Instant,
 ) -> Result<(), Reason> {
     let mut give_up_at = None;
+    let wanted = Wanted::new(lease.key.task, digest, size_bytes_max).also_from(lease.readers());
     loop {
         let (mut first, mut is_origin_away, tried) = (None, false, Instant::now());
         for member in lease.readers() {
-            match fetcher.fetch_for(lease.origin, member, lease.key.task, digest, size_bytes_max).await {
+            match fetcher.fetch_wanted(lease.origin, member, &wanted).await {
                 Ok(_) => return Ok(()),
                 Err(
                     error @ (FetchError::Unreachable { .. } | FetchError::Missing { .. } | FetchError::Denied { .. }),

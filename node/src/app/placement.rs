@@ -47,7 +47,7 @@ use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
-use node_tasks::service::storage::delete_copies;
+use node_tasks::service::storage::{chunk_project, delete_copies};
 use node_tasks::service::{TaskParts, TaskService};
 use node_telemetry::background::{self, Supervisor};
 use std::collections::BTreeMap;
@@ -204,6 +204,9 @@ impl Placement {
                 .bounded(config.artifacts.object_bytes_max, config.artifacts.total_bytes_max);
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
+        store.set_transfers(added_keys.transfers.clone());
+        store.serve_progress(mesh);
+        mesh.set_congestion_control(&added_keys.transfers.congestion_control);
         store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
         let cache_dir = config.data.dir.join("cache");
         let cache = RegionCache::open(&cache_dir, config.data.free_bytes_min)
@@ -330,6 +333,8 @@ impl Placement {
         let (read_model, copies) = (Arc::clone(negotiation.read_model()), Arc::clone(negotiation.read_model()));
         let (leases, learner) = (Arc::clone(negotiation.read_model()), negotiation.clone());
         let (known, copied) = (Arc::clone(negotiation.read_model()), store.clone());
+        let (projects, own) = (Arc::clone(negotiation.read_model()), *me);
+        store.set_task_projects(move |task| chunk_project(&projects, own, task));
         let bulk = ArtifactServer::new(store.clone(), move |member, task| read_model.takes_part(member, task))
             .with_deciders(move |member, run| leases.decides(member, run))
             .noting_copies(move |member, task| copies.note_copy(member, task))

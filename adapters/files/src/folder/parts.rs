@@ -10,6 +10,7 @@ use crate::archive::{ArchiveError, header};
 use cpi::ids::ContentDigest;
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -53,14 +54,18 @@ impl SourceFile {
 
     /// Writes as many bytes as the file had when it was listed.
     fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
+        self.write_range(0..self.size_bytes, out)
+    }
+
+    fn write_range(&self, range: Range<u64>, out: &mut dyn Write) -> Result<(), ArchiveError> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof => ArchiveError::io(&self.path, io::Error::other("changed while it was read")),
             _ => ArchiveError::io(&self.path, error),
         };
         let file = self.copy.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok).map_err(failed)?;
         let mut buffer = vec![0; self.size_bytes.min(BUFFER_BYTES) as usize];
-        for at in (0..self.size_bytes).step_by(BUFFER_BYTES as usize) {
-            let piece = &mut buffer[..(self.size_bytes - at).min(BUFFER_BYTES) as usize];
+        for at in (range.start..range.end).step_by(BUFFER_BYTES as usize) {
+            let piece = &mut buffer[..(range.end - at).min(BUFFER_BYTES) as usize];
             file.read_exact_at(piece, at).map_err(failed)?;
             out.write_all(piece).map_err(ArchiveError::Write)?;
         }
@@ -132,6 +137,16 @@ impl Content {
         self.write(out, &mut |_, file, out| file.write_to(out))
     }
 
+    /// Writes only these ascending ranges of the content. Blocking.
+    pub fn write_ranges(&self, ranges: &[Range<u64>], out: &mut dyn Write) -> Result<(), ArchiveError> {
+        if let Self::File(file) = self {
+            return ranges.iter().try_for_each(|range| file.write_range(range.clone(), out));
+        }
+        let mut selection = Selection { ranges, at: 0, out };
+        let written = self.write_to(&mut selection);
+        if selection.ranges.is_empty() { Ok(()) } else { written }
+    }
+
     /// Leaves it to `copy` to write the files of an archive.
     fn write(&self, out: &mut dyn Write, copy: &mut CopyFile<'_>) -> Result<(), ArchiveError> {
         let entries = match self {
@@ -172,6 +187,35 @@ impl Content {
     /// The files whose length or modification time has changed since they were listed. Blocking.
     pub fn changed_files(&self) -> impl Iterator<Item = &Path> {
         self.files().filter(|file| file.has_changed()).map(|file| file.path.as_path())
+    }
+}
+
+/// Passes on the bytes within `ranges`, and fails after the last.
+struct Selection<'a, 'b> {
+    ranges: &'a [Range<u64>],
+    at: u64,
+    out: &'b mut dyn Write,
+}
+
+impl Write for Selection<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let ranges = self.ranges;
+        let range = ranges.first().ok_or(io::ErrorKind::WriteZero)?;
+        let is_inside = self.at >= range.start;
+        let until = if is_inside { range.end } else { range.start };
+        let count = (until - self.at).min(bytes.len() as u64) as usize;
+        if is_inside {
+            self.out.write_all(&bytes[..count])?;
+        }
+        self.at += count as u64;
+        if self.at == range.end {
+            self.ranges = &ranges[1..];
+        }
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 

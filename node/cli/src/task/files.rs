@@ -2,6 +2,7 @@
 //! task's outputs. Both directions are verified by content digest.
 
 mod baseline;
+mod chunks;
 mod download;
 mod inputs;
 mod planned;
@@ -30,7 +31,7 @@ fn progress(output: &Output, total: Option<u64>, what: &'static str) -> Progress
         return ProgressBar::hidden();
     }
     let (bar, template) = match total {
-        Some(total) => (ProgressBar::new(total), "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec}"),
+        Some(total) => (ProgressBar::new(total), "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec}, {eta} left"),
         None => (ProgressBar::no_length(), "{msg} {bytes} {bytes_per_sec}"),
     };
     let style = ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ");

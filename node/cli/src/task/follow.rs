@@ -2,7 +2,7 @@
 
 use super::failover::TaskClient;
 use super::logs::show_until_end;
-use super::overview::{Activity, is_brief, time_limit};
+use super::overview::{Activity, is_brief, time_limit, transfer_text};
 use crate::client::{Client, StreamEvent};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print_stream};
@@ -193,9 +193,13 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), Cli
     let redraws = async {
         let time_limit = time_limit(task).await;
         loop {
-            match task.is_disconnected() {
-                true => task.line.draw("waiting for the node"),
-                false => task.line.draw(&activity().text(time_limit, jiff::Timestamp::now())),
+            let may_transfer = activity().may_transfer();
+            let transfer = if may_transfer { transfer_text(task).await } else { None };
+            let text = activity().text(time_limit, jiff::Timestamp::now());
+            match (task.is_disconnected(), transfer) {
+                (true, _) => task.line.draw("waiting for the node"),
+                (false, Some(transfer)) => task.line.draw(&format!("{text}; {transfer}")),
+                (false, None) => task.line.draw(&text),
             }
             tokio::time::sleep(REDRAW_EVERY).await;
         }

@@ -10,6 +10,7 @@ use crate::output::{Column, Format, Kind, Output, bytes, column, items, text_at,
 use cpi::task::script_of;
 use cpi::units::DurationText;
 use jiff::Timestamp;
+use node_api::artifacts::TransferView;
 use node_api::tasks::{EventView, TaskView};
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
@@ -21,6 +22,7 @@ const COMMAND_CHARS_MAX: usize = 200;
 const LEADING: &[Column] = &[
     column("NAME", "name", Kind::Text),
     column("STATE", "state", Kind::Text),
+    column("TRANSFER", "transfer_text", Kind::Text),
     column("COMMAND", "command", Kind::Text),
     column("RESOURCES", "resources", Kind::Text),
     column("TIME", "time", Kind::Text),
@@ -49,11 +51,31 @@ pub(super) async fn time_limit(client: &TaskClient<'_>) -> Option<i64> {
     part(client, "/document").await["document"]["max_runtime"].as_i64()
 }
 
+/// Whether files may be travelling between regions for a task in this state.
+fn may_transfer(state: &str) -> bool {
+    matches!(state, "staging" | "finishing")
+}
+
+/// The progress of the task's files between regions, if any travel.
+pub(super) async fn transfer_text(client: &TaskClient<'_>) -> Option<String> {
+    let view: TransferView = serde_json::from_value(part(client, "/transfer").await).ok()?;
+    let (done, total, rate) = (bytes(view.done_bytes), bytes(view.total_bytes), bytes(view.bytes_per_second));
+    let region = view.region?;
+    if view.done_bytes >= view.total_bytes {
+        return Some(format!("{total} have arrived in {region}"));
+    }
+    let left = view.seconds_left.map(|left| format!(", {} left", duration(left.clamp(1, 1 << 32) as i64)));
+    Some(format!("{done} of {total} to {region} at {rate}/s{}", left.unwrap_or_default()))
+}
+
 /// Adds the cost to a task's JSON and, for a terminal, the other leading rows.
 pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     add_cost(client, task).await;
     if !is_shown(client.output) {
         return;
+    }
+    if may_transfer(&task.state) {
+        task.json["transfer_text"] = json!(transfer_text(client).await);
     }
     let (view, purchase) = tokio::join!(part(client, "/document"), part(client, "/purchase"));
     let document = &view["document"];
@@ -186,6 +208,10 @@ impl Activity {
         self.detail.clone_from(&why);
         let is_new = std::mem::replace(&mut self.reported, reason.code.clone()) != reason.code;
         is_new.then(|| format!("{}: {why} {}", event.kind.replace('_', " "), reason.next_step))
+    }
+
+    pub fn may_transfer(&self) -> bool {
+        may_transfer(&self.state)
     }
 
     /// The status line.

@@ -330,3 +330,32 @@ async fn requests_per_second() {
         println!("{listen}: {rate:.0} requests/s at width {width}; one at a time {:?}", began.elapsed() / 2_000);
     }
 }
+
+#[tokio::test]
+async fn parallel_streams_are_direct_if_the_member_has_a_tcp_address() {
+    for (listen, is_wanted) in [(TCP, true), (TCP, false), (QUIC, true)] {
+        let nodes = ring(2, listen).await;
+        let opening = nodes[0].mesh.open_parallel(MemberId(2), Bytes::from_static(b"h:"), is_wanted);
+        let mut bulk = within(opening).await.expect("served");
+        assert_eq!(bulk.is_direct(), is_wanted && listen == TCP, "{listen}");
+        bulk.write_all(b"abc").await.expect("read");
+        bulk.shutdown().await.expect("read");
+        let mut back = Vec::new();
+        within(bulk.read_to_end(&mut back)).await.expect("written");
+        assert_eq!(back, b"h:abc");
+    }
+}
+
+#[tokio::test]
+async fn a_direct_connection_needs_the_token_of_its_member() {
+    let nodes = ring(3, TCP).await;
+    let header = Bytes::from_static(b"h:");
+    within(nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true)).await.expect("served");
+    let link = |from: usize| nodes[from].mesh.core.link(MemberId(2)).expect("a member");
+    // Member 3 presents what member 1 was granted, is refused, and asks for its own.
+    let granted = std::mem::take(&mut *link(0).direct.lock().await);
+    *link(2).direct.lock().await = granted;
+    let refused = nodes[1].mesh.stats().refused;
+    assert!(within(nodes[2].mesh.open_parallel(MemberId(2), header, true)).await.expect("served").is_direct());
+    assert_eq!(nodes[1].mesh.stats().refused, refused + 1);
+}

@@ -380,6 +380,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/tasks/{id}/ticket",
     "/v1/artifacts",
     "/v1/artifacts/{digest}",
+    "/v1/artifacts/{digest}/chunks",
+    "/v1/artifacts/{digest}/chunks",
 ];
 
 #[test]

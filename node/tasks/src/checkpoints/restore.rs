@@ -4,7 +4,7 @@ use super::protocol::{self, CheckpointRecord, CustodianSet, Restore};
 use super::{Request, ResumeSource, TaskCheckpoints, blocking};
 use consensus_core::negotiation::{RunNote, read_document};
 use cpi::reason::{Reason, ReasonCode};
-use node_artifacts::{FetchError, PinOwner};
+use node_artifacts::{FetchError, PinOwner, Wanted};
 use node_runs::channel::RunLease;
 use node_runs::custodians::Checkpoint;
 use std::collections::BTreeSet;
@@ -32,6 +32,8 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
     let source = read_document(&lease.document).ok().and_then(|spec| ResumeSource::of(&spec));
     let source = source.filter(|source| source.digest.is_some());
     let mut waits_for_all = false;
+    let progress = service.fetcher.progress(run.task);
+    progress.show_to(lease.readers());
     loop {
         let has_waited = begun.elapsed() >= WAIT_MAX;
         let mut records = service.read_records(run.task, Some(run.fence), &mut custodians, waits_for_all).await;
@@ -67,9 +69,9 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             }
             Restore::Start { found: Some(found), mut sources, lost } => {
                 sources.sort_by_key(|member| *member != me);
+                let wanted = Wanted::new(run.task, found.digest, found.size_bytes).also_from(sources.iter().copied());
                 for source in sources {
-                    let fetch =
-                        service.fetcher.fetch_for(lease.origin, source, run.task, found.digest, found.size_bytes);
+                    let fetch = service.fetcher.fetch_wanted(lease.origin, source, &wanted);
                     let (asked, fetched) = (Instant::now(), fetch.await);
                     begun += asked.elapsed().saturating_sub(STALLED_FETCH_MAX);
                     match fetched {

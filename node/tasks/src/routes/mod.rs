@@ -12,6 +12,7 @@ mod reports;
 mod retry;
 mod storage;
 mod tasks;
+mod transfer;
 
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
@@ -35,6 +36,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         retry::retry => Task(Submit),
         tasks::ticket => Task(View),
         tasks::artifacts => Task(View),
+        transfer::transfer => Task(View),
         checkpoint::checkpoint => Task(Outputs),
         checkpoint::checkpoints => Task(Outputs),
         events::events => Task(View),

@@ -8,10 +8,11 @@ use adapter_files::log::name;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::custody::CustodyRecord;
-use consensus_core::negotiation::FileRef;
+use consensus_core::negotiation::{FileRef, TaskState};
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::FolderInput;
+use node_api::artifacts::TransferView;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
 
@@ -37,6 +38,24 @@ impl TaskService {
         let custody = self.find(id)?.custody;
         let outcome = custody.end.as_ref().and_then(|end| end.outcome.as_ref());
         self.ensure_fetched(&custody, outcome.map_or(&[], |outcome| &outcome.outputs)).await
+    }
+
+    /// The progress of what the task's provider is fetching before the start, or else of what this node is fetching.
+    pub(crate) async fn transfer(&self, id: TaskId) -> Result<TransferView, TaskError> {
+        if self.deferred().contains(id) {
+            return Ok(TransferView::default());
+        }
+        let (task, me) = (self.find(id)?, self.parts.mesh.me());
+        let provider = task.custody.binding.as_ref().map(|binding| binding.provider);
+        let receiver = provider.filter(|_| task.summary.state == TaskState::Staging).unwrap_or(me);
+        let view = if receiver == me {
+            self.parts.store.current_progress(id).map(|progress| progress.view())
+        } else {
+            node_artifacts::ask_progress(&self.parts.mesh, receiver, id).await
+        };
+        let Some(mut view) = view.filter(|view| view.total_bytes > 0) else { return Ok(TransferView::default()) };
+        view.region = Some(self.parts.members.region(receiver));
+        Ok(view)
     }
 
     /// Fails if a task ended longer ago than its results are kept. They may be stored a while longer.
@@ -194,6 +213,8 @@ impl ResultFetcher for ArtifactFetcher {
     async fn fetch_results(&self, task: TaskId, from: MemberId, mut files: Vec<FileRef>) -> Result<Transfer, Reason> {
         // Smallest first, so that a file that does not fit holds back neither the log nor other outputs.
         files.sort_by_key(|file| file.size_bytes);
+        let progress = self.progress(task);
+        progress.expect(files.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add));
         let (mut all, mut arrived, mut failure) = (Transfer::default(), Vec::new(), None);
         for file in files.iter().filter(|file| !self.store().is_discarded(task, &file.digest)) {
             if file.size_bytes >= LONG_TRANSFER_BYTES {

@@ -53,6 +53,13 @@ fn conflict(detail: String, hint: &str) -> ApiError {
     ApiError::new(Code::Conflict, detail).hint(hint)
 }
 
+/// The project whose chunks a task's transfers may reuse, as [`ArtifactStore::set_task_projects`] names it. Blocking.
+pub fn chunk_project(tasks: &TaskReadModel, me: MemberId, id: TaskId) -> Option<String> {
+    let task = tasks.task(id).ok()??;
+    let (origin, project) = (task.custody.origin, Owner::parse(&task.record.principal).project);
+    Some(if origin == me { project.to_owned() } else { format!("{origin}/{project}") })
+}
+
 impl TaskService {
     /// Fails if a user has deleted the task's results.
     pub(crate) fn check_not_deleted(&self, id: TaskId) -> Result<(), TaskError> {

@@ -7,11 +7,13 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
 use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, place_file, unpack_only};
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use indicatif::ProgressBar;
 use node_api::page::Page;
 use node_api::tasks::{ArtifactView, TaskView};
@@ -19,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc;
 
 /// Pieces that are received ahead of the disk.
@@ -324,11 +326,20 @@ pub(super) async fn receive_digest<T: Send + 'static>(
 ) -> Result<T, CliError> {
     let (sender, received) = mpsc::channel(PIECES_AHEAD);
     let mut content = Verified { received, piece: Bytes::new(), hash: Sha256::new(), expected };
-    let (_, mut pieces) = client.bytes(&format!("/v1/artifacts/{}", content.expected), Vec::new()).await?;
+    let mut pieces = client.artifact_from(expected, 0).await?;
     let consumer = tokio::task::spawn_blocking(move || consume(&mut content));
     let forward = async move {
+        let mut offset = 0;
         while let Some(piece) = pieces.next().await {
-            let piece = piece?;
+            let piece = match piece {
+                Ok(piece) => piece,
+                Err(error) if offset < CHUNKED_BYTES_MIN => return Err(error),
+                Err(_) => {
+                    pieces = resume(client, expected, offset).await?;
+                    continue;
+                }
+            };
+            offset += piece.len() as u64;
             bar.inc(piece.len() as u64);
             // A send fails if the consumer has failed; its error is returned below.
             if sender.send(piece).await.is_err() {
@@ -340,6 +351,24 @@ pub(super) async fn receive_digest<T: Send + 'static>(
     let (forwarded, consumed) = tokio::join!(forward, consumer);
     forwarded?;
     consumed.map_err(anyhow::Error::new)?
+}
+
+/// Opens an interrupted download again. The more has arrived, the longer the node is waited for.
+async fn resume(
+    client: &Client,
+    digest: ContentDigest,
+    offset: u64,
+) -> Result<BoxStream<'static, Result<Bytes, CliError>>, CliError> {
+    let deadline = Instant::now() + Duration::from_secs((offset >> 24).clamp(30, 15 * 60));
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let mut pieces = match client.artifact_from(digest, offset).await {
+            Err(error) if error.exit() == Exit::Unavailable && Instant::now() < deadline => continue,
+            opened => opened?,
+        };
+        // A damaged artifact fails at the same place each time.
+        return Ok(futures::stream::iter(pieces.next().await.transpose()?.map(Ok)).chain(pieces).boxed());
+    }
 }
 
 /// A download that ends with an error unless it matches its digest.

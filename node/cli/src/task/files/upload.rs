@@ -5,15 +5,18 @@ use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::{Output, bytes};
 use adapter_files::archive::ArchiveError;
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use adapter_files::folder::{Content, Part};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{FolderInput, TaskDocument};
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
 use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
@@ -66,10 +69,15 @@ impl Inputs {
     /// held when it was read.
     pub(crate) async fn upload(&self, client: &Client, output: &Output) -> Result<(), CliError> {
         let missing = self.missing(client).await?;
-        let bar = progress(output, Some(missing.iter().map(|part| part.size_bytes).sum()), "uploading");
+        let total: u64 = missing.iter().map(|part| part.size_bytes).sum();
+        let bar = progress(output, Some(total), "uploading");
         let uploads: Vec<_> = missing.into_iter().map(|part| upload(client, part, &bar)).collect();
-        futures::stream::iter(uploads).buffer_unordered(UPLOADS_AT_ONCE).try_collect::<()>().await?;
+        let sent: Vec<u64> = futures::stream::iter(uploads).buffer_unordered(UPLOADS_AT_ONCE).try_collect().await?;
+        let sent: u64 = sent.into_iter().sum();
         bar.finish_and_clear();
+        if sent < total {
+            output.say(format!("uploaded {} of {}; the node had the rest", bytes(sent), bytes(total)));
+        }
         self.files.iter().try_for_each(check_unchanged)?;
         let changed: Vec<&Path> = self.parts.iter().flat_map(|part| part.content.changed_files()).collect();
         if !changed.is_empty() {
@@ -127,24 +135,46 @@ fn check_unchanged(part: &Part) -> Result<(), CliError> {
     })
 }
 
-async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<(), CliError> {
-    let unreadable = Arc::new(OnceLock::new());
-    let open = || {
-        let (sender, mut pieces) = mpsc::channel(PIECES_AHEAD);
-        let (content, unreadable) = (part.content.clone(), Arc::clone(&unreadable));
-        tokio::task::spawn_blocking(move || {
-            let mut writer = PieceWriter(sender);
-            // A write fails only if the request has ended, and that reports its own error.
-            if let Err(error @ ArchiveError::Io { .. }) = content.write_to(&mut writer) {
-                let _ = unreadable.set(error.to_string());
-                let _ = writer.0.blocking_send(Err(io::Error::other(error)));
-            }
-        });
-        futures::stream::poll_fn(move |context| pieces.poll_recv(context)).boxed()
+/// Why a part could not be read.
+pub(super) type Unreadable = Arc<OnceLock<String>>;
+
+/// Reads `ranges` of `content` on a blocking thread.
+pub(super) fn open_ranges(
+    content: &Content,
+    ranges: Vec<Range<u64>>,
+    unreadable: &Unreadable,
+) -> BoxStream<'static, io::Result<Bytes>> {
+    let (sender, mut pieces) = mpsc::channel(PIECES_AHEAD);
+    let (content, unreadable) = (content.clone(), Arc::clone(unreadable));
+    tokio::task::spawn_blocking(move || {
+        let mut writer = PieceWriter(sender);
+        // A write fails only if the request has ended, and that reports its own error.
+        if let Err(error @ ArchiveError::Io { .. }) = content.write_ranges(&ranges, &mut writer) {
+            let _ = unreadable.set(error.to_string());
+            let _ = writer.0.blocking_send(Err(io::Error::other(error)));
+        }
+    });
+    futures::stream::poll_fn(move |context| pieces.poll_recv(context)).boxed()
+}
+
+/// Returns the bytes that were sent.
+async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<u64, CliError> {
+    let unreadable = Unreadable::default();
+    let send = async {
+        if part.size_bytes >= CHUNKED_BYTES_MIN
+            && let Some(sent) = super::chunks::upload(client, part, bar, &unreadable).await?
+        {
+            return Ok(sent);
+        }
+        let open = || open_ranges(&part.content, std::iter::once(0..part.size_bytes).collect(), &unreadable);
+        let bar = bar.clone();
+        client.upload_stream(part.digest, part.size_bytes, open, move |count| bar.inc(count)).await?;
+        Ok::<_, CliError>(part.size_bytes)
     };
-    let bar = bar.clone();
-    let sent = client.upload_stream(part.digest, part.size_bytes, open, move |count| bar.inc(count)).await;
-    let Err(error) = sent else { return Ok(()) };
+    let error = match send.await {
+        Ok(sent) => return Ok(sent),
+        Err(error) => error,
+    };
     let is_mismatch =
         matches!(&error, CliError::Problem(problem) if problem.reason.as_deref() == Some("input_corrupt"));
     if is_mismatch || unreadable.get().is_some() {

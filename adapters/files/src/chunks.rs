@@ -1,0 +1,205 @@
+//! Content-defined chunks (FastCDC). A boundary depends only on the bytes before it, so an insertion changes only the
+//! chunks that it touches.
+//!
+//! Source: Xia et al., "The Design of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems",
+//! IEEE TPDS 2020.
+
+use cpi::ids::ContentDigest;
+use fastcdc::v2020::FastCDC;
+use std::io;
+
+/// Smaller content travels whole.
+pub const CHUNKED_BYTES_MIN: u64 = 8 << 20;
+/// Only the last chunk may be shorter.
+pub const CHUNK_BYTES_MIN: usize = 256 << 10;
+/// No chunk is longer.
+pub const CHUNK_BYTES_MAX: usize = 4 << 20;
+/// The length of a list's entry: the chunk's SHA-256, and its length as a big-endian 32-bit number.
+pub const ENTRY_BYTES: usize = 36;
+const AVERAGE_BYTES: usize = 1 << 20;
+/// Enough for about 8 TiB.
+const LIST_BYTES_MAX: u64 = 256 << 20;
+
+/// One entry of a [`ChunkList`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Chunk {
+    /// The digest of its bytes.
+    pub digest: ContentDigest,
+    /// Its length.
+    pub size_bytes: u64,
+}
+
+impl Chunk {
+    fn of_entry(entry: &[u8; ENTRY_BYTES]) -> Self {
+        let [digest @ .., a, b, c, d] = *entry;
+        Self { digest: ContentDigest(digest), size_bytes: u32::from_be_bytes([a, b, c, d]).into() }
+    }
+}
+
+/// Why a chunk list is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid chunk list: {0}")]
+pub struct ChunkListError(String);
+
+/// The chunks of some content, in order, as they are stored and sent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ChunkList(Vec<u8>);
+
+impl ChunkList {
+    /// The longest list that is accepted for content of `size_bytes`.
+    pub fn bytes_max(size_bytes: u64) -> u64 {
+        (size_bytes.div_ceil(CHUNK_BYTES_MIN as u64) * ENTRY_BYTES as u64).min(LIST_BYTES_MAX)
+    }
+
+    /// Validates the list of content of `size_bytes`. Any boundaries are accepted.
+    pub fn parse(bytes: Vec<u8>, size_bytes: u64) -> Result<Self, ChunkListError> {
+        if !bytes.len().is_multiple_of(ENTRY_BYTES) {
+            return Err(ChunkListError(format!("its length is not a multiple of {ENTRY_BYTES}")));
+        }
+        let (list, mut total) = (Self(bytes), 0);
+        for (index, chunk) in list.iter().enumerate() {
+            let shortest = if index + 1 == list.len() { 1 } else { CHUNK_BYTES_MIN as u64 };
+            if !(shortest..=CHUNK_BYTES_MAX as u64).contains(&chunk.size_bytes) {
+                let found = chunk.size_bytes;
+                let why = format!("chunk {index} has {found} bytes; expected {shortest} to {CHUNK_BYTES_MAX}");
+                return Err(ChunkListError(why));
+            }
+            total += chunk.size_bytes;
+        }
+        if total != size_bytes {
+            return Err(ChunkListError(format!("its chunks have {total} bytes; expected {size_bytes}")));
+        }
+        Ok(list)
+    }
+
+    /// The encoded list.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The number of chunks.
+    pub fn len(&self) -> usize {
+        self.0.len() / ENTRY_BYTES
+    }
+
+    /// Whether the content is empty.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The chunk at `index`.
+    pub fn get(&self, index: usize) -> Option<Chunk> {
+        self.0.as_chunks::<ENTRY_BYTES>().0.get(index).map(Chunk::of_entry)
+    }
+
+    /// The chunks in order.
+    pub fn iter(&self) -> impl Iterator<Item = Chunk> + '_ {
+        self.0.as_chunks::<ENTRY_BYTES>().0.iter().map(Chunk::of_entry)
+    }
+}
+
+/// Builds the [`ChunkList`] of what is written to it.
+#[derive(Debug)]
+pub struct Chunker {
+    average_bytes: usize,
+    buffer: Vec<u8>,
+    list: ChunkList,
+}
+
+impl Default for Chunker {
+    fn default() -> Self {
+        Self::with_average(AVERAGE_BYTES)
+    }
+}
+
+impl Chunker {
+    /// Aims at chunks of `bytes`, within the limits. Lists made with different averages share few chunks.
+    pub fn with_average(bytes: usize) -> Self {
+        let average_bytes = bytes.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX).next_power_of_two();
+        Self { average_bytes, buffer: Vec::new(), list: ChunkList::default() }
+    }
+
+    /// Appends content.
+    pub fn update(&mut self, bytes: &[u8]) {
+        for part in bytes.chunks(CHUNK_BYTES_MAX) {
+            self.buffer.extend_from_slice(part);
+            if self.buffer.len() >= 3 * CHUNK_BYTES_MAX {
+                self.cut(CHUNK_BYTES_MAX);
+            }
+        }
+    }
+
+    /// Ends the content.
+    pub fn finish(mut self) -> ChunkList {
+        self.cut(0);
+        self.list
+    }
+
+    /// Cuts chunks until at most `kept` bytes are left.
+    fn cut(&mut self, kept: usize) {
+        let (cutter, mut at) = (FastCDC::new(&self.buffer, CHUNK_BYTES_MIN, self.average_bytes, CHUNK_BYTES_MAX), 0);
+        while self.buffer.len() - at > kept {
+            let (_, end) = cutter.cut(at, self.buffer.len() - at);
+            self.list.0.extend_from_slice(&ContentDigest::of(&self.buffer[at..end]).0);
+            self.list.0.extend_from_slice(&((end - at) as u32).to_be_bytes());
+            at = end;
+        }
+        let left = self.buffer.len() - at;
+        self.buffer.copy_within(at.., 0);
+        self.buffer.truncate(left);
+    }
+}
+
+impl io::Write for Chunker {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn content(length: usize) -> Vec<u8> {
+        let blocks = (0..length as u64 / 32).map(|number| ContentDigest::of(&number.to_be_bytes()).0);
+        blocks.collect::<Vec<_>>().concat()
+    }
+
+    fn list_of(content: &[u8], step: usize) -> ChunkList {
+        let mut chunker = Chunker::default();
+        content.chunks(step).for_each(|part| chunker.update(part));
+        chunker.finish()
+    }
+
+    #[test]
+    fn boundaries_depend_only_on_the_content_near_them() {
+        let content = content(16 << 20);
+        let list = list_of(&content, 70_001);
+        assert_eq!(list, list_of(&content, usize::MAX));
+        assert_eq!(ChunkList::parse(list.as_bytes().to_vec(), 16 << 20).unwrap(), list);
+        let changed = list_of(&[&content[..5 << 20], b"in".as_slice(), &content[5 << 20..]].concat(), 1 << 20);
+        let new = changed.iter().filter(|chunk| list.iter().all(|known| known != *chunk)).count();
+        assert!(list.len() > 8 && (1..=2).contains(&new), "{new} of {} chunks changed", list.len());
+    }
+
+    #[test]
+    fn invalid_lists_are_refused() {
+        let entry = |size: u32| [[0; 32].as_slice(), &size.to_be_bytes()].concat();
+        for (bytes, size_bytes, cause) in [
+            (vec![0; 35], 1, "not a multiple"),
+            (entry(0), 0, "chunk 0 has 0 bytes"),
+            (entry(u32::MAX), u32::MAX.into(), "chunk 0 has"),
+            ([entry(5), entry(5)].concat(), 10, "chunk 0 has 5 bytes"),
+            (entry(5), 6, "expected 6"),
+        ] {
+            let error = ChunkList::parse(bytes, size_bytes).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

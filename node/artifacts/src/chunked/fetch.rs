@@ -1,0 +1,304 @@
+//! The receiver of a chunked transfer: gets the list, keeps the window full, and writes what arrives.
+
+use super::assembly::{Assembly, Plan, Receiver};
+use super::lists::Scope;
+use super::queue::Queue;
+use super::stream::Streams;
+use crate::draft::DraftLock;
+use crate::error::PutError;
+use crate::fetch::{ArtifactFetcher, BACK_OFF, FetchError, STALL, TRIES, Wanted, broken_task};
+use crate::progress::FileProgress;
+use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
+use crate::room::Promise;
+use adapter_files::chunks::ChunkList;
+use cpi::ids::{ContentDigest, MemberId};
+use std::convert::Infallible;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+/// A transfer that receives nothing fails after this long, plus the time that resuming it would take.
+const SILENCE_MAX: Duration = Duration::from_secs(45);
+/// The rate at which a partial file is expected to be read again, in bytes per second.
+const RESUME_RATE: u64 = 1 << 30;
+/// No stream is opened for less than this.
+const STREAM_BYTES_MIN: u64 = 2 << 20;
+/// Attempts if artifacts that chunks are copied from turn out to be damaged.
+const ASSEMBLIES_MAX: u32 = 3;
+
+/// A member's list of an artifact, with the space for that artifact.
+pub(crate) struct Listed {
+    list: ChunkList,
+    size_bytes: u64,
+    /// The sender's name for the task's project.
+    label: Option<ContentDigest>,
+    promise: Arc<Promise>,
+}
+
+enum ListFailure {
+    Unopened(io::Error),
+    Unanswered,
+    Broken(io::Error),
+    Refused(FetchError),
+}
+
+impl ArtifactFetcher {
+    /// Requests the chunk list, after checking the space for the artifact. `None` if the artifact travels whole: it is
+    /// small, or the member's release has no chunks.
+    pub(crate) async fn request_list(&self, member: MemberId, wanted: &Wanted) -> Result<Option<Listed>, FetchError> {
+        let (mut tries, mut unanswered) = (0, 0);
+        loop {
+            tries += 1;
+            let source = match self.try_list(member, wanted).await {
+                Ok(listed) => return Ok(listed),
+                Err(ListFailure::Refused(error)) => return Err(error),
+                // An older release closes the stream. One that has just stopped does not open the next.
+                Err(ListFailure::Unanswered) if unanswered > 0 => return Ok(None),
+                Err(ListFailure::Unanswered) => {
+                    unanswered += 1;
+                    continue;
+                }
+                Err(ListFailure::Unopened(source) | ListFailure::Broken(source)) => source,
+            };
+            if tries >= TRIES {
+                return Err(FetchError::Unreachable { member, digest: wanted.digest, source });
+            }
+            tokio::time::sleep(BACK_OFF * (1_u32 << (tries - 1))).await;
+        }
+    }
+
+    async fn try_list(&self, member: MemberId, wanted: &Wanted) -> Result<Option<Listed>, ListFailure> {
+        let (task, digest) = (wanted.task, wanted.digest);
+        let corrupt = || ListFailure::Refused(FetchError::Corrupt { member, digest });
+        let opening = self.opener.open_stream(member, Chunked::List { task, digest }.to_header());
+        let mut stream = in_time(opening).await.map_err(ListFailure::Unopened)?;
+        let size_bytes = match in_time(Answer::read(&mut stream)).await {
+            Ok(Answer::Here { size_bytes }) if size_bytes <= wanted.size_bytes_max => size_bytes,
+            Ok(Answer::Here { .. }) => return Err(corrupt()),
+            Ok(Answer::Missing) => return Err(ListFailure::Refused(FetchError::Missing { member, digest })),
+            Ok(Answer::Denied) => return Err(ListFailure::Refused(FetchError::Denied { member, digest })),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(ListFailure::Broken(error)),
+            Err(_) => return Err(ListFailure::Unanswered),
+        };
+        loop {
+            match in_time(stream.read_u8()).await.map_err(ListFailure::Broken)? {
+                LIST_PENDING => {}
+                LIST_FOLLOWS => break,
+                LIST_ABSENT => return Ok(None),
+                _ => return Err(corrupt()),
+            }
+        }
+        let store = self.store.clone();
+        let promise = move || store.promise(size_bytes, store.partial_bytes(&member.to_string(), &digest));
+        let promise = tokio::task::spawn_blocking(promise).await.unwrap_or_else(|error| Err(broken_task(error)));
+        let promise = Arc::new(promise.map_err(|error| ListFailure::Refused(error.into()))?);
+        let (label, bytes) = read_list(&mut stream, size_bytes).await.map_err(ListFailure::Broken)?;
+        let list = ChunkList::parse(bytes, size_bytes).map_err(|_| corrupt())?;
+        Ok(Some(Listed { list, size_bytes, label: (label != [0; 32]).then_some(ContentDigest(label)), promise }))
+    }
+
+    /// Fetches the chunks that `member` listed, on behalf of `origin`.
+    pub(crate) async fn fetch_chunks(
+        &self,
+        (origin, member): (MemberId, MemberId),
+        wanted: &Wanted,
+        listed: Listed,
+        turn: DraftLock,
+        progress: &FileProgress,
+    ) -> Result<Transfer, FetchError> {
+        let (limits, _room) = (self.store.limits(), self.room(listed.size_bytes)?);
+        let _slot = Semaphore::acquire(&limits.transfers).await.expect("the semaphore is never closed");
+        let (store, task, project, label) = (self.store.clone(), wanted.task, wanted.project.clone(), listed.label);
+        let scope = move || {
+            let foreign = || label.map(|label| store.scope(&format!("{member}:{label}")));
+            project.map(|name| store.scope(&name)).or_else(|| store.scope_of_task(task)).or_else(foreign)
+        };
+        let scope: Option<Scope> = tokio::task::spawn_blocking(scope).await.map_err(broken_task)?;
+        let mut assemblies = 0;
+        loop {
+            assemblies += 1;
+            let (store, digest, list, turn) = (self.store.clone(), wanted.digest, listed.list.clone(), turn.clone());
+            let open = move || {
+                let may_reuse = |base: &ContentDigest| store.has_for(member, base);
+                let (owner, turn) = (member.to_string(), Some(turn));
+                let receiver = Receiver { owner, behalf: origin.0, scope, may_reuse: &may_reuse, turn };
+                Assembly::open(&store, digest, list, receiver)
+            };
+            let assembly = tokio::task::spawn_blocking(open).await.map_err(broken_task)??;
+            match self.assemble((origin, member), wanted, &listed, assembly, progress).await {
+                Err(FetchError::Store(PutError::Source(_))) if assemblies < ASSEMBLIES_MAX => {}
+                Err(FetchError::Store(PutError::Mismatch { .. })) => {
+                    return Err(FetchError::Corrupt { member, digest });
+                }
+                other => return other,
+            }
+        }
+    }
+
+    async fn assemble(
+        &self,
+        (origin, member): (MemberId, MemberId),
+        wanted: &Wanted,
+        listed: &Listed,
+        assembly: Assembly,
+        progress: &FileProgress,
+    ) -> Result<Transfer, FetchError> {
+        let (task, digest, begun) = (wanted.task, wanted.digest, Instant::now());
+        let (plan, start) = (Arc::clone(&assembly.plan), (assembly.next, assembly.offset));
+        progress.begin(listed.size_bytes, start.1);
+        let streams = Arc::new(Streams {
+            task,
+            digest,
+            size_bytes: listed.size_bytes,
+            first: member,
+            opener: Arc::clone(&self.opener),
+            limits: self.store.limits(),
+            progress: progress.clone(),
+            queue: Queue::default(),
+            received: AtomicU64::new(0),
+            is_helped: AtomicBool::new(false),
+            failure: Mutex::default(),
+        });
+        let count =
+            streams.limits.streams().min((listed.size_bytes - start.1).div_ceil(STREAM_BYTES_MIN).max(1) as usize);
+        let mut running = JoinSet::new();
+        let helpers = wanted.also_from.iter().copied().filter(|helper| ![member, self.me].contains(helper));
+        for from in helpers.chain([member]) {
+            let is_usable = Arc::new(OnceCell::new_with((from == member).then_some(true)));
+            for _ in 0..count {
+                let (streams, is_usable, fetcher) = (Arc::clone(&streams), Arc::clone(&is_usable), self.clone());
+                running.spawn(async move {
+                    // An origin can name any member as a helper.
+                    let vouches = || async { matches!(fetcher.vouch(origin, from, task, digest).await, Ok(true)) };
+                    if !*is_usable.get_or_init(vouches).await {
+                        return None;
+                    }
+                    Some(streams.run(from).await).filter(|_| from == member)
+                });
+            }
+        }
+        let refusal = async {
+            let mut refusal = None;
+            while let Some(ended) = running.join_next().await {
+                refusal = refusal.or(ended.ok().flatten());
+            }
+            refusal.unwrap_or(FetchError::Missing { member, digest })
+        };
+        // The writer stops when this future, and `arrivals` with it, is dropped.
+        let (arrivals, arrivals_in) = mpsc::unbounded_channel();
+        let (written, written_in) = watch::channel(0);
+        let (promise, counted) = (Arc::clone(&listed.promise), progress.clone());
+        let writer = tokio::task::spawn_blocking(move || write(assembly, arrivals_in, &written, &promise, &counted));
+        let assembly = tokio::select! {
+            written = writer => written.map_err(broken_task)??,
+            error = refusal => return Err(error),
+            source = silence(&streams, start.1) => return Err(FetchError::Unreachable { member, digest, source }),
+            never = fill_window(&streams, &plan, start, &arrivals, written_in) => match never {},
+        };
+        drop(running);
+        let transfer = Transfer { bytes: streams.received.load(Ordering::Relaxed), took: begun.elapsed() };
+        let (store, sent_all) = (self.store.clone(), start.1 == 0 && !streams.is_helped.load(Ordering::Relaxed));
+        let finish = move || {
+            assembly.finish()?;
+            // Every sender has confirmed that the origin may read the artifact.
+            store.add_holder(origin, &digest);
+            if sent_all {
+                store.add_holder(member, &digest);
+            }
+            Ok::<_, PutError>(())
+        };
+        tokio::task::spawn_blocking(finish).await.map_err(broken_task)??;
+        let (size_bytes, received_bytes, took_ms) =
+            (listed.size_bytes, transfer.bytes, transfer.took.as_millis() as u64);
+        tracing::info!(%member, %digest, size_bytes, resumed_bytes = start.1, received_bytes, took_ms, "artifact fetched");
+        Ok(transfer)
+    }
+}
+
+async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(STALL, step).await?
+}
+
+async fn read_list(stream: &mut (impl AsyncRead + Unpin), size_bytes: u64) -> io::Result<([u8; 32], Vec<u8>)> {
+    let mut label = [0; 32];
+    in_time(stream.read_exact(&mut label)).await?;
+    let length = in_time(stream.read_u64()).await?;
+    if length > ChunkList::bytes_max(size_bytes) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the chunk list is too long"));
+    }
+    let mut bytes = vec![0; length as usize];
+    for part in bytes.chunks_mut(64 << 10) {
+        in_time(stream.read_exact(part)).await?;
+    }
+    Ok((label, bytes))
+}
+
+type Arrival = oneshot::Receiver<Vec<u8>>;
+
+/// Queues the missing chunks from `start` on, at most a window ahead of the `written` ones.
+async fn fill_window(
+    streams: &Streams,
+    plan: &Plan,
+    (first, mut offset): (usize, u64),
+    arrivals: &mpsc::UnboundedSender<Arrival>,
+    mut written: watch::Receiver<u64>,
+) -> Infallible {
+    let mut queued = 0_u64;
+    for index in first..plan.list.len() {
+        let Some(chunk) = plan.list.get(index) else { break };
+        tokio::task::coop::consume_budget().await;
+        if plan.is_missing(&chunk) {
+            let has_room = written.wait_for(|written| queued - *written < streams.limits.window_bytes()).await.is_ok();
+            if !has_room || arrivals.send(streams.queue.add(offset, chunk)).is_err() {
+                break;
+            }
+            queued += chunk.size_bytes;
+        }
+        offset += chunk.size_bytes;
+    }
+    std::future::pending().await
+}
+
+/// Writes all chunks, and counts the missing ones in `written`. Blocking.
+fn write(
+    mut assembly: Assembly,
+    mut arrivals: mpsc::UnboundedReceiver<Arrival>,
+    written: &watch::Sender<u64>,
+    promise: &Promise,
+    progress: &FileProgress,
+) -> Result<Assembly, PutError> {
+    let abandoned = || PutError::Source(io::ErrorKind::Interrupted.into());
+    while let Some(chunk) = assembly.chunk() {
+        if assembly.plan.is_missing(&chunk) {
+            let bytes = arrivals.blocking_recv().and_then(|arrival| arrival.blocking_recv().ok());
+            assembly.push(&bytes.ok_or_else(abandoned)?)?;
+            written.send_modify(|written| *written += chunk.size_bytes);
+        } else if arrivals.is_closed() {
+            return Err(abandoned());
+        } else {
+            assembly.copy(&chunk)?;
+            progress.reuse(chunk.size_bytes);
+        }
+        promise.redeem(chunk.size_bytes);
+    }
+    Ok(assembly)
+}
+
+/// Returns the last failure once nothing has arrived for too long.
+async fn silence(streams: &Streams, resumed_bytes: u64) -> io::Error {
+    let (mut received, mut since) = (0, Instant::now());
+    while since.elapsed() < SILENCE_MAX + Duration::from_secs((resumed_bytes + received) / RESUME_RATE) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let now = streams.received.load(Ordering::Relaxed);
+        if now != received || streams.queue.is_empty() {
+            (received, since) = (now, Instant::now());
+        }
+    }
+    let failure = streams.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+    failure.unwrap_or_else(|| io::ErrorKind::TimedOut.into())
+}

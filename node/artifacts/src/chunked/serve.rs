@@ -1,0 +1,163 @@
+//! The sender of a chunked transfer: serves an artifact's list, and ranges of its content.
+
+use super::lists::read_range;
+use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
+use crate::serve::ArtifactServer;
+use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use node_storage::encrypted::content::Source;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, timeout};
+
+/// The interval of [`LIST_PENDING`].
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// A stream is closed if no request arrives for this long. A receiver with a cap may still be reading.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The open streams of one transfer.
+struct Sending {
+    streams: usize,
+    bytes: u64,
+    begun: Instant,
+}
+
+/// The transfers that are being sent, by receiver and artifact.
+#[derive(Default)]
+pub(crate) struct Sendings(Mutex<BTreeMap<(MemberId, ContentDigest), Sending>>);
+
+impl Sendings {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(MemberId, ContentDigest), Sending>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts one stream. The last of a transfer reports its speed.
+struct OpenStream<'a> {
+    server: &'a ArtifactServer,
+    key: (MemberId, ContentDigest),
+    bytes: u64,
+    is_closed_by_receiver: bool,
+}
+
+impl<'a> OpenStream<'a> {
+    fn new(server: &'a ArtifactServer, key: (MemberId, ContentDigest)) -> Self {
+        server.sendings.lock().entry(key).or_insert(Sending { streams: 0, bytes: 0, begun: Instant::now() }).streams +=
+            1;
+        Self { server, key, bytes: 0, is_closed_by_receiver: false }
+    }
+}
+
+impl Drop for OpenStream<'_> {
+    fn drop(&mut self) {
+        let mut sendings = self.server.sendings.lock();
+        let Some(sending) = sendings.get_mut(&self.key) else { return };
+        (sending.streams, sending.bytes) = (sending.streams - 1, sending.bytes + self.bytes);
+        if sending.streams == 0 {
+            let transfer = Transfer { bytes: sending.bytes, took: sending.begun.elapsed() };
+            sendings.remove(&self.key);
+            // A few changed chunks say little about the link.
+            if self.is_closed_by_receiver && transfer.bytes >= CHUNKED_BYTES_MIN {
+                (self.server.note_transfer)(self.key.0, transfer);
+            }
+        }
+    }
+}
+
+impl ArtifactServer {
+    pub(crate) async fn serve_chunked(
+        &self,
+        from: MemberId,
+        request: Chunked,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
+    ) -> io::Result<()> {
+        let (Chunked::List { task, digest } | Chunked::Ranges { task, digest }) = request;
+        let (store, is_allowed) = (self.store.clone(), self.allows(from, task, digest).await?);
+        let open = move || if is_allowed && store.has(&digest) { store.source(&digest) } else { Ok(None) };
+        let Some(source) = tokio::task::spawn_blocking(open).await?? else {
+            if !is_allowed {
+                tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
+            }
+            let response = if is_allowed { Answer::Missing } else { Answer::Denied };
+            response.write(stream).await?;
+            return stream.shutdown().await;
+        };
+        Answer::Here { size_bytes: source.size_bytes() }.write(stream).await?;
+        stream.flush().await?;
+        match request {
+            Chunked::List { .. } => self.send_list(from, task, digest, source.size_bytes(), stream).await?,
+            Chunked::Ranges { .. } => self.send_ranges(from, task, digest, Arc::new(source), stream).await?,
+        }
+        stream.shutdown().await
+    }
+
+    async fn send_list(
+        &self,
+        from: MemberId,
+        task: TaskId,
+        digest: ContentDigest,
+        size_bytes: u64,
+        stream: &mut (impl AsyncWrite + Unpin + Send),
+    ) -> io::Result<()> {
+        if size_bytes < CHUNKED_BYTES_MIN {
+            return stream.write_u8(LIST_ABSENT).await;
+        }
+        let store = self.store.clone();
+        let mut listing = tokio::task::spawn_blocking(move || {
+            // What it sends back may reuse these chunks.
+            store.add_holder(from, &digest);
+            store.list_of(&digest).map(|list| (list, store.scope_of_task(task)))
+        });
+        let (list, scope) = loop {
+            match timeout(KEEP_ALIVE, &mut listing).await {
+                Ok(listed) => break listed??,
+                Err(_) => stream.write_u8(LIST_PENDING).await?,
+            }
+            stream.flush().await?;
+        };
+        let (label, length) = (scope.map_or([0; 32], |scope| scope.0.0), list.as_bytes().len() as u64);
+        if length > ChunkList::bytes_max(size_bytes) {
+            return stream.write_u8(LIST_ABSENT).await;
+        }
+        let head = [&[LIST_FOLLOWS][..], &label[..], &length.to_be_bytes()[..]].concat();
+        stream.write_all(&head).await?;
+        self.store.limits().send.write(stream, list.as_bytes()).await
+    }
+
+    async fn send_ranges(
+        &self,
+        from: MemberId,
+        task: TaskId,
+        digest: ContentDigest,
+        source: Arc<Source>,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
+    ) -> io::Result<()> {
+        let (run, limits) = (self.run_with(task, digest).await?, self.store.limits());
+        let mut open = OpenStream::new(self, (from, digest));
+        loop {
+            let mut request = [0_u8; 12];
+            if timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await?.is_err() {
+                open.is_closed_by_receiver = true;
+                return Ok(());
+            }
+            let [offset @ .., a, b, c, d] = request;
+            let (offset, length) = (u64::from_be_bytes(offset), u64::from(u32::from_be_bytes([a, b, c, d])));
+            if length > CHUNK_BYTES_MAX as u64 || offset.saturating_add(length) > source.size_bytes() {
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
+            }
+            let source = Arc::clone(&source);
+            let pieces = tokio::task::spawn_blocking(move || read_range(&source, offset, length)).await?;
+            for piece in pieces.inspect_err(|error| self.store.note_failure(&digest, error))? {
+                limits.send.write(stream, &piece).await?;
+            }
+            timeout(REQUEST_TIMEOUT, stream.flush()).await??;
+            open.bytes += length;
+            if let Some(run) = run {
+                (self.note_egress)(run, length);
+            }
+        }
+    }
+}

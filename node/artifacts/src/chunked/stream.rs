@@ -1,0 +1,159 @@
+//! One of the parallel streams of a transfer: requests chunks ahead, verifies them, and reconnects.
+
+use super::queue::Queue;
+use crate::fetch::{BACK_OFF, ByteStream, FetchError, STALL, StreamOpener, TRIES};
+use crate::limits::Limits;
+use crate::progress::FileProgress;
+use crate::protocol::{Answer, Chunked};
+use adapter_files::chunks::Chunk;
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{Instant, timeout};
+
+/// Bounds of the requests in flight on one stream. Their number grows while chunks arrive within [`LATENCY_TARGET`].
+const DEPTH_MIN: usize = 2;
+const DEPTH_MAX: usize = 32;
+const LATENCY_TARGET: Duration = Duration::from_secs(1);
+/// A stream of the mesh's connection is closed after this long, because other transfers queue for it.
+const SHARED_LIFETIME: Duration = Duration::from_secs(10);
+/// A direct one is, because the sender checks the permission when a stream opens.
+const DIRECT_LIFETIME: Duration = Duration::from_secs(600);
+/// A stream without work is closed after this long.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// What the streams of one transfer share.
+pub(super) struct Streams {
+    pub task: TaskId,
+    pub digest: ContentDigest,
+    pub size_bytes: u64,
+    /// The member that sent the list.
+    pub first: MemberId,
+    pub opener: Arc<dyn StreamOpener>,
+    pub limits: Arc<Limits>,
+    pub progress: FileProgress,
+    pub queue: Queue,
+    /// Bytes read from all streams.
+    pub received: AtomicU64,
+    /// Whether another member than `first` has delivered a chunk.
+    pub is_helped: AtomicBool,
+    /// The last failure of a stream to `first`.
+    pub failure: Mutex<Option<io::Error>>,
+}
+
+/// A request's offset, chunk and time.
+type Requests = VecDeque<(u64, Chunk, Instant)>;
+
+enum Interruption {
+    Broken(io::Error),
+    /// The member will not deliver.
+    Refused(FetchError),
+}
+
+impl From<io::Error> for Interruption {
+    fn from(error: io::Error) -> Self {
+        Self::Broken(error)
+    }
+}
+
+impl From<tokio::time::error::Elapsed> for Interruption {
+    fn from(_: tokio::time::error::Elapsed) -> Self {
+        Self::Broken(io::ErrorKind::TimedOut.into())
+    }
+}
+
+impl Streams {
+    /// Fetches chunks from `member` until it is of no more use. The first member is retried without limit.
+    pub async fn run(&self, member: MemberId) -> FetchError {
+        let mut failures = 0_u32;
+        loop {
+            self.queue.wait(member).await;
+            let mut requests = Requests::new();
+            let ended = self.exchange(member, &mut requests, &mut failures).await;
+            requests.into_iter().for_each(|(offset, ..)| self.queue.put_back(member, offset));
+            let source = match ended {
+                Ok(()) => continue,
+                Err(Interruption::Refused(error)) => return error,
+                Err(Interruption::Broken(source)) => source,
+            };
+            tracing::debug!(%member, digest = %self.digest, error = %source, "chunk stream interrupted; will resume");
+            failures += 1;
+            if member == self.first {
+                *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(source);
+            } else if failures >= 2 * TRIES {
+                return FetchError::Unreachable { member, digest: self.digest, source };
+            }
+            tokio::time::sleep(BACK_OFF * (1_u32 << failures.min(5))).await;
+        }
+    }
+
+    async fn exchange(
+        &self,
+        member: MemberId,
+        requests: &mut Requests,
+        failures: &mut u32,
+    ) -> Result<(), Interruption> {
+        let (task, digest) = (self.task, self.digest);
+        let header = Chunked::Ranges { task, digest }.to_header();
+        let (mut stream, is_direct) = self.opener.open_parallel(member, header, self.limits.section.direct).await?;
+        match timeout(STALL, Answer::read(&mut stream)).await?? {
+            Answer::Here { size_bytes } if size_bytes == self.size_bytes => {}
+            Answer::Here { .. } => return Err(Interruption::Refused(FetchError::Corrupt { member, digest })),
+            Answer::Missing => return Err(Interruption::Refused(FetchError::Missing { member, digest })),
+            Answer::Denied => return Err(Interruption::Refused(FetchError::Denied { member, digest })),
+        }
+        let close_at = Instant::now() + if is_direct { DIRECT_LIFETIME } else { SHARED_LIFETIME };
+        let mut depth = DEPTH_MIN;
+        loop {
+            let (is_open, mut batch) = (Instant::now() < close_at, Vec::new());
+            while is_open && requests.len() < depth {
+                let Some((offset, chunk)) = self.queue.take(member, requests.is_empty()) else { break };
+                batch.extend(offset.to_be_bytes());
+                batch.extend((chunk.size_bytes as u32).to_be_bytes());
+                requests.push_back((offset, chunk, Instant::now()));
+            }
+            if !batch.is_empty() {
+                timeout(STALL, stream.write_all(&batch)).await??;
+                timeout(STALL, stream.flush()).await??;
+            }
+            let Some((offset, chunk, requested)) = requests.front().copied() else {
+                if is_open && timeout(IDLE, self.queue.wait(member)).await.is_ok() {
+                    continue;
+                }
+                return Ok(());
+            };
+            let bytes = self.read(&mut stream, chunk.size_bytes as usize).await?;
+            let verify = move || (ContentDigest::of(&bytes) == chunk.digest).then_some(bytes);
+            let Some(bytes) = tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)? else {
+                return Err(Interruption::Refused(FetchError::Corrupt { member, digest }));
+            };
+            requests.pop_front();
+            self.is_helped.fetch_or(member != self.first, Ordering::Relaxed);
+            if self.queue.deliver(offset, bytes) {
+                self.progress.add(chunk.size_bytes);
+            }
+            *failures = 0;
+            depth = if requested.elapsed() < LATENCY_TARGET { depth + 1 } else { depth - 1 };
+            depth = depth.clamp(DEPTH_MIN, DEPTH_MAX);
+        }
+    }
+
+    async fn read(&self, stream: &mut Box<dyn ByteStream>, length: usize) -> Result<Vec<u8>, Interruption> {
+        let (pacer, mut bytes, mut filled) = (&self.limits.receive, vec![0; length], 0);
+        while filled < length {
+            let end = length.min(filled + pacer.slice_bytes());
+            let count = timeout(STALL, stream.read(&mut bytes[filled..end])).await??;
+            filled += count;
+            if count == 0 {
+                return Err(Interruption::Broken(io::ErrorKind::UnexpectedEof.into()));
+            }
+            self.received.fetch_add(count as u64, Ordering::Relaxed);
+            pacer.take(count).await;
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,81 @@
+//! `/v1/artifacts/{digest}/chunks`: uploads that resume, and send only the chunks that their project lacks.
+
+use super::{digest_of, readable_size};
+use crate::chunked::upload::BodyReader;
+use crate::projects::ProjectArtifacts;
+use axum::body::Body;
+use axum::extract::State;
+use futures::{StreamExt as _, TryStreamExt as _};
+use node_api::access::Permission;
+use node_api::artifacts::UploadView;
+use node_api::problem::ApiError;
+use node_http::caller::Creator;
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ListQuery {
+    /// The length of the content.
+    size_bytes: u64,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RangeQuery {
+    /// The `next_chunk` of the last response.
+    from: u32,
+    /// The index after the last chunk of this request.
+    to: u32,
+}
+
+fn reader(body: Body) -> BodyReader {
+    BodyReader::new(body.into_data_stream().map_err(std::io::Error::other).boxed())
+}
+
+/// Begins or resumes an upload in chunks. The body lists them, each as its SHA-256 and its length in four big-endian
+/// bytes. A chunk has at most 4 MiB and, unless it is the last, at least 256 KiB. Space and quota are checked here.
+#[utoipa::path(post, path = "/v1/artifacts/{digest}/chunks", tag = "artifacts",
+    request_body(content = String, content_type = "application/octet-stream"),
+    params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"), ListQuery),
+    responses((status = 200, description = "The chunks to send", body = UploadView)))]
+pub async fn begin_upload(
+    State(state): State<AppState>,
+    creator: Creator,
+    Service(artifacts): Service<ProjectArtifacts>,
+    Path(digest): Path<String>,
+    query: Result<Query<ListQuery>, ApiError>,
+    body: Body,
+) -> Result<Json<UploadView>, ApiError> {
+    let (digest, project) = (digest_of(&digest)?, creator.owner(&state, Permission::Submit)?.project.to_owned());
+    let Query(query) = query?;
+    if readable_size(&state, &creator.caller, &digest).await?.is_some() {
+        let mut view = UploadView::default();
+        view.is_stored = true;
+        return Ok(Json(view));
+    }
+    Ok(Json(artifacts.begin_upload(project, digest, query.size_bytes, reader(body)).await?))
+}
+
+/// Continues an upload with the chunks from `from` up to `to`. The body has the missing ones among them, and may be
+/// empty. The artifact is stored when `to` reaches the number of chunks. After a 409, send the list again.
+#[utoipa::path(put, path = "/v1/artifacts/{digest}/chunks", tag = "artifacts",
+    request_body(content = String, content_type = "application/octet-stream"),
+    params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"), RangeQuery),
+    responses((status = 200, description = "The chunks were written", body = UploadView)))]
+pub async fn continue_upload(
+    State(state): State<AppState>,
+    creator: Creator,
+    Service(artifacts): Service<ProjectArtifacts>,
+    Path(digest): Path<String>,
+    query: Result<Query<RangeQuery>, ApiError>,
+    body: Body,
+) -> Result<Json<UploadView>, ApiError> {
+    let (digest, project) = (digest_of(&digest)?, creator.owner(&state, Permission::Submit)?.project.to_owned());
+    let Query(RangeQuery { from, to }) = query?;
+    Ok(Json(artifacts.continue_upload(project, digest, (from as usize, to as usize), reader(body)).await?))
+}
