@@ -7,11 +7,12 @@ use crate::credit;
 use crate::evaluate;
 use crate::experiment::{Experiment, FaultPlan};
 use crate::html;
-use crate::input::{self, Spread};
+use crate::input::{self, Spread, TaskExtra};
 use crate::mishaps;
 use crate::report::Report;
 use crate::story;
 use crate::trace::Detail;
+use crate::world::World;
 use anyhow::Context as _;
 use clap::{Args, Parser, Subcommand};
 use rand::SeedableRng as _;
@@ -20,6 +21,9 @@ use std::path::{Path, PathBuf};
 
 /// Number of final timeline lines that `sweep` prints for a simulation that violates an invariant.
 const TIMELINE_LINES: usize = 40;
+
+/// The longest backoff with `--abridged`, in ms.
+const ABRIDGED_BACKOFF_MS: u64 = 300_000;
 
 /// Simulates a Causeway federation by running the node's state machines on a virtual clock and a virtual WAN.
 #[derive(Parser)]
@@ -151,6 +155,21 @@ struct RunArgs {
     /// Maximum time to simulate after the last submission, in virtual seconds.
     #[arg(long, default_value_t = 3_600.0)]
     tail_s: f64,
+    /// Skips lease renewals and unchanged digests, and retries less often: much faster for traces of weeks. No faults.
+    #[arg(long, conflicts_with_all = ["loss_permille", "jitter_permille", "down"])]
+    abridged: bool,
+    /// For how many typical run times shorter tasks may overtake a task; 0 for first come, first served. Default 6.
+    #[arg(long)]
+    overtaking_runs: Option<u64>,
+    /// The upper bound of that time, in hours. Default 48.
+    #[arg(long)]
+    overtaking_hours: Option<u32>,
+    /// The most reservations in one server class. Default 8.
+    #[arg(long)]
+    reservations: Option<usize>,
+    /// Takes every run time to be half of the task's limit, instead of predicting it.
+    #[arg(long)]
+    no_prediction: bool,
     /// Writes the report here.
     #[arg(long)]
     report: Option<PathBuf>,
@@ -165,13 +184,13 @@ fn read_report(path: &Path) -> anyhow::Result<Report> {
 }
 
 impl RunArgs {
-    fn experiment(&self) -> anyhow::Result<Experiment> {
+    fn experiment(&self) -> anyhow::Result<(Experiment, Vec<TaskExtra>)> {
         let sites = input::read_sites(&self.sites)?;
         anyhow::ensure!(!sites.is_empty(), "{} contains no sites", self.sites.display());
         let rows = input::read_servers(&self.servers, &sites)?;
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed);
         let servers = input::spread_servers(&rows, sites.len(), self.spread, &mut rng);
-        let tasks = input::read_tasks(&self.tasks, &sites)?;
+        let (tasks, extras) = input::read_tasks_with_extras(&self.tasks, &sites)?;
         let pairs = |path: &Option<PathBuf>, value: &str, both: bool| {
             path.as_ref().map_or(Ok(Default::default()), |path| input::read_pairs(path, value, &sites, both))
         };
@@ -207,7 +226,24 @@ impl RunArgs {
         experiment.sync_ms = self.sync_ms;
         experiment.tail_s = self.tail_s;
         experiment.detail = if self.trace.is_some() { Detail::Lines } else { Detail::Digest };
-        Ok(experiment)
+        if self.abridged {
+            experiment.abridged = true;
+            experiment.policy.backoff_ms_max = experiment.policy.backoff_ms_max.max(ABRIDGED_BACKOFF_MS);
+        }
+        Ok((experiment, extras))
+    }
+
+    fn world(&self, experiment: &Experiment) -> World {
+        let mut world = experiment.world();
+        if self.abridged {
+            world.pace.ttl_ms = experiment.ends_us() / 1000;
+        }
+        let policy = &mut world.queue_policy;
+        policy.overtaking_runs = self.overtaking_runs.unwrap_or(policy.overtaking_runs);
+        policy.overtaking_ms_max = self.overtaking_hours.map_or(policy.overtaking_ms_max, |h| u64::from(h) * 3_600_000);
+        policy.reservations_max = self.reservations.unwrap_or(policy.reservations_max);
+        policy.predicts = !self.no_prediction;
+        world
     }
 }
 
@@ -215,8 +251,8 @@ impl RunArgs {
 pub fn run() -> anyhow::Result<bool> {
     match Cli::parse().verb {
         Verb::Run(args) => {
-            let experiment = args.experiment()?;
-            let (report, world) = experiment.live();
+            let (experiment, extras) = args.experiment()?;
+            let (report, world) = experiment.live_in(args.world(&experiment), &extras);
             if let Some(path) = &args.trace {
                 std::fs::write(path, world.lines().join("\n") + "\n").with_context(|| path.display().to_string())?;
             }

@@ -1,7 +1,7 @@
 //! Runs an experiment: submits each task at its scheduled time and builds the report.
 
 use crate::experiment::{Experiment, START_US};
-use crate::input::TaskRow;
+use crate::input::{TaskExtra, TaskRow};
 use crate::report::Report;
 use crate::testing::task_id;
 use crate::world::{Job, World};
@@ -18,7 +18,14 @@ use std::collections::{BTreeMap, VecDeque};
 impl Experiment {
     /// Runs the experiment and returns its report and the final world.
     pub fn live(&self) -> (Report, World) {
-        let mut world = self.world();
+        self.live_in(self.world(), &[])
+    }
+
+    /// Like [`Self::live`], in an adjusted [`Self::world`] and with the optional columns of the tasks.
+    pub fn live_in(&self, mut world: World, extras: &[TaskExtra]) -> (Report, World) {
+        let has_gangs = extras.iter().any(|extra| extra.ranks.is_some_and(|ranks| ranks > 1));
+        world.nodes.iter_mut().flat_map(|node| &mut node.pools).for_each(|pool| pool.gangs |= has_gangs);
+        let no_extra = TaskExtra::default();
         world.wake_all();
         if let Some(node) = self.weather.down {
             world.crash(node);
@@ -64,7 +71,7 @@ impl Experiment {
                 up.retain(|node| *node != dead);
             }
             let origin = task.origin.unwrap_or_else(|| up[rng.random_range(0..up.len())]);
-            let mut submission = shapes.submission(number, task);
+            let mut submission = shapes.submission(number, task, extras.get(index).unwrap_or(&no_extra));
             if task.input_site.is_some() {
                 let content = ContentDigest::of(&number.to_be_bytes());
                 submission.wishes.inputs = long_contents([(content, task.input_bytes)]);
@@ -106,15 +113,16 @@ type ShapeKey = (u64, u64, u64, Option<String>, Vec<(String, u64)>, Vec<String>,
 /// Caches submissions by shape, so that a million tasks do not need a million documents.
 #[derive(Default)]
 struct Shapes {
-    by_key: BTreeMap<ShapeKey, Submission>,
+    by_key: BTreeMap<(ShapeKey, Option<String>, Option<u32>), Submission>,
 }
 
 impl Shapes {
-    fn submission(&mut self, number: u64, task: &TaskRow) -> Submission {
+    fn submission(&mut self, number: u64, task: &TaskRow, extra: &TaskExtra) -> Submission {
         let deadline_ms = task.deadline_s.map(|s| (s * 1000.0) as u64);
         let price_fen = task.max_price.map(|price| (price * 100.0) as u64);
-        // Round `max_runtime` up to whole hours. Prices are compared over this duration.
+        // Without a limit, round `max_runtime` up to whole hours. Prices are compared over this duration.
         let hours = ((task.duration_s / 3_600.0).ceil() as u64).clamp(1, 168);
+        let limit_s = extra.limit_s.unwrap_or(hours * 3_600);
         let key = (
             task.cpu_milli,
             task.memory_mib,
@@ -125,10 +133,14 @@ impl Shapes {
             deadline_ms,
             price_fen,
             task.input_bytes,
-            hours,
+            limit_s,
         );
-        let template = self.by_key.entry(key).or_insert_with(|| {
-            let spec = spec_of(task, deadline_ms, price_fen, hours);
+        let template = self.by_key.entry((key, extra.name.clone(), extra.ranks)).or_insert_with(|| {
+            let mut spec = spec_of(task, deadline_ms, price_fen, limit_s);
+            spec.ranks = extra.ranks.unwrap_or(1);
+            if let Some(name) = &extra.name {
+                spec.name.clone_from(name);
+            }
             let mut need = Need::of(&spec, &Dictionary::first());
             need.input_bytes = task.input_bytes;
             Submission {
@@ -144,7 +156,11 @@ impl Shapes {
                 scores: Scores::NotAsked,
             }
         });
-        Submission { task: task_id(number), ..template.clone() }
+        let mut submission = Submission { task: task_id(number), ..template.clone() };
+        if let Some(user) = &extra.user {
+            submission.principal.clone_from(user);
+        }
+        submission
     }
 }
 
@@ -168,7 +184,7 @@ fn resources(task: &TaskRow, chips: Option<(Option<&str>, u64)>) -> serde_json::
     json
 }
 
-fn spec_of(task: &TaskRow, deadline_ms: Option<u64>, price_fen: Option<u64>, hours: u64) -> TaskSpec {
+fn spec_of(task: &TaskRow, deadline_ms: Option<u64>, price_fen: Option<u64>, limit_s: u64) -> TaskSpec {
     let variants: Vec<_> = task
         .variants
         .iter()
@@ -187,7 +203,7 @@ fn spec_of(task: &TaskRow, deadline_ms: Option<u64>, price_fen: Option<u64>, hou
     }))
     .expect("a valid task");
     spec.retry.max_attempts = 20;
-    spec.max_runtime = DurationText::from_secs(hours * 3_600);
+    spec.max_runtime = DurationText::from_secs(limit_s);
     spec.deadline = deadline_ms.map(|ms| DurationText::from_secs(ms.div_ceil(1000)));
     spec.budget = price_fen.map(|amount_minor| Budget { amount_minor, currency: "CNY".to_owned() });
     spec

@@ -53,6 +53,16 @@ pub fn summary(report: &Report) -> String {
         "decision p50 {:.1} ms, p95 {:.1} ms, p99 {:.1} ms; messages per placement p50 {:.0}, p99 {:.0}",
         d.p50, d.p95, d.p99, report.messages_per_placement.p50, report.messages_per_placement.p99
     );
+    let waits = &report.waiting_ms;
+    let _ = writeln!(
+        text,
+        "wait of the {} tasks that started: mean {:.1} s, p50 {:.1} s, p99 {:.1} s, longest {:.1} s",
+        waits.count,
+        waits.mean / 1000.0,
+        waits.p50 / 1000.0,
+        waits.p99 / 1000.0,
+        waits.max / 1000.0
+    );
     let estimates = &report.told_starts;
     if estimates.count > 0 {
         let _ = writeln!(

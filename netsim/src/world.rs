@@ -15,7 +15,7 @@ use crate::wan::Wan;
 use consensus_core::capability::Capabilities;
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{
-    Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult, Record,
+    Attempt, DigestPace, Input, Message, NegotiationConfig, Negotiator, OwnPool, PlanResult, QueuePolicy, Record,
 };
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
@@ -104,6 +104,8 @@ pub struct World {
     pub forgetful: bool,
     /// The injected bug, if any.
     pub bug: Option<Bug>,
+    /// How the regions order waiting tasks, from their next start on.
+    pub queue_policy: QueuePolicy,
     pub(crate) config: NegotiationConfig,
     pub(crate) dictionary: Arc<Dictionary>,
     pub(crate) rng: ChaCha8Rng,
@@ -163,6 +165,7 @@ impl World {
             oracle: true,
             forgetful: false,
             bug: None,
+            queue_policy: QueuePolicy::default(),
             config,
             dictionary: Dictionary::first(),
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -278,6 +281,7 @@ impl World {
             config.egress_gib_micro = micro;
         }
         let mut machine = Negotiator::new(node.member, node.incarnation, config, dictionary, seed);
+        machine.set_queue_policy(self.queue_policy);
         if self.gives_up_expired_runs {
             machine.give_up_expired_runs();
         }

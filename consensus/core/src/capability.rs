@@ -10,13 +10,15 @@ use std::sync::Arc;
 pub const EXTENSIONS: &str = "extensions";
 /// The peer exchanges [catalogues](crate::catalogue), and needs no capacity digest.
 pub const CATALOGUE: &str = "catalogue";
+/// The peer lists waiting tasks, and calls them when it has room.
+pub const CALENDAR: &str = "calendar";
 /// The peer waits for a node that announces its stop.
 pub const PLANNED_STOPS: &str = "planned-stops";
 /// The peer records and checks the [terms](crate::negotiation::ChargingTerms) by which a run is charged.
 pub const CHARGING: &str = "charging";
 
 /// The capabilities of this release's state machines. A released name never changes its meaning.
-const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, PLANNED_STOPS, CHARGING];
+const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING];
 
 /// A set of capability names, cheap to clone. It is empty for releases before 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ pub use links::{Pairs, read_pairs};
 pub use servers::{Access, ServerRow, Spread, read_servers, spread_servers};
 pub use sites::{Site, read_sites};
 pub use table::{InputError, Row, Table};
-pub use tasks::{TaskRow, read_tasks};
+pub use tasks::{TaskExtra, TaskRow, read_tasks, read_tasks_with_extras};
 
 use consensus_core::negotiation::NegotiationConfig;
 use std::path::Path;

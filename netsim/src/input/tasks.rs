@@ -36,6 +36,20 @@ pub struct TaskRow {
     pub deadline_s: Option<f64>,
 }
 
+/// The optional columns of a task.
+#[derive(Debug, Clone, PartialEq, Default)]
+#[non_exhaustive]
+pub struct TaskExtra {
+    /// Its `max_runtime`, in seconds; `None` for its duration, rounded up to hours.
+    pub limit_s: Option<u64>,
+    /// Its submitter, as `USER` or `USER/PROJECT`.
+    pub user: Option<String>,
+    /// Its name.
+    pub name: Option<String>,
+    /// The number of servers, each with the task's amounts.
+    pub ranks: Option<u32>,
+}
+
 const COLUMNS: [&str; 13] = [
     "submit_s",
     "duration_s",
@@ -54,13 +68,29 @@ const COLUMNS: [&str; 13] = [
 
 /// Reads the tasks and sorts them by submission time.
 pub fn read_tasks(path: &Path, sites: &[Site]) -> Result<Vec<TaskRow>, InputError> {
+    read_tasks_with_extras(path, sites).map(|(tasks, _)| tasks)
+}
+
+/// Like [`read_tasks`], with the optional columns of each task.
+pub fn read_tasks_with_extras(path: &Path, sites: &[Site]) -> Result<(Vec<TaskRow>, Vec<TaskExtra>), InputError> {
     let mut columns = COLUMNS.to_vec();
     columns.push("deadline_s");
     let table = Table::read(path, &columns)?;
     let index: BTreeMap<&str, usize> = sites.iter().enumerate().map(|(i, site)| (site.id.as_str(), i)).collect();
-    let mut tasks: Vec<TaskRow> = table.rows().map(|row| read_task(&row, &index)).collect::<Result<_, _>>()?;
-    tasks.sort_by(|a, b| a.submit_s.total_cmp(&b.submit_s));
-    Ok(tasks)
+    let read = |row: Row<'_>| Ok::<_, InputError>((read_task(&row, &index)?, read_extra(&table, &row)?));
+    let mut tasks: Vec<(TaskRow, TaskExtra)> = table.rows().map(read).collect::<Result<_, _>>()?;
+    tasks.sort_by(|a, b| a.0.submit_s.total_cmp(&b.0.submit_s));
+    Ok(tasks.into_iter().unzip())
+}
+
+fn read_extra(table: &Table, row: &Row<'_>) -> Result<TaskExtra, InputError> {
+    let text = |column: &str| table.has(column).then(|| row.text(column).to_owned()).filter(|text| !text.is_empty());
+    let limit_s = text("limit_s").map(|_| row.within("limit_s", 1.0, 7_776_000.0)).transpose()?;
+    let ranks: Option<u32> = text("ranks").map(|_| row.number("ranks", "1 to 256")).transpose()?;
+    if ranks.is_some_and(|ranks| !(1..=256).contains(&ranks)) {
+        return Err(row.wrong("ranks", "1 to 256"));
+    }
+    Ok(TaskExtra { limit_s: limit_s.map(|s| s.ceil() as u64), user: text("user"), name: text("name"), ranks })
 }
 
 fn read_task(row: &Row<'_>, sites: &BTreeMap<&str, usize>) -> Result<TaskRow, InputError> {

@@ -13,6 +13,7 @@ mod one_owner;
 mod one_result;
 mod queues_bounded;
 mod reasons_given;
+mod reservations_hold;
 mod start_after_bind;
 
 use consensus_core::negotiation::{Attempt, Message, Negotiator, Record};
@@ -163,6 +164,7 @@ impl Default for Invariants {
                 Box::new(acknowledged_kept::AcknowledgedKept::default()),
                 Box::new(holds_end::HoldsEnd::default()),
                 Box::new(reasons_given::ReasonsGiven),
+                Box::new(reservations_hold::ReservationsHold),
                 Box::new(fences_grow::FencesGrow::default()),
                 Box::new(fresh_is_fresh::FreshIsFresh),
                 Box::new(one_owner::OneOwner::default()),

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test reports its line")]
 
+mod calendar;
 mod catalogue;
 mod charges;
 mod credit;

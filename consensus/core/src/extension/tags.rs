@@ -53,6 +53,16 @@ tags! {
     /// On a task: the stop that the provider of the run under this fence announced, until it is back.
     pub(crate) PROVIDER_STOP: Option<(cpi::ids::Fence, PlannedStop)> = optional(34);
 
+    // Queues and bookings: from 250.
+    /// On an ask: the facts by which the provider orders the task.
+    pub(crate) QUEUE_TERMS: crate::negotiation::queueing::QueueTerms = optional(250);
+    /// A notice: a listed task can start, and room is kept for it.
+    pub(crate) CALLED: crate::negotiation::queueing::Called = optional(251);
+    /// A notice: a listed task no longer waits.
+    pub(crate) WITHDRAWN: cpi::ids::TaskId = optional(252);
+    /// On a lease: when its program was expected to start, from which its latest end follows.
+    pub(crate) RUN_START: crate::time::Timestamp = optional(253);
+
     // Charging: from 96.
     /// On an offer, an acceptance and its lease: the terms by which the run is charged.
     pub(crate) CHARGING: crate::negotiation::ChargingTerms = optional(96);

@@ -27,6 +27,10 @@ pub enum Cause {
     RuntimeLimit,
     /// The origin has reached its quota on cores.
     CoreQuota,
+    /// The free capacity is reserved for another task.
+    Reserved,
+    /// The task has a firm reservation, which starts by the end of the interval in the counter-offer.
+    Promised,
 }
 
 impl Cause {

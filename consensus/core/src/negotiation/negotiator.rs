@@ -109,6 +109,7 @@ impl Negotiator {
     pub fn handle_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
         self.handle_stop_notice(now, from, notice);
         self.handle_funds_notice(now, from, notice);
+        self.handle_queue_notice(now, from, notice);
         self.settle(now);
     }
 
@@ -239,6 +240,7 @@ impl Negotiator {
         if let Some(shapes) = self.origin.directory_mut().demand_mut().fresh(now.mono) {
             self.provider.set_shapes(shapes);
         }
+        self.provider.review_changes(now, &mut self.out);
         self.origin.pump(now, &mut self.out);
         self.settle_custody(now);
     }
@@ -299,7 +301,8 @@ impl Negotiator {
     /// afterwards.
     pub fn handle_timeout(&mut self, now: Now) {
         self.sample(now);
-        self.provider.handle_timeout(now, &mut self.rng, &mut self.out);
+        self.provider.handle_timeout(now, &mut self.out);
+        self.provider.review_changes(now, &mut self.out);
         self.origin.handle_timeout(now, &mut self.out);
         self.settle_custody(now);
         self.keeping.custodian.handle_timeout(now);

@@ -1,41 +1,25 @@
 //! Weighted fair share by decayed usage, as in Slurm's multifactor priority. Origins apply it to projects, and providers
 //! to origins: the account with the lowest recent use per weight is served first.
-//!
-//! Order alone would starve a large task, because small ones take capacity as soon as it is free. So later tasks must
-//! leave room for the backlog that is first, and that room grows while its first task waits (ageing).
 
-use super::amount::total_of;
 use super::quota::{Quota, Usage};
 use crate::time::Monotonic;
 use cpi::resource::Quantity;
 
-/// Time constant of the moving average of use, in ms. Its half-life is about ten minutes.
-const AVERAGE_MS: u128 = 900_000;
+/// Time constant of the moving average of use, in ms. Its half-life is a day, so that jobs of days count.
+const AVERAGE_MS: u128 = 124_650_000;
 /// Minimum interval between updates of the averages, in ms.
 const SAMPLE_MS: u64 = 1_000;
 /// Current use counts as if it had lasted this long, in ms, so that a burst of free capacity is shared too.
-const LOOKAHEAD_MS: u128 = 30_000;
+const LOOKAHEAD_MS: u128 = 120_000;
 /// A chip costs as much as this many cores.
 const CORES_PER_CHIP: u128 = 16;
 /// This much memory costs as much as a core.
 const BYTES_PER_CORE: u128 = 8 << 30;
-/// How long a task waits before it is aged, and the interval at which its reservation doubles, in ms.
-pub(super) const AGEING_MS: u64 = 300_000;
-/// A reservation grows for this many intervals and then has the task's own size for as many, so that servers that never
-/// empty do not keep the rest of their class idle for ever.
-const DOUBLINGS_MAX: u64 = 12;
 
 /// The cost of a run: its dominant resource, in thousandths of cores.
 pub(super) fn cost(size: &Quantity) -> u128 {
     let memory = u128::from(size.memory_bytes) * 1000 / BYTES_PER_CORE;
     u128::from(size.cpu_milli).max(u128::from(size.chip_milli) * CORES_PER_CHIP).max(memory)
-}
-
-/// The free capacity that later tasks must leave for a backlog of `tasks`, if the first has this `size` and has been first
-/// for `age_ms`. It grows with age, because free capacity may be spread over servers.
-pub(super) fn reservation(size: &Quantity, tasks: u32, age_ms: u64) -> Quantity {
-    let doublings = age_ms / AGEING_MS % (2 * DOUBLINGS_MAX);
-    total_of(size, if doublings < DOUBLINGS_MAX { tasks.max(1 << doublings) } else { 1 })
 }
 
 /// Returns the time since `sampled` and resets it, if the averages are due for an update.
@@ -90,20 +74,13 @@ mod tests {
     const CORE: Quantity = Quantity { cpu_milli: 1_000, memory_bytes: 1 << 30, storage_bytes: 0, chip_milli: 0 };
 
     #[test]
-    fn past_use_halves_in_about_ten_minutes() {
+    fn past_use_halves_in_a_day() {
         let mut account = Account::default();
         account.exchange(None, Some(CORE));
         account.sample(60_000);
         account.exchange(Some(CORE), None);
         let before = account.load();
-        (0..624).for_each(|_| account.sample(1_000));
+        (0..1_440).for_each(|_| account.sample(60_000));
         assert_eq!((account.usage, (account.load() * 100 + before / 2) / before), (Usage::default(), 50));
-    }
-
-    #[test]
-    fn a_reservation_grows_for_an_hour_and_rests_for_an_hour() {
-        let cores =
-            [0, 4, 5, 10, 59, 60, 119, 125].map(|minutes| reservation(&CORE, 3, minutes * 60_000).cpu_milli / 1000);
-        assert_eq!(cores, [3, 3, 3, 4, 2_048, 1, 1, 3]);
     }
 }

@@ -3,6 +3,7 @@
 
 use super::chips::{ChipSet, ServerFree, WHOLE};
 use super::fragments::Shapes;
+use super::outlook::Outlook;
 use crate::negotiation::amount::total_of;
 use crate::negotiation::shape::steps;
 use cpi::resource::{ChipModel, Quantity};
@@ -140,24 +141,30 @@ impl ClassCapacity {
     }
 
     /// The placement of `need` that adds the least fragmentation for `shapes`. Ties go to the tightest fit.
-    pub fn best(&self, need: &Quantity, shapes: &Shapes) -> Option<Pick> {
-        let mut best: Option<(Cost, i64, &Group, Option<u16>)> = None;
+    pub fn best(&self, need: &Quantity, shapes: &Shapes, allowed: &dyn Fn(u32) -> bool) -> Option<Pick> {
+        let mut best: Option<(Cost, i64, u32, Option<u16>)> = None;
         for (shape, group) in &self.groups {
             if let Some((cost, added, part)) = self.cost(shape, group, need, shapes)
                 && best.as_ref().is_none_or(|(least, ..)| cost < *least)
+                && let Some(server) = group.servers.iter().find(|server| allowed(**server))
             {
-                best = Some((cost, added, group, part));
+                best = Some((cost, added, *server, part));
             }
         }
-        let (cost, fragmentation, group, part) = best?;
-        let server = *group.servers.first()?;
+        let (cost, fragmentation, server, part) = best?;
         let free = &self.servers[server as usize];
         let at = part.and_then(|part| free.chips.iter().position(|chip| *chip == part));
         Some(Pick { server, chips: free.choose(need.chip_milli, at)?, fragmentation, cost })
     }
 
     /// Placements of `need` on `count` distinct servers, cheapest first. `None` if too few servers fit.
-    pub fn best_apart(&self, need: &Quantity, shapes: &Shapes, count: u32) -> Option<Vec<Pick>> {
+    pub fn best_apart(
+        &self,
+        need: &Quantity,
+        shapes: &Shapes,
+        count: u32,
+        allowed: &dyn Fn(u32) -> bool,
+    ) -> Option<Vec<Pick>> {
         let fitting = self.groups.iter().filter_map(|(shape, group)| {
             let (cost, fragmentation, part) = self.cost(shape, group, need, shapes)?;
             Some((cost, fragmentation, part, group))
@@ -166,13 +173,19 @@ impl ClassCapacity {
         fitting.sort_by_key(|(cost, ..)| *cost);
         let mut picks = Vec::with_capacity(count as usize);
         for (cost, fragmentation, part, group) in fitting {
-            for &server in group.servers.iter().take(count as usize - picks.len()) {
+            for &server in group.servers.iter().filter(|server| allowed(**server)).take(count as usize - picks.len()) {
                 let free = &self.servers[server as usize];
                 let at = part.and_then(|part| free.chips.iter().position(|chip| *chip == part));
                 picks.push(Pick { server, chips: free.choose(need.chip_milli, at)?, fragmentation, cost });
             }
         }
         (picks.len() == count as usize).then_some(picks)
+    }
+
+    /// A copy of an open server's free capacity.
+    pub fn outlook(&self, server: u32) -> Option<Outlook> {
+        let free = self.servers.get(server as usize).filter(|_| !self.closed.contains(&server))?.clone();
+        Some(Outlook { free, withheld: self.withheld.get(&server).copied().unwrap_or(0) })
     }
 
     /// The chips that `need` would take on `server`. `None` if it does not fit or the server does not exist.

@@ -73,7 +73,25 @@ impl CapacityTable {
         need: &Quantity,
         ranks: u32,
     ) -> Option<(Placement, Vec<Seat>)> {
-        let mut picks = self.class(pool, class).best_apart(need, &self.shapes, ranks)?.into_iter();
+        self.would_take_among(pool, class, need, ranks, &|_| true)
+    }
+
+    /// Like [`Self::would_take_apart`], on the servers that are `allowed`.
+    pub(in crate::negotiation) fn would_take_among(
+        &self,
+        pool: u16,
+        class: u16,
+        need: &Quantity,
+        ranks: u32,
+        allowed: &dyn Fn(u32) -> bool,
+    ) -> Option<(Placement, Vec<Seat>)> {
+        let table = self.class(pool, class);
+        if ranks == 1 {
+            let pick = table.best(need, &self.shapes, allowed)?;
+            let slot = Slot { pool, class, server: pick.server, chips: pick.chips };
+            return Some((Placement { slot, fragmentation: pick.fragmentation, cost: pick.cost }, Vec::new()));
+        }
+        let mut picks = table.best_apart(need, &self.shapes, ranks, allowed)?.into_iter();
         let first = picks.next()?;
         let slot = Slot { pool, class, server: first.server, chips: first.chips };
         let others = picks.map(|pick| Seat { server: pick.server, chips: pick.chips }).collect();

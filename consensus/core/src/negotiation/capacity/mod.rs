@@ -1,12 +1,13 @@
 //! A region's capacity table: the capacity free on each server after holds and leases. It never overcommits.
 //!
 //! `class` groups identical servers, `chips` tracks individual accelerators, `fragments` measures the fragmentation
-//! that a placement adds, and `gang` allocates several servers atomically.
+//! that a placement adds, `gang` allocates several servers atomically, and `outlook` looks ahead on one.
 
 mod chips;
 mod class;
 mod fragments;
 mod gang;
+mod outlook;
 
 pub use chips::ChipSet;
 pub use gang::{Seat, Seats};
@@ -194,7 +195,7 @@ impl CapacityTable {
 
     /// The server that would be taken for `need`.
     pub fn would_take(&self, pool: u16, class: u16, need: &Quantity) -> Option<Placement> {
-        let pick = self.class(pool, class).best(need, &self.shapes)?;
+        let pick = self.class(pool, class).best(need, &self.shapes, &|_| true)?;
         let slot = Slot { pool, class, server: pick.server, chips: pick.chips };
         Some(Placement { slot, fragmentation: pick.fragmentation, cost: pick.cost })
     }

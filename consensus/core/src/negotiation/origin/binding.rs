@@ -132,7 +132,7 @@ impl Origin {
         );
         task.shown = None;
         task.displaced = false;
-        task.expected = None;
+        (task.expected, task.stopped_by) = (None, None);
         self.hindsight.placed(now.mono, id);
         task.backoff_ms = self.config.backoff_ms_min;
         let bound = Bound {
@@ -155,9 +155,8 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         out.persist(task.take_records());
         task.phase = Phase::Binding(Box::new(bound), task.custody.revision);
-        let rank = task.rank();
         self.charge(id, Some(accepted.quantity));
-        self.pass_claims(rank);
+        self.withdraw(id, out);
         self.by_provider.entry(from).or_default().insert(id);
         if let Some(region) = self.directory.get_mut(from) {
             region.keeps();

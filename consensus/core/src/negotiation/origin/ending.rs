@@ -164,7 +164,7 @@ impl Origin {
         }
         self.charge(id, None);
         self.release_held(rank.2);
-        self.pass_claims(rank);
+        self.withdraw(id, out);
     }
 
     /// Removes a run from `by_provider` and returns its capacity to the local copy of the digest.

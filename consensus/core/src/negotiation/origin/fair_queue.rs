@@ -74,16 +74,6 @@ impl FairQueue {
         self.order.len()
     }
 
-    /// The number of a project's tasks.
-    pub fn len_of(&self, project: ProjectId) -> usize {
-        self.lanes.get(project).map_or(0, |lane| lane.tasks.len())
-    }
-
-    /// A project's first task.
-    pub fn first_of(&self, project: ProjectId) -> Option<Rank> {
-        self.lanes.get(project)?.tasks.first().copied()
-    }
-
     /// The tasks of the same project that are ahead of `rank`.
     pub fn before(&self, rank: Rank) -> impl Iterator<Item = &Rank> {
         self.lanes.get(rank.2).into_iter().flat_map(move |lane| lane.tasks.range(..rank))

@@ -1,5 +1,7 @@
 //! Accepting new submissions, and resuming tasks after a restart or an adoption.
 
+use super::enlisting::Queued;
+use super::prediction::Kinship;
 use super::sizing::Sizing;
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
@@ -13,7 +15,7 @@ use crate::negotiation::external::Scores;
 use crate::negotiation::features::features_of;
 use crate::negotiation::input::Submission;
 use crate::negotiation::message::Message;
-use crate::negotiation::need::Preferences;
+use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{Record, RestoredTask, TaskRecord, UnreadableTaskError};
 use crate::negotiation::rows::RowExtensions;
@@ -70,7 +72,9 @@ impl Origin {
             extensions.set(tags::PIN, pin);
         }
         let need_digest = submission.need.digest();
+        let queue = self.queued(&submission.principal, &submission.document, &submission.need, 0);
         let mut task = Box::new(Task {
+            queue,
             need_digest,
             sizing,
             deadline_at: submission.deadline_ms.map(|ms| now.mono.plus_ms(ms)),
@@ -152,6 +156,11 @@ impl Origin {
         }
     }
 
+    fn queued(&self, principal: &str, document: &[u8], need: &Need, age_ms: u64) -> Queued {
+        let kinship = Kinship::of(principal, document, need);
+        Queued::new(kinship, self.predictor.predict_ms(&kinship, need.max_runtime_ms), age_ms)
+    }
+
     /// Resumes a task that this node holds after a restart or an adoption. A bound run's provider is sent `Adopt` and
     /// its lease restarts on this clock; an unbound task is placed again; a recorded end is completed.
     ///
@@ -184,6 +193,7 @@ impl Origin {
         let need_digest = record.need.digest();
         let charge = self.open_charge(id, &record.principal, custody.origin);
         let mut task = Box::new(Task {
+            queue: self.queued(&record.principal, &record.document, &record.need, age_ms),
             sizing: Sizing::of(&record.need, &record.document),
             time: RunTime::read(&record.need, &record.document),
             spent: (0, false),

@@ -134,7 +134,7 @@ impl Origin {
         }
     }
 
-    /// The quota or reservation that a waiting task is held back by, with current figures.
+    /// The quota or lack of capacity that a waiting task is held back by, with current figures.
     pub fn held_by(&self, id: TaskId) -> Option<Reason> {
         let task = self.tasks.get(&id).filter(|task| task.charge.size.is_none() && task.custody.end.is_none())?;
         let project = &self.projects.all[task.charge.project];
@@ -154,7 +154,7 @@ impl Origin {
         };
         project.held.entry(queue).or_default().insert(rank);
         task.backoff_ms = self.config.backoff_ms_min;
-        self.claims.release(id);
+        self.withdraw(id, out);
         self.wait(now, id, reason, None, out);
         self.waiting.remove(&rank);
         self.rearm(id);
@@ -211,7 +211,7 @@ impl Origin {
         }
         if candidates.is_empty() {
             let reason = obstacle.map_or(ReasonCode::NoCapacityNow.into(), |obstacle| project.reason(obstacle));
-            self.claims.release(id);
+            self.withdraw(id, out);
             self.wait(now, id, reason, None, out);
             return false;
         }

@@ -3,14 +3,15 @@
 //!
 //! This file has the queues and timers. `intake` and `ending` start and finish tasks, `placing` sends asks, `offers`
 //! compares replies, `binding` binds a provider, `running` tracks bound runs and `planning` makes plans. `projects`
-//! counts each project's use, `limiting` enforces its quota, and `fair_queue` and `claims` share capacity between projects.
+//! counts each project's use, `limiting` enforces its quota, and `fair_queue` shares capacity between projects.
+//! `enlisting` lists waiting tasks at providers, and `prediction` predicts their run times.
 //! `spending` applies their hard budgets, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
 //! `overdue` keeps them until they are replaced.
 
 mod binding;
 mod charging;
-mod claims;
 mod ending;
+mod enlisting;
 mod fair_queue;
 mod funding;
 mod hindsight;
@@ -24,6 +25,7 @@ mod overdue;
 mod placing;
 mod plan;
 mod planning;
+mod prediction;
 mod projects;
 pub(crate) mod queueing;
 mod round;
@@ -46,14 +48,16 @@ use super::stay::Stay;
 use super::timers::Timers;
 use crate::table::Table;
 use crate::time::{Monotonic, Now};
-use claims::Claims;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use enlisting::{LISTED_BACKOFF, Waitlists};
 use fair_queue::{FairQueue, Rank};
 use hindsight::WaitCalibrator;
 use plan::Plan;
+use prediction::Predictor;
 use projects::Projects;
+use queueing::is_full;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use spread::Spreader;
@@ -113,7 +117,8 @@ pub struct Origin {
     pub(super) ready: FairQueue,
     pub(super) waiting: FairQueue,
     projects: Projects,
-    claims: Claims,
+    waitlists: Waitlists,
+    pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
     pub(super) plans: BTreeMap<PlanId, Plan>,
@@ -139,7 +144,8 @@ impl Origin {
             ready: FairQueue::default(),
             waiting: FairQueue::default(),
             projects: Projects::default(),
-            claims: Claims::default(),
+            waitlists: Waitlists::default(),
+            predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,
             plans: BTreeMap::new(),
@@ -324,8 +330,13 @@ impl Origin {
     /// Queues a task with `reason` until its next round, using jittered exponential backoff. `again_in_ms` is the delay
     /// that providers suggested.
     pub(super) fn wait(&mut self, now: Now, id: TaskId, reason: Reason, again_in_ms: Option<u64>, out: &mut Outbox) {
-        let (least, most) = (self.config.backoff_ms_min, self.config.backoff_ms_max);
+        let (least, mut most) = (self.config.backoff_ms_min, self.config.backoff_ms_max);
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        if !is_full(reason.code) {
+            task.stopped_by = None;
+        } else if task.queue.will_be_called() {
+            most = most.saturating_mul(LISTED_BACKOFF);
+        }
         let rank = task.rank();
         task.phase = Phase::Waiting;
         task.reset_size();

@@ -142,7 +142,9 @@ impl Origin {
             self.plan_declined(now, from, decline, cause, out);
             return;
         };
-        task.note_start(now.mono, from, decline.counter.as_ref(), &mut self.hindsight);
+        task.note_start(now.mono, from, decline.counter.as_ref(), cause, &mut self.hindsight);
+        task.queue.note_decline(now.mono, from, decline.counter.as_ref(), out);
+        task.note_lack(from, &self.directory.name(from), &decline.reason);
         if matches!(task.phase, Phase::Waiting) {
             task.show_decline(now, self.me, from, &decline, out);
             if let Some(region) = self.directory.get_mut(from) {
@@ -194,7 +196,7 @@ impl Origin {
             region.update(&decline.status);
             // The decline says nothing about pools that the ask left out.
             let is_cut = round.candidates.iter().any(|it| it.member == from && it.targets.len() >= TARGETS_MAX);
-            let named_all = !is_cut && wishes.filter.is_none() && wishes.prefix.is_none();
+            let named_all = !is_cut && cause != Cause::Reserved && wishes.filter.is_none() && wishes.prefix.is_none();
             if named_all && matches!(decline.reason.code, ReasonCode::NoCapacityNow | ReasonCode::Fragmented) {
                 region.is_full_for(need);
             }
@@ -256,7 +258,7 @@ impl Origin {
         let Phase::Placing(round) = &mut task.phase else { return false };
         let Some(candidate) = round.candidates.iter_mut().find(|c| c.member == member) else { return false };
         let (targets, limit) = match counter {
-            // The task waits in the origin's queue; providers reserve no queue positions.
+            // The task is listed there once the round has failed.
             Counter::Later { .. } => return false,
             Counter::Less { target } => (vec![target], limit_before),
             Counter::Dearer { price_hour_micro } => {
@@ -297,7 +299,7 @@ impl Origin {
             asked.limit = limit;
         }
         self.stats.asks += 1;
-        out.send(member, ask_message(ask, task.features));
+        task.queue_terms(now.mono, &self.projects).send(member, ask_message(ask, task.features), out);
         let grace = if mode == AskMode::CommitIf { self.config.award_grace_ms } else { 0 };
         self.arm_round(now, id, ttl_ms + grace);
         true

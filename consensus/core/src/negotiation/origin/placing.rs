@@ -30,8 +30,6 @@ const HEDGE_COST: u32 = 10;
 const BROKEN_PERMILLE_CLEAR: u32 = 300;
 /// Cap on the retry budget.
 const HEDGES_MAX: u32 = 2_000;
-/// Why a task does not take capacity that is free.
-const RESERVED: &str = "the free capacity is reserved for a task that is ahead by fair share or has waited longer";
 
 impl Origin {
     /// Ranks the regions and asks the best. If there is no candidate, the task waits or fails.
@@ -44,24 +42,13 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let fence = task.next_fence();
         let mut ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
-        let unreserved = self.reserve(now.mono, id, &ranking.candidates);
-        if !unreserved.is_empty() {
-            self.size_round(now, id);
-        }
-        let Some(task) = self.tasks.get_mut(&id) else { return };
-        if !unreserved.is_empty() {
-            ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
-        }
-        let yields = !unreserved.is_empty() && ranking.candidates.is_empty();
-        task.stopped_by = yields.then(|| Reason::new(ReasonCode::NoCapacityNow, RESERVED));
+        task.stopped_by.take_if(|reason| !is_full(reason.code));
         if ranking.candidates.is_empty() {
             self.on_no_candidates(now, id, ranking, out);
-            self.unreserve(unreserved);
             return;
         }
-        self.unreserve(unreserved);
         if let Some(reason) = self.keep_funded(id, &mut ranking) {
-            self.claims.release(id);
+            self.withdraw(id, out);
             self.wait(now, id, reason, None, out);
             return;
         }
@@ -100,7 +87,7 @@ impl Origin {
         {
             let code = task.shown.unwrap_or(code);
             self.wait(now, id, code.into(), None, out);
-            self.inquire(now, id, &full, out);
+            self.enlist(now, id, &full, out);
             return;
         }
         let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, true);
@@ -119,7 +106,7 @@ impl Origin {
             self.end_without_run(now, id, reason, out);
         } else {
             self.wait(now, id, reason, None, out);
-            self.inquire(now, id, &full, out);
+            self.enlist(now, id, &full, out);
         }
     }
 
@@ -224,6 +211,7 @@ impl Origin {
             ttl_ms += self.config.award_grace_ms;
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        let terms = task.queue_terms(now.mono, &self.projects);
         let Phase::Placing(round) = &mut task.phase else { return };
         let start_in_ms_max = task.deadline_at.map(|at| at.since_ms(now.mono));
         for &member in members {
@@ -251,7 +239,7 @@ impl Origin {
             let status = AskStatus::Waiting;
             round.asked.insert(member, Asked { at: now.mono, mode, status, taken, round: 1, limit });
             self.stats.asks += 1;
-            out.send(member, ask_message(ask, task.features));
+            terms.send(member, ask_message(ask, task.features), out);
         }
         task.counts_at(members.first().copied(), &mut self.directory);
         let detail = if mode == AskMode::CommitIf {
@@ -349,8 +337,10 @@ impl Origin {
         }
         self.release_round(id, &round, None, out);
         self.charge(id, None);
-        self.claim(now.mono, id, &full);
         self.wait(now, id, reason, round.again_in_ms, out);
+        if !full.is_empty() {
+            self.enlist(now, id, &full, out);
+        }
     }
 
     /// Fails a task whose planned placement is unavailable, describing what changed.

@@ -1,30 +1,22 @@
 //! Queue positions and start estimates of waiting tasks.
 //!
-//! Providers give estimates when they decline. If no digest shows capacity for a task, the origin periodically asks one
-//! full region for a quote. It does so only for tasks at the head of the queue, so the cost does not grow with the
-//! queue.
+//! Providers give estimates when they decline, which `enlisting` makes them do for the first tasks of each project.
 
 use super::Origin;
 use super::hindsight::WaitCalibrator;
 use super::task::{Expected, Phase, Task};
+use crate::negotiation::cause::Cause;
 use crate::negotiation::counter::Counter;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
-use crate::negotiation::features::ask_message;
-use crate::negotiation::message::{Ask, AskMode, Decline, Limits, TARGETS_MAX};
+use crate::negotiation::message::{Decline, TARGETS_MAX};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::region::Region;
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
-use cpi::reason::ReasonCode;
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
-use rand::RngExt as _;
-
-/// Minimum interval between estimate requests for one task, in ms.
-const INQUIRE_EVERY_MS: u64 = 10_000;
-/// Number of tasks at the head of the queue that request estimates.
-const INQUIRED_MAX: usize = 32;
 
 /// A waiting task's position and expected start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +35,7 @@ impl Task {
         now: Monotonic,
         member: MemberId,
         counter: Option<&Counter>,
+        cause: Cause,
         hindsight: &mut WaitCalibrator,
     ) {
         let Some(Counter::Later { position, low_ms, high_ms }) = counter else { return };
@@ -51,10 +44,13 @@ impl Task {
             return;
         }
         if *high_ms == 0 {
-            // No run has ended there yet, so the region has no estimate.
+            // The region has no estimate.
             return;
         }
-        let (low_ms, high_ms) = hindsight.record_estimate(now, self.id(), *low_ms, *high_ms);
+        let (low_ms, high_ms) = match cause {
+            Cause::Promised => (*low_ms.min(high_ms), *high_ms),
+            _ => hindsight.record_estimate(now, self.id(), *low_ms, *high_ms),
+        };
         let estimate = Expected { member, position: *position, low: now.plus_ms(low_ms), high: now.plus_ms(high_ms) };
         if self.expected.is_none_or(|known| known.member == member || estimate.low < known.low || known.high < now) {
             self.expected = Some(estimate);
@@ -108,48 +104,20 @@ impl Origin {
         };
         Some(QueuePlace { before, expected: task.expected })
     }
-
-    /// Renews a waiting task's claims, and asks a region in `full` for its start estimate.
-    pub(crate) fn inquire(&mut self, now: Now, id: TaskId, full: &[MemberId], out: &mut Outbox) {
-        let home = self.claim(now.mono, id, full);
-        let Some(task) = self.tasks.get_mut(&id) else { return };
-        if full.is_empty() || task.inquired.is_some_and(|at| now.mono.since_ms(at) < INQUIRE_EVERY_MS) {
-            return;
-        }
-        let rank = task.rank();
-        if home.is_none() && self.waiting.before(rank).take(INQUIRED_MAX).count() >= INQUIRED_MAX {
-            return;
-        }
-        let member = home.unwrap_or_else(|| full[self.rng.random_range(0..full.len())]);
-        let targets = self
-            .directory
-            .get(member)
-            .map(|region| places(region, task, self.directory.dictionary()))
-            .unwrap_or_default();
-        // Even a request for a quote would end the overdue run, and the region has no room for another.
-        let has_run = task.custody.binding.as_ref().is_some_and(|binding| binding.provider == member);
-        if targets.is_empty() || has_run {
-            return;
-        }
-        task.inquired = Some(now.mono);
-        let ask = Ask {
-            task: id,
-            fence: task.fence(),
-            need: task.need.clone(),
-            targets,
-            limits: Limits::default(),
-            mode: AskMode::Quote,
-            ttl_ms: self.config.ask_deadline_ms_max,
-            round: 1,
-            document: Some(task.document.clone()),
-            custodians: Vec::new(),
-        };
-        self.stats.asks += 1;
-        out.send(member, ask_message(ask, task.features));
-    }
 }
 
 impl Task {
+    /// Keeps the current figures of the region that is expected to start a waiting task.
+    pub(crate) fn note_lack(&mut self, from: MemberId, region: &str, reason: &Reason) {
+        let is_waiting = matches!(self.phase, Phase::Ready | Phase::Waiting | Phase::Placing(_));
+        let is_shown = self.expected.is_none_or(|expected| expected.member == from)
+            && self.shown.is_none_or(is_full)
+            && self.stopped_by.as_ref().is_none_or(|shown| is_full(shown.code));
+        if is_waiting && is_shown && is_full(reason.code) {
+            self.stopped_by = Some(Reason::new(reason.code, format!("{region}/{}", reason.detail)));
+        }
+    }
+
     /// Shows a region's own reason for declining a waiting task, replacing the one inferred from digests.
     pub(crate) fn show_decline(&mut self, now: Now, me: MemberId, from: MemberId, decline: &Decline, out: &mut Outbox) {
         let code = decline.reason.code;

@@ -262,6 +262,9 @@ impl Origin {
         bound.acknowledged = true;
         let outcome = ended.outcome;
         task.cause = cause;
+        if outcome.exit_code.is_some() || outcome.is_success() {
+            self.predictor.learn(&task.queue.kinship, outcome.wall_ms, task.need.max_runtime_ms);
+        }
         if let Some(region) = self.directory.get_mut(from) {
             if outcome.is_success() {
                 region.learned.ran(outcome.wall_ms, task.need.max_runtime_ms);

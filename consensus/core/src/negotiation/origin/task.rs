@@ -172,7 +172,9 @@ pub struct Task {
     pub charge: Charge,
     /// When it was submitted or resumed.
     pub queued: Monotonic,
-    /// The quota or reservation that stopped its last round. The stored reason changes only with its code.
+    /// Its predicted run time, and the regions that list it.
+    pub queue: super::enlisting::Queued,
+    /// The quota or lack of capacity that stopped its last round. The stored reason changes only with its code.
     pub stopped_by: Option<Reason>,
 }
 

@@ -1,37 +1,35 @@
 //! Answers asks and awards with offers, commits or declines. Repeated requests get the same answer.
 
 use super::answers::CachedAnswer;
+use super::calendar::Claim;
 use super::fitting::{Fit, FitRequest};
 use super::hold::Hold;
 use super::leased::Terms;
 use super::{Due, Provider, Refusal, random_id, refuse};
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
+use crate::negotiation::amount::share_of;
 use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
 use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::features::{EntryPoints, JobNeeds, unsupported};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, ClassUpdate, Decline, Message, Offer};
 use crate::negotiation::need::Need;
+use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::outbox::Outbox;
+use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::record::LeasePhase;
 use crate::time::Now;
 use bytes::Bytes;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
-use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use std::collections::{BTreeMap, VecDeque};
 
 /// The longest hold of an offer, in ms.
 const HOLD_MS_MAX: u64 = 5_000;
 /// The longest hold of a plan's first choice, in ms.
 const PLAN_HOLD_MS_MAX: u64 = 60_000;
-/// How long asks for contended capacity are batched, in ms.
-const BATCH_MS: u64 = 10;
-/// Maximum batch size; further asks are answered immediately.
-const BATCH_MAX: usize = 1_024;
 /// A lower bound on all fences.
 const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
 
@@ -50,8 +48,7 @@ fn offer_message(offer: Offer, charging: Option<&ChargingTerms>) -> Extended<Mes
 }
 
 impl Provider {
-    /// Handles an ask. If only one more such task fits, hold requests are batched briefly and answered round-robin by
-    /// origin, so that the fastest origin does not always win.
+    /// Handles an ask.
     pub fn ask(
         &mut self,
         now: Now,
@@ -67,49 +64,15 @@ impl Provider {
             return;
         }
         let needs = JobNeeds::asked(&ask, extensions);
-        match self.contended_place(&ask) {
-            Some(place) if self.batches.entry(place).or_default().len() < BATCH_MAX => {
-                let batch = self.batches.entry(place).or_default();
-                if batch.is_empty() {
-                    self.timers.arm(Due::Batch(place.0, place.1), now.mono.plus_ms(BATCH_MS));
-                }
-                batch.push((from, ask, needs));
-            }
-            _ => self.answer(now, from, ask, needs, rng, out),
+        let (attempt, terms) = (Attempt { task: ask.task, fence: ask.fence }, extensions.get(tags::QUEUE_TERMS));
+        if let Some(terms) = &terms {
+            self.note_load(from, terms);
         }
-    }
-
-    /// The class that a hold request targets, if it is contended: only one such task fits and others are waiting.
-    fn contended_place(&self, ask: &Ask) -> Option<(u16, u16)> {
-        let target = ask.targets.first().filter(|_| matches!(ask.mode, AskMode::Hold { .. }))?;
-        let place = self.capacity.find(target)?;
-        if self.batches.get(&place).is_some_and(|batch| !batch.is_empty()) {
-            return Some(place);
+        if ask.mode != AskMode::Quote {
+            self.suspend_call(from, ask.task);
         }
-        let way = ask.need.variants.get(usize::from(target.variant))?;
-        let chip = self.capacity.pool(place.0).classes[usize::from(place.1)].chip.as_ref();
-        let quantity = way.in_all(&way.at(chip, self.volumes_in(place.0))?);
-        let others = self.waitlists.get(&place).is_some_and(|list| list.len() > 1);
-        (others && self.is_last(place.0, place.1, &quantity)).then_some(place)
-    }
-
-    /// Answers a batch round-robin by origin.
-    pub(super) fn answer_batch(&mut self, now: Now, place: (u16, u16), rng: &mut ChaCha8Rng, out: &mut Outbox) {
-        let mut by_origin: BTreeMap<MemberId, VecDeque<(Ask, JobNeeds)>> = BTreeMap::new();
-        for (from, ask, needs) in self.batches.remove(&place).unwrap_or_default() {
-            by_origin.entry(from).or_default().push_back((ask, needs));
-        }
-        // Start with a random origin.
-        let mut turns: VecDeque<(MemberId, VecDeque<(Ask, JobNeeds)>)> = by_origin.into_iter().collect();
-        if !turns.is_empty() {
-            turns.rotate_left(rng.random_range(0..turns.len()));
-        }
-        while let Some((from, mut asks)) = turns.pop_front() {
-            if let Some((ask, needs)) = asks.pop_front() {
-                self.answer(now, from, ask, needs, rng, out);
-                turns.push_back((from, asks));
-            }
-        }
+        self.answer(now, from, ask, (needs, terms), rng, out);
+        self.resume_call(attempt);
     }
 
     /// Checks that a pool supports `features`.
@@ -143,7 +106,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        needs: JobNeeds,
+        (needs, terms): (JobNeeds, Option<QueueTerms>),
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -169,15 +132,27 @@ impl Provider {
             round: ask.round,
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
+            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()),
         };
-        let picked =
-            self.check(from, ask.task, &ask.need, ask.mode).and_then(|()| self.pick(wanted, &ask.targets, rng));
+        let checked = self.check(from, ask.task, &ask.need, ask.mode);
+        let is_admitted = checked.is_ok();
+        let mut picked = checked.and_then(|()| self.pick(wanted, &ask.targets, rng));
+        // An origin of an older release cannot ask for a listing.
+        let is_declined_as_full = picked.as_ref().is_err_and(|refusal| is_full(refusal.reason.code));
+        if is_admitted && terms.map_or(is_declined_as_full, |terms| terms.listed_ms > 0 && ask.mode == AskMode::Quote) {
+            self.list(wanted, &ask.targets, terms.as_ref(), rng);
+            self.review_changes(now, out);
+            if is_declined_as_full {
+                // The review may have reserved servers for it.
+                picked = self.pick(wanted, &ask.targets, rng);
+            }
+        }
         let fit = match picked {
             Ok(fit) => fit,
             Err(refusal) => {
                 let refusal = self.unless_elsewhere(wanted, refusal, rng);
-                let status = self.figures(from, &ask.targets);
-                let counter = self.counter(now, ask.task, wanted, &ask.targets, refusal.reason.code, rng);
+                let status = self.figures(&ask.targets);
+                let counter = self.counter(wanted, &ask.targets, refusal.reason.code, rng);
                 self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (status, counter), out);
                 return;
             }
@@ -193,6 +168,8 @@ impl Provider {
                 let slot = fit.chance.slot;
                 let others = fit.others.clone();
                 assert!(self.capacity.take_all(slot, &others, &fit.quantity), "it was found to fit");
+                let span = wanted.claim.span;
+                self.note_taken(&wanted.claim, slot, &others, &share_of(&fit.quantity, 1 + others.len() as u32));
                 let longest = if ttl_ms > HOLD_MS_MAX { PLAN_HOLD_MS_MAX } else { HOLD_MS_MAX };
                 let hold_ms = ttl_ms.min(longest);
                 self.partners.charge(attempt, Some(fit.quantity), ask.need.input_bytes);
@@ -200,7 +177,7 @@ impl Provider {
                 let until = now.mono.plus_ms(hold_ms);
                 out.send(from, offer_message(offer.clone(), charging.as_ref()));
                 let offer = Box::new(offer);
-                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, charging, until });
+                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, charging, until, span });
                 *self.holds_of_class.entry((slot.pool, slot.class)).or_default() += 1;
                 self.accounts.entry(from).or_default().holds += 1;
                 self.timers.arm(Due::Hold(attempt), until);
@@ -223,7 +200,15 @@ impl Provider {
                     self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
                     return;
                 }
-                self.commit_fit(now, from, attempt, &ask.need, (fit, charging), (document, ask.custodians), rng, out);
+                self.commit_fit(
+                    &wanted.claim,
+                    attempt,
+                    &ask.need,
+                    (fit, charging),
+                    (document, ask.custodians),
+                    rng,
+                    out,
+                );
             }
         }
     }
@@ -232,8 +217,7 @@ impl Provider {
     #[allow(clippy::too_many_arguments, reason = "the facts of one lease")]
     fn commit_fit(
         &mut self,
-        now: Now,
-        from: MemberId,
+        claim: &Claim,
         attempt: Attempt,
         need: &Need,
         (fit, charging): (Fit, Option<ChargingTerms>),
@@ -243,9 +227,10 @@ impl Provider {
     ) {
         let slot = fit.chance.slot;
         assert!(self.capacity.take_all(slot, &fit.others, &fit.quantity), "it was found to fit");
-        let terms =
-            Terms { target: fit.target, others: fit.others, quantity: fit.quantity, price: fit.price, charging };
-        self.commit(now, from, attempt, need, slot, terms, papers, rng, out);
+        self.note_taken(claim, slot, &fit.others, &share_of(&fit.quantity, 1 + fit.others.len() as u32));
+        let Fit { target, others, quantity, price, .. } = fit;
+        let terms = Terms { target, others, quantity, price, charging, span: claim.span };
+        self.commit(claim.now, claim.origin, attempt, need, slot, terms, papers, rng, out);
     }
 
     /// Handles an award: converts the hold into a lease, or checks the request again if the hold is gone.
@@ -285,7 +270,14 @@ impl Provider {
             let hold = self.remove_hold(&attempt, true).expect("it was just found");
             let offer = hold.offer;
             let (target, others, charging) = (offer.target, hold.others, hold.charging);
-            let terms = Terms { target, others, quantity: offer.quantity, price: offer.price_hour_micro, charging };
+            let terms = Terms {
+                target,
+                others,
+                quantity: offer.quantity,
+                price: offer.price_hour_micro,
+                charging,
+                span: hold.span,
+            };
             let papers = (award.document, award.custodians);
             self.commit(now, from, attempt, &award.need, hold.slot, terms, papers, rng, out);
             return;
@@ -305,16 +297,17 @@ impl Provider {
             round: ROUNDS_MAX,
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
+            claim: self.claim(now, from, award.task, &award.need, None),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {
             Ok(fit) => {
                 let papers = (award.document, award.custodians);
                 let charging = self.charging_terms(now.wall, from, &award.need, &fit, out);
-                self.commit_fit(now, from, attempt, &award.need, (fit, charging), papers, rng, out);
+                self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), papers, rng, out);
             }
             Err(Refusal { reason: why, retry_ms, .. }) => {
-                let status = self.figures(from, &targets);
+                let status = self.figures(&targets);
                 let reason = Reason::new(ReasonCode::HoldLost, format!("{}: {}", why.code, why.detail));
                 self.decline(
                     now,

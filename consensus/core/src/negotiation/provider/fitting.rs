@@ -1,8 +1,8 @@
 //! The provider's admission checks: policy, residency and quota, then the choice of a target that fits.
 
-use super::waitlist::{WAITING_MS, start_between};
-use super::{Due, Provider, Refusal, refuse};
-use crate::negotiation::amount::{elapsed_in_words, in_words_for, price_in_words};
+use super::calendar::Claim;
+use super::{Provider, Refusal, refuse};
+use crate::negotiation::amount::{elapsed_in_words, price_in_words};
 use crate::negotiation::capacity::{Placement, Seat};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::counter::{Counter, price_in_round};
@@ -12,7 +12,7 @@ use crate::negotiation::need::Need;
 use crate::negotiation::start_failure::over_runtime;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::too_late;
-use crate::time::{Now, Timestamp};
+use crate::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;
@@ -51,6 +51,7 @@ pub(super) struct FitRequest<'a> {
     pub at: Timestamp,
     /// Empty unless some pool needs commands.
     pub entry_points: EntryPoints,
+    pub claim: Claim,
 }
 
 impl Provider {
@@ -290,33 +291,9 @@ impl Provider {
         }
         let retry_ms = 250 + rng.random_range(0..500);
         let held = self.holds_of_class.get(&(pool, class)).copied().unwrap_or(0);
-        let found = match way.ranks {
-            1 => self.capacity.would_take(pool, class, &each).map(|chance| (chance, Vec::new())),
-            ranks => self.capacity.would_take_apart(pool, class, &each, ranks),
+        let Some((chance, others)) = self.find_room((pool, class), &each, way.ranks, &wanted.claim) else {
+            return Err(self.lack_of_room((pool, class), &each, way.ranks, &wanted.claim, retry_ms));
         };
-        let Some((chance, others)) = found else {
-            let code = if held > 0 {
-                ReasonCode::ChipsHeld
-            } else if self.capacity.free(pool, class).fits(&quantity) {
-                ReasonCode::Fragmented
-            } else {
-                ReasonCode::NoCapacityNow
-            };
-            let largest = in_words_for(&self.capacity.largest_fit(pool, class), &each);
-            let mut detail = format!("{}/{} has {largest} on its freest server", spec.name, target.class);
-            if way.ranks > 1 {
-                detail = format!(
-                    "{}/{} does not have {} servers with enough free capacity",
-                    spec.name, target.class, way.ranks
-                );
-            }
-            return Err(Refusal::new(Reason::new(code, detail), retry_ms));
-        };
-        if self.unreserved(from, (pool, class)).is_some_and(|free| !free.fits(&quantity)) {
-            let detail =
-                format!("{}/{} is reserved for a region that is below its fair share", spec.name, target.class);
-            return Err(Refusal::new(Reason::new(ReasonCode::NoCapacityNow, detail), retry_ms));
-        }
         if commit && held > 0 && self.is_last(pool, class, &quantity) {
             let others = self.holds.values().any(|h| (h.slot.pool, h.slot.class) == (pool, class) && h.origin != from);
             if others {
@@ -330,7 +307,7 @@ impl Provider {
     }
 
     /// Whether no second such task would fit after this one.
-    pub(super) fn is_last(&self, pool: u16, class: u16, quantity: &Quantity) -> bool {
+    fn is_last(&self, pool: u16, class: u16, quantity: &Quantity) -> bool {
         let twice = quantity.saturating_add(quantity);
         !self.capacity.free(pool, class).fits(&twice)
     }
@@ -338,8 +315,6 @@ impl Provider {
     /// The counter-offer for a refusal with `code`, if there is one.
     pub(super) fn counter(
         &mut self,
-        now: Now,
-        task: TaskId,
         wanted: FitRequest<'_>,
         targets: &[Target],
         code: ReasonCode,
@@ -361,14 +336,7 @@ impl Provider {
                 if let Some(target) = self.another_way(wanted, targets, rng) {
                     return Some(Counter::Less { target });
                 }
-                self.note_waiting(now.mono, wanted.from, task, wanted.need, targets);
-                let (pool, class) = targets.iter().find_map(|target| self.capacity.find(target))?;
-                let position = self.waitlists.entry((pool, class)).or_default().turn_away(now.mono, task);
-                self.timers.arm(Due::Waiting(pool, class), now.mono.plus_ms(WAITING_MS + 1));
-                let (running, elapsed_ms) = self.running_in(now, pool);
-                let runs = self.runs.get(&pool).copied().unwrap_or_default();
-                let (low_ms, high_ms) = start_between(position, running, elapsed_ms, &runs);
-                Some(Counter::Later { position, low_ms, high_ms })
+                self.forecast(wanted, targets)
             }
             _ => None,
         }
@@ -391,18 +359,10 @@ impl Provider {
         None
     }
 
-    /// The number of runs in a pool and their mean age in ms.
-    fn running_in(&self, now: Now, pool: u16) -> (usize, u64) {
-        let running = self.runs_in(pool) as usize;
-        let begun = self.begun_in.get(&pool).copied().unwrap_or_default();
-        let since = (u128::from(now.mono.0) * running as u128).saturating_sub(begun);
-        (running, (since / running.max(1) as u128) as u64)
-    }
-
-    /// The current free capacity of the first four targets, without what is reserved for others than `from`.
-    pub(super) fn figures(&self, from: MemberId, targets: &[Target]) -> Vec<ClassUpdate> {
+    /// The current free capacity of the first four targets.
+    pub(super) fn figures(&self, targets: &[Target]) -> Vec<ClassUpdate> {
         let mut places: Vec<(u16, u16)> = targets.iter().take(4).filter_map(|t| self.capacity.find(t)).collect();
         places.dedup();
-        places.into_iter().map(|place| self.update_for(from, place)).collect()
+        places.into_iter().map(|(pool, class)| self.capacity.update(pool, class)).collect()
     }
 }

@@ -20,4 +20,6 @@ pub struct Hold {
     pub charging: Option<crate::negotiation::ChargingTerms>,
     /// When it expires.
     pub until: Monotonic,
+    /// How long the run would occupy its servers.
+    pub span: super::calendar::Span,
 }

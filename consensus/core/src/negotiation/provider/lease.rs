@@ -29,7 +29,9 @@ pub struct Lease {
     pub left: Option<Vec<Slot>>,
     /// The persist that contains the latest version of `record`.
     pub persist: PersistId,
-    /// When it was granted, for the mean age of runs.
+    /// How long the run occupies its servers.
+    pub span: super::calendar::Span,
+    /// When it was granted or restored.
     pub granted: Monotonic,
     /// When the start was ordered; cleared once the program runs.
     pub starting: Option<Monotonic>,

@@ -2,6 +2,7 @@
 //! acknowledged.
 
 use super::answers::CachedAnswer;
+use super::calendar::Span;
 use super::charging::may_buyer_know_terms;
 use super::eviction::eviction_of;
 use super::lease::Lease;
@@ -42,6 +43,7 @@ pub(super) struct Terms {
     pub quantity: Quantity,
     pub price: u64,
     pub charging: Option<ChargingTerms>,
+    pub span: Span,
 }
 
 impl Provider {
@@ -79,7 +81,7 @@ impl Provider {
             outcome: None,
         });
         self.partners.charge(attempt, Some(record.quantity), need.input_bytes);
-        self.note_placed(now.mono, (slot.pool, slot.class), origin, attempt.task);
+        self.unlist(origin, attempt.task);
         let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
         let extensions = ChargingTerms::tag(charging.as_ref());
         let mut batch = Batch::from(vec![Record::Lease(Arc::clone(&record))]);
@@ -93,6 +95,7 @@ impl Provider {
             slot: Some(slot),
             left: None,
             persist,
+            span: terms.span,
             granted: now.mono,
             starting: None,
             until,
@@ -109,10 +112,6 @@ impl Provider {
         };
         self.leases.insert(attempt, lease);
         *self.leases_of_pool.entry(slot.pool).or_default() += 1;
-        *self.begun_in.entry(slot.pool).or_default() += u128::from(now.mono.0);
-        if let Some(list) = self.waitlists.get_mut(&(slot.pool, slot.class)) {
-            list.placed(attempt.task);
-        }
         let account = self.accounts.entry(origin).or_default();
         if account.leases.is_empty() {
             self.timers.arm(Due::Renew(origin), now.mono.plus_ms(self.config.renew_every_ms));
@@ -143,6 +142,7 @@ impl Provider {
                 // arrives.
                 lease.record_mut().phase = LeasePhase::Started;
                 lease.starting = Some(now.mono);
+                lease.extensions.set(tags::RUN_START, &lease.span.start(now));
                 lease.write(out);
                 out.run_after(lease.persist, RunOrder::Start { attempt, until: lease.until });
             }
@@ -273,10 +273,6 @@ impl Provider {
             if let Some(count) = self.leases_of_pool.get_mut(&slot.pool) {
                 *count = count.saturating_sub(1);
             }
-            if let Some(begun) = self.begun_in.get_mut(&slot.pool) {
-                *begun = begun.saturating_sub(u128::from(lease.granted.0));
-            }
-            self.withhold_chips_of(attempt);
             self.allocate_displaced();
             self.given_back(slot);
             self.changes += 1;
@@ -291,7 +287,6 @@ impl Provider {
             if self.capacity.take_all(*slot, &lease.record.seats.others, &lease.record.quantity) {
                 lease.slot = Some(*slot);
                 *self.leases_of_pool.entry(slot.pool).or_default() += 1;
-                *self.begun_in.entry(slot.pool).or_default() += u128::from(lease.granted.0);
             }
             lease.slot.is_none()
         });
@@ -299,10 +294,10 @@ impl Provider {
 
     /// Ends a run: frees its capacity, persists the outcome and then sends it to the origin.
     pub(super) fn end(&mut self, now: Now, attempt: Attempt, mut outcome: RunOutcome, out: &mut Outbox) {
-        if let Some(slot) = self.leases.get(&attempt).and_then(|lease| lease.slot)
+        if let Some((slot, size)) = self.leases.get(&attempt).and_then(Lease::taken)
             && outcome.wall_ms > 0
         {
-            self.runs.entry(slot.pool).or_default().learn(outcome.wall_ms);
+            self.note_run(now.mono, slot, &size, outcome.wall_ms);
         }
         self.free(&attempt);
         self.stats.ended += 1;

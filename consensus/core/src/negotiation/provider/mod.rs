@@ -4,7 +4,7 @@
 //! This file has the state and its maintenance. `fitting` checks admission, `asked` answers asks and awards, `leased`
 //! commits and ends leases, `renewing` renews them, `shared` tracks other users of a platform, `account` tracks each
 //! origin, `eviction` ends runs for the operator, and `signal` applies price and carbon updates.
-//! `pricing` applies tariffs, `partners` enforces each origin's quota, and `backlog` shares capacity between origins.
+//! `pricing` applies tariffs, `partners` enforces each origin's quota, and `calendar` orders the waiting tasks.
 //! `platform` declines what a pool's platform would not start, and `absence` keeps runs through outages.
 
 pub(super) mod absence;
@@ -12,7 +12,7 @@ mod account;
 mod adopt;
 mod answers;
 mod asked;
-mod backlog;
+mod calendar;
 mod charging;
 mod credit;
 mod eviction;
@@ -30,26 +30,24 @@ mod renewing;
 mod restrictions;
 mod shared;
 mod signal;
-mod waitlist;
 
 use super::action::RunOrder;
 use super::amount::total_of;
 use super::capacity::{CapacityTable, Seats, Slot};
 use super::config::NegotiationConfig;
 use super::credit::Credit;
-use super::message::{Ask, Attempt};
+use super::message::Attempt;
 use super::outbox::Outbox;
-use super::peer::{AnswerTimes, Estimate};
+use super::peer::AnswerTimes;
 use super::record::{LeasePhase, LeaseRecord};
 use super::shape::Shape;
 use super::timers::Timers;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::features::JobNeeds;
 use crate::negotiation::rows::{Row, RowExtensions};
 use crate::time::{Monotonic, Now};
 use account::OriginUsage;
 use answers::AnswerCache;
-use backlog::Backlog;
+use calendar::{Calendar, Span};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec, PriceList, Quantity, RegionPlace, VolumePlace};
@@ -62,7 +60,6 @@ use rand_chacha::ChaCha8Rng;
 use shared::ExternalUsage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waitlist::Waitlist;
 
 pub use hosts::{HostInput, WithheldChips};
 pub use platform::PlatformLimits;
@@ -93,11 +90,9 @@ pub(super) enum Due {
     Lapse(Attempt),
     Resend(Attempt),
     Renew(MemberId),
-    Waiting(u16, u16),
-    Batch(u16, u16),
     Readmit(TaskId),
     Reorder(TaskId),
-    Review(u16, u16),
+    Review,
     Relist,
     FailedStarts(TaskId),
 }
@@ -160,29 +155,20 @@ pub struct Provider {
     pub(super) holds_of_class: BTreeMap<(u16, u16), u32>,
     pub(super) leases: BTreeMap<Attempt, Lease>,
     pub(super) leases_of_pool: BTreeMap<u16, u32>,
-    /// Sum of the grant times of each pool's runs, for computing their mean age.
-    pub(super) begun_in: BTreeMap<u16, u128>,
     /// From the order to start until the program runs, by pool.
     pub(super) starts: BTreeMap<u16, AnswerTimes>,
-    /// How long runs take, by pool.
-    pub(super) runs: BTreeMap<u16, Estimate>,
-    pub(super) waitlists: BTreeMap<(u16, u16), Waitlist>,
-    /// Batched asks for contended capacity, by pool and class.
-    pub(super) batches: BTreeMap<(u16, u16), Vec<BatchedAsk>>,
     pub(super) accounts: BTreeMap<MemberId, OriginUsage>,
     partners: Partners,
     /// What buyers with a credit limit have left for new runs, in millionths by currency.
     pub(super) buyer_funds: BTreeMap<MemberId, BTreeMap<String, u64>>,
     /// Running leases whose own servers could not be allocated.
     displaced: Vec<(Attempt, Slot)>,
-    backlogs: BTreeMap<(u16, u16), Backlog>,
+    pub(super) calendar: Calendar,
     pub(super) answers: AnswerCache,
     pub(super) timers: Timers<Due>,
     pub(super) changes: u64,
     pub(super) stats: ProviderStats,
 }
-
-type BatchedAsk = (MemberId, Ask, JobNeeds);
 
 /// Why a request is declined.
 pub(super) struct Refusal {
@@ -240,16 +226,12 @@ impl Provider {
             holds_of_class: BTreeMap::new(),
             leases: BTreeMap::new(),
             leases_of_pool: BTreeMap::new(),
-            begun_in: BTreeMap::new(),
             starts: BTreeMap::new(),
-            runs: BTreeMap::new(),
-            waitlists: BTreeMap::new(),
-            batches: BTreeMap::new(),
             accounts: BTreeMap::new(),
             partners: Partners::default(),
             buyer_funds: BTreeMap::new(),
             displaced: Vec::new(),
-            backlogs: BTreeMap::new(),
+            calendar: Calendar::default(),
             answers: AnswerCache::default(),
             timers: Timers::default(),
             changes: 0,
@@ -338,6 +320,7 @@ impl Provider {
             .values()
             .map(|h| (h.slot, h.offer.quantity))
             .chain(self.leases.values().filter_map(Lease::taken))
+            .chain(self.calendar.allocations())
             .chain(self.others.values().flat_map(ExternalUsage::slots));
         for (slot, quantity) in slots {
             let sum = taken.entry((slot.pool, slot.class)).or_default();
@@ -379,13 +362,11 @@ impl Provider {
         let mut capacity = CapacityTable::new(pools.into_iter().map(|p| p.spec).collect());
         capacity.remember_shapes_of(&self.capacity);
         capacity.close_servers(&self.restrictions.closed_servers);
-        self.capacity = capacity;
+        let before = std::mem::replace(&mut self.capacity, capacity);
+        self.remap_calendar(&before);
         self.withhold_chips();
         self.update_prices();
         self.leases_of_pool.clear();
-        self.begun_in.clear();
-        self.waitlists.clear();
-        self.backlogs.clear();
         let mut homeless = Vec::new();
         for (attempt, lease) in &mut self.leases {
             if lease.frozen {
@@ -419,10 +400,8 @@ impl Provider {
                 lease.left = Some(left);
             }
         }
-        for slot in self.leases.values().filter_map(|lease| lease.slot.map(|slot| (slot, lease.granted))) {
-            let (slot, granted) = slot;
+        for slot in self.leases.values().filter_map(|lease| lease.slot) {
             *self.leases_of_pool.entry(slot.pool).or_default() += 1;
-            *self.begun_in.entry(slot.pool).or_default() += u128::from(granted.0);
         }
         let (capacity, accounts) = (&mut self.capacity, &mut self.accounts);
         let mut holds_of_class = BTreeMap::new();
@@ -537,11 +516,13 @@ impl Provider {
             }
             self.accounts.entry(origin).or_default().leases.insert(attempt);
             self.timers.arm(Due::Renew(origin), now.mono.plus_ms(200));
+            let extensions = rows.get(Row::Lease(attempt));
             self.leases.insert(
                 attempt,
                 Lease {
+                    span: Span::restored(now, &record.document, &extensions),
                     record: Arc::new(record),
-                    extensions: rows.get(Row::Lease(attempt)),
+                    extensions,
                     slot: None,
                     left: None,
                     persist: Default::default(),
@@ -564,7 +545,7 @@ impl Provider {
     }
 
     /// Runs the timers that are due.
-    pub fn handle_timeout(&mut self, now: Now, rng: &mut ChaCha8Rng, out: &mut Outbox) {
+    pub fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         while let Some(due) = self.timers.pop_due(now.mono) {
             match due {
                 Due::Hold(attempt) => {
@@ -573,17 +554,11 @@ impl Provider {
                 Due::Lapse(attempt) => self.lapse(now, attempt, out),
                 Due::Resend(attempt) => self.resend(now, attempt, out),
                 Due::Renew(origin) => self.ask_renewal(now, origin, out),
-                Due::Batch(pool, class) => self.answer_batch(now, (pool, class), rng, out),
-                Due::Review(pool, class) => self.review(now.mono, (pool, class)),
+                Due::Review => self.review(now, out),
                 Due::Relist => self.relist(now),
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
                 Due::Reorder(task) => drop(self.failed_orders.remove(&task)),
                 Due::FailedStarts(task) => self.expire_start_failures(now, task),
-                Due::Waiting(pool, class) => {
-                    // No task was declined recently, so the listed ones were placed elsewhere or gave up.
-                    self.waitlists.remove(&(pool, class));
-                    self.changes += 1;
-                }
             }
         }
     }

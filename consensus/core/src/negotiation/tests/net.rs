@@ -223,6 +223,12 @@ impl Net {
         for input in local {
             self.feed(index, input);
         }
+        // The regions do not know each other's capabilities, so only a region's notices to itself matter.
+        while let Some((to, notice)) = self.nodes[index].machine.as_mut().and_then(Negotiator::poll_notice) {
+            if to == self.nodes[index].member {
+                self.update(index, |machine, now| machine.handle_notice(now, to, &notice));
+            }
+        }
         self.check(index);
     }
 

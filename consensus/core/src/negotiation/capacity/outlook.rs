@@ -1,0 +1,37 @@
+//! The free capacity that one server will have once some of its allocations are released.
+
+use super::CapacityTable;
+use super::chips::{ChipSet, ServerFree};
+use cpi::resource::Quantity;
+
+/// A copy of one server's free capacity.
+#[derive(Debug, Clone)]
+pub struct Outlook {
+    pub(super) free: ServerFree,
+    /// The number of its chips that are out of service.
+    pub(super) withheld: u32,
+}
+
+impl Outlook {
+    /// Releases an allocation in the copy.
+    pub fn release(&mut self, each: &Quantity, chips: ChipSet) {
+        self.free.give_back(each, chips);
+    }
+
+    /// The most that one run could take.
+    pub fn largest(&self) -> Quantity {
+        if self.withheld == 0 { self.free.largest() } else { self.free.shape_without(self.withheld).largest() }
+    }
+
+    /// Whether a run of this size fits.
+    pub fn fits(&self, each: &Quantity) -> bool {
+        self.largest().fits(each)
+    }
+}
+
+impl CapacityTable {
+    /// `None` if the server is closed or does not exist.
+    pub(in crate::negotiation) fn outlook(&self, pool: u16, class: u16, server: u32) -> Option<Outlook> {
+        self.class(pool, class).outlook(server)
+    }
+}

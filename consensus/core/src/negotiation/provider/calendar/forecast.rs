@@ -1,0 +1,74 @@
+//! Estimates when a declined task will start, from the predicted ends of the runs and of the tasks ahead of it.
+
+use super::tenants::Tenant;
+use super::{Claim, Way};
+use crate::negotiation::counter::Counter;
+use crate::negotiation::provider::Provider;
+use crate::negotiation::provider::fitting::FitRequest;
+use crate::negotiation::target::Target;
+use crate::time::Monotonic;
+use cpi::resource::Quantity;
+use std::collections::BTreeMap;
+
+/// Maximum number of server classes for which one task's start is estimated.
+const WAYS_MAX: usize = 4;
+
+impl Provider {
+    /// The position and expected start of a task in the best of `targets`. With a firm reservation, the end of the
+    /// interval is its start.
+    pub(in crate::negotiation::provider) fn forecast(
+        &mut self,
+        wanted: FitRequest<'_>,
+        targets: &[Target],
+    ) -> Option<Counter> {
+        let (claim, now) = (wanted.claim, wanted.claim.now.mono);
+        let ways: Vec<Way> = targets.iter().filter_map(|target| self.way(wanted, target)).take(WAYS_MAX).collect();
+        ways.iter().for_each(|way| self.load_tenants(now, way.place));
+        let queue = self.queue(now);
+        let estimate = |way: &Way| {
+            let own = self.place_in_queue(now, &claim, way);
+            let ahead = queue.iter().take_while(|(place, _)| *place < own).filter(|(_, task)| *task != claim.task);
+            let ahead = ahead.filter_map(|(_, task)| self.calendar.listed.get(task));
+            let ahead =
+                ahead.filter_map(|it| Some((&it.claim, it.ways.iter().find(|other| other.place == way.place)?)));
+            let ahead: Vec<(&Claim, &Way)> =
+                ahead.filter(|(other, _)| !self.calendar.calls.contains_key(&other.task)).collect();
+            (self.likely_start(now, &claim, way, &ahead).unwrap_or(Monotonic(u64::MAX)), ahead.len() as u32)
+        };
+        let (start, position) = ways.iter().map(estimate).min()?;
+        let likely_ms = start.since_ms(now);
+        let firm = self.calendar.reservations.iter().find(|it| it.is_firm && it.holder.task == claim.task);
+        let high_ms = match firm {
+            Some(firm) => firm.start.since_ms(now).max(1),
+            None if start.0 == u64::MAX => 0,
+            None => likely_ms.saturating_add(likely_ms / 2).max(1),
+        };
+        Some(Counter::Later { position, low_ms: likely_ms.min(high_ms) / 2, high_ms })
+    }
+
+    /// The later of two times: when the class as a whole has room after the tasks `ahead`, and when enough single
+    /// servers have. `None` if other users of the platform or closed servers decide it.
+    fn likely_start(&self, now: Monotonic, claim: &Claim, way: &Way, ahead: &[(&Claim, &Way)]) -> Option<Monotonic> {
+        let tenants = self.calendar.tenants.get(&way.place)?;
+        let mut likely: Vec<Tenant> = tenants.iter().map(|it| Tenant { end: it.likely_end, ..*it }).collect();
+        let mut ends: BTreeMap<Monotonic, Quantity> = BTreeMap::new();
+        let add = |ends: &mut BTreeMap<Monotonic, Quantity>, at, size: &Quantity| {
+            let sum: &mut Quantity = ends.entry(at).or_default();
+            *sum = sum.saturating_add(size);
+        };
+        likely.iter().for_each(|tenant| add(&mut ends, tenant.end, &tenant.each));
+        let (mut free, mut at) = (self.capacity.free(way.place.0, way.place.1), now);
+        for (claim, way) in ahead.iter().copied().chain([(claim, way)]) {
+            let size = way.size();
+            while !free.fits(&size) {
+                let (end, freed) = ends.pop_first()?;
+                (free, at) = (free.saturating_add(&freed), at.max(end));
+            }
+            free = free.checked_sub(&size)?;
+            add(&mut ends, at.plus_ms(claim.span.likely_ms), &size);
+        }
+        likely.sort_by_key(|tenant| (tenant.server, tenant.end));
+        let (on_servers, _) = self.earliest(now, way, &likely, |server| !self.is_shut(way.place, server, claim))?;
+        Some(at.max(on_servers))
+    }
+}

@@ -1,0 +1,216 @@
+//! Admission against the calendar: the servers that a task may take now without delaying a reservation.
+
+use super::{Place, Reservation, Span, Turn, Way};
+use crate::negotiation::amount::{elapsed_in_words, in_words_for};
+use crate::negotiation::capacity::{Placement, Seat, Slot};
+use crate::negotiation::cause::Cause;
+use crate::negotiation::need::Need;
+use crate::negotiation::provider::{Provider, Refusal};
+use crate::negotiation::queueing::QueueTerms;
+use crate::time::{Monotonic, Now};
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Quantity;
+
+/// A task as the calendar sees it.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::negotiation::provider) struct Claim {
+    pub now: Now,
+    pub origin: MemberId,
+    pub task: TaskId,
+    pub span: Span,
+    /// Whether its run can be stopped for another. It then ignores reservations, makes none, and is called last.
+    pub is_preemptible: bool,
+    pub(super) project: u32,
+    pub(super) load: u64,
+    pub(super) priority: u8,
+    /// On this node's monotonic clock, which may have begun later.
+    pub(super) submitted: i64,
+    /// False for plans and for tasks of older releases.
+    pub(super) is_predicted: bool,
+}
+
+impl Claim {
+    /// The latest end of a run that is granted now.
+    pub(super) fn end(&self) -> Monotonic {
+        self.now.mono.plus_ms(self.span.lead_ms).plus_ms(self.span.limit_ms)
+    }
+
+    /// Whether it has a higher priority in the same project.
+    pub(super) fn outranks(&self, other: &Self) -> bool {
+        (self.origin, self.project) == (other.origin, other.project) && self.priority > other.priority
+    }
+}
+
+impl Reservation {
+    /// Whether a task may take `each` on `server` beyond the start. A fraction could spoil a whole chip.
+    fn spares(&self, server: u32, each: &Quantity) -> bool {
+        self.spare.get(&server).is_none_or(|spare| spare.fits(each) && each.chip_milli.is_multiple_of(1000))
+    }
+}
+
+/// The servers of an allocation.
+pub(super) fn servers_of(slot: Slot, others: &[Seat]) -> impl Iterator<Item = u32> {
+    std::iter::once(slot.server).chain(others.iter().map(|seat| seat.server))
+}
+
+impl Provider {
+    /// The claim of a task. Without `terms`, it has those with which it is listed, or defaults.
+    pub(in crate::negotiation::provider) fn claim(
+        &self,
+        now: Now,
+        origin: MemberId,
+        task: TaskId,
+        need: &Need,
+        terms: Option<&QueueTerms>,
+    ) -> Claim {
+        let listed = self.calendar.listed.get(&task).map(|it| it.claim).filter(|it| it.origin == origin);
+        if let Some(listed) = listed.filter(|_| terms.is_none()) {
+            return Claim { now, span: Span::of(need, None, origin == self.me), ..listed };
+        }
+        let known = terms.copied().unwrap_or_default();
+        let submitted = (now.mono.0 as i64).saturating_sub_unsigned(known.waited_ms);
+        Claim {
+            now,
+            origin,
+            task,
+            span: Span::of(need, terms, origin == self.me),
+            is_preemptible: false,
+            project: terms.map_or(u32::MAX, |terms| terms.project),
+            load: known.load,
+            priority: need.priority,
+            submitted: listed.map_or(submitted, |listed| listed.submitted),
+            is_predicted: terms.is_some(),
+        }
+    }
+
+    /// The reservations in a class that a task must not delay, and that start before it would end.
+    fn reservations_against(&self, claim: &Claim, way: &Way) -> Vec<&Reservation> {
+        let mut turn: Option<Turn> = None;
+        let binds = |it: &&Reservation| {
+            if it.way.place != way.place || it.holder.task == claim.task || claim.end() <= it.start {
+                return false;
+            }
+            if it.is_firm {
+                return !claim.outranks(&it.holder);
+            }
+            let own = *turn.get_or_insert_with(|| self.turn(claim.now.mono, claim, way));
+            let holder = self.turn(claim.now.mono, &it.holder, &it.way);
+            // While the holder may be overtaken, it binds only lower priorities and larger shares.
+            if holder.work.is_some() { holder.group < own.group } else { holder < own }
+        };
+        if claim.is_preemptible || self.calendar.policy.ignores_reservations {
+            return Vec::new();
+        }
+        self.calendar.reservations.iter().filter(binds).collect()
+    }
+
+    /// The best servers that a task may take now, with `each` on each of `ranks`.
+    pub(in crate::negotiation::provider) fn find_room(
+        &self,
+        place: Place,
+        each: &Quantity,
+        ranks: u32,
+        claim: &Claim,
+    ) -> Option<(Placement, Vec<Seat>)> {
+        // The reservations were checked for the call, or have counted with it since.
+        let call = self.calendar.answered_call.as_ref().filter(|call| (call.slot.pool, call.slot.class) == place);
+        let called = call.and_then(|call| {
+            let is_kept = |server: u32| {
+                servers_of(call.slot, &call.others).any(|it| it == server) && !self.is_shut(place, server, claim)
+            };
+            self.capacity.would_take_among(place.0, place.1, each, ranks, &is_kept)
+        });
+        called.or_else(|| {
+            let allowed = self.servers_for(place, each, ranks, claim);
+            self.capacity.would_take_among(place.0, place.1, each, ranks, &allowed)
+        })
+    }
+
+    /// Whether the calendar lets a task have `each` on a server, whatever that has free now.
+    pub(in crate::negotiation::provider) fn servers_for(
+        &self,
+        place: Place,
+        each: &Quantity,
+        ranks: u32,
+        claim: &Claim,
+    ) -> impl Fn(u32) -> bool {
+        let reservations = self.reservations_against(claim, &Way { place, each: *each, ranks });
+        move |server| reservations.iter().all(|it| it.spares(server, each)) && !self.is_shut(place, server, claim)
+    }
+
+    /// Whether a server is closed to this task whatever it has free.
+    pub(super) fn is_shut(&self, _place: Place, _server: u32, _claim: &Claim) -> bool {
+        false
+    }
+
+    /// Counts a new allocation of `each` on each of its servers against the reservations there.
+    pub(in crate::negotiation::provider) fn note_taken(
+        &mut self,
+        claim: &Claim,
+        slot: Slot,
+        others: &[Seat],
+        each: &Quantity,
+    ) {
+        let (place, calendar) = ((slot.pool, slot.class), &mut self.calendar);
+        let call = calendar.answered_call.as_ref().filter(|call| (call.slot.pool, call.slot.class) == place);
+        let is_counted =
+            |server: u32| call.is_some_and(|call| servers_of(call.slot, &call.others).any(|it| it == server));
+        let is_delayed = |it: &&mut Reservation| {
+            it.way.place == place && it.holder.task != claim.task && claim.end() > it.start && !claim.is_preemptible
+        };
+        for reservation in calendar.reservations.iter_mut().filter(is_delayed) {
+            for server in servers_of(slot, others).filter(|server| !is_counted(*server)) {
+                let Some(spare) = reservation.spare.get_mut(&server) else { continue };
+                reservation.is_firm &= !claim.outranks(&reservation.holder);
+                *spare = spare.checked_sub(each).unwrap_or_default();
+            }
+        }
+    }
+
+    /// Why [`Self::find_room`] found nothing.
+    pub(in crate::negotiation::provider) fn lack_of_room(
+        &self,
+        place: Place,
+        each: &Quantity,
+        ranks: u32,
+        claim: &Claim,
+        retry_ms: u64,
+    ) -> Refusal {
+        let (way, now, pool) = (Way { place, each: *each, ranks }, claim.now.mono, self.capacity.pool(place.0));
+        let name = format!("{}/{}", pool.name, pool.classes[usize::from(place.1)].name);
+        let is_free = self.capacity.would_take_among(place.0, place.1, each, ranks, &|_| true).is_some();
+        let code = if is_free {
+            ReasonCode::NoCapacityNow
+        } else if self.holds_of_class.contains_key(&place) {
+            ReasonCode::ChipsHeld
+        } else if self.capacity.free(place.0, place.1).fits(&way.size()) {
+            ReasonCode::Fragmented
+        } else {
+            ReasonCode::NoCapacityNow
+        };
+        let largest = in_words_for(&self.capacity.largest_fit(place.0, place.1), each);
+        let mut detail = match ranks {
+            2.. if !is_free => format!("{name} does not have {ranks} servers with enough free capacity"),
+            _ => format!("{name} has {largest} on its freest server"),
+        };
+        let mut cause = Cause::Other;
+        let own = self.calendar.reservations.iter().find(|it| it.holder.task == claim.task && it.is_firm);
+        if let Some(own) = own {
+            let within = elapsed_in_words(own.start.since_ms(now));
+            let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };
+            detail += &format!("; {servers} reserved for this task, and will be free within {within}");
+            cause = Cause::Promised;
+        } else if is_free {
+            detail += ", but that is reserved for another task";
+            let start = self.reservations_against(claim, &way).iter().map(|it| it.start).max();
+            let margin_ms = claim.span.lead_ms.saturating_add(claim.span.stop_ms);
+            let fitting_s = start.map_or(0, |start| start.since_ms(now).saturating_sub(margin_ms) / 1000);
+            if fitting_s > 0 {
+                detail += &format!("; a max_runtime below {} would end in time", elapsed_in_words(fitting_s * 1000));
+            }
+            cause = Cause::Reserved;
+        }
+        Refusal::new(Reason::new(code, detail), retry_ms).because(cause)
+    }
+}
