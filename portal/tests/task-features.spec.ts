@@ -37,6 +37,16 @@ test('an array with a secret survives the form, shows its elements, and can be e
   await expect(page.getByRole('row', { name: /sweep/ })).toContainText('Succeeded 2');
 });
 
+test('a running task shows what it uses', async ({ page }) => {
+  const id = await submit('measured', 'sleep 600');
+  await openAs(page, 'admin', `/tasks/${id}`);
+  await page.getByRole('tab', { name: 'Usage' }).click();
+  await expect(page.locator('.stat', { hasText: 'Memory in use' })).toContainText(/peak \d/);
+  await expect(page.getByRole('img', { name: 'Cores in use' }).locator('canvas')).toBeVisible();
+  await expectAccessible(page);
+  await call('POST', `/v1/tasks/${id}/cancel`, {});
+});
+
 test('a live log is shown across its gap, and a task that waits for it has a page', async ({ page }) => {
   const id = await submit('chatty', "seq -f '%01023.0f' 4096; echo last; sleep 600", {
     placement: { regions: [SHORT_LOGS] },

@@ -287,6 +287,12 @@ pub trait Adapter: Send + Sync + 'static {
         Ok(HostReport::default())
     }
 
+    /// Returns what each rank of a running run is using. Empty if the backend does not measure that.
+    async fn usage(&self, key: RunKey) -> Result<Vec<crate::usage::Sample>, AdapterError> {
+        let _ = key;
+        Ok(Vec::new())
+    }
+
     /// Starts a run, or finds the one that has this key. Returns once the intent is on disk and the run is starting.
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError>;
 

@@ -11,4 +11,5 @@ pub mod resources;
 pub mod run_key;
 pub mod sync;
 pub mod ticket;
+pub mod usage;
 pub mod vault;

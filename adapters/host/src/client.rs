@@ -5,6 +5,7 @@ use adapter_protocol::wire::proto::adapter_client::AdapterClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
+use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -13,6 +14,7 @@ use tonic::{Code, Response, Status};
 pub(super) struct Client {
     pub(super) adapter: AdapterClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
+    pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
 }
@@ -24,6 +26,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),
         folders: FoldersClient::new(channel.clone()),
+        usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
         jobs: JobsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

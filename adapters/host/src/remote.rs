@@ -135,6 +135,15 @@ impl Adapter for PluginAdapter {
         self.checked("check_host", self.call_slowly("check_host", extra_ms, request, check).await?)
     }
 
+    async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            return Ok(gateway.usage(&key));
+        }
+        let get = |mut client: Client, request| async move { or_default(client.usage.get_usage(request).await) };
+        let reply = self.call("get_usage", proto::RunKey::from(key), get).await?;
+        Ok(reply.samples.into_iter().map(Into::into).collect())
+    }
+
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
         self.submit_job(request, RunOptions::default()).await
     }

@@ -117,6 +117,8 @@ impl RunnerGateway {
             let service = proto::run_desk_server::RunDeskServer::new(GatewayService(Arc::clone(&inner)))
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            let usage = crate::usage::UsageService(Arc::clone(&inner));
+            let routes = routes.add_service(proto::run_usage_server::RunUsageServer::new(usage));
             let routes = crate::routes::add_download(routes, Arc::clone(&inner));
             let router = server.add_routes(routes.add_service(service));
             let stop = inner.stop.clone();

@@ -36,6 +36,8 @@ pub(super) struct Run {
     pub secrets: Option<RunSecrets>,
     /// The runner's last report on a transfer.
     pub progress: Option<String>,
+    /// The latest sample of each rank, and when it arrived.
+    pub usage: std::collections::BTreeMap<u32, (Instant, adapter_contract::usage::Sample)>,
     /// Wakes the connection for cancellations and renewals.
     pub control: watch::Sender<u64>,
     /// Held while the run's files are written. A new run with the same key gets a new lock.
@@ -59,6 +61,7 @@ impl Run {
             renewed_when_seen: None,
             secrets: None,
             progress: None,
+            usage: Default::default(),
             control: watch::channel(0).0,
             writing: Arc::default(),
         }

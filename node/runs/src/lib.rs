@@ -33,6 +33,7 @@ pub mod review;
 pub mod shared;
 mod stage;
 mod table;
+pub mod usage;
 
 pub use consensus_core::legacy::waiting_reason;
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};

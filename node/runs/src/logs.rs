@@ -81,7 +81,7 @@ pub enum ReadLogError {
 /// Serves and reads the logs of active runs.
 #[derive(Clone)]
 pub struct LogService {
-    table: RunTable,
+    pub(crate) table: RunTable,
     note_egress: Arc<dyn Fn(RunKey, u64) + Send + Sync>,
 }
 

@@ -204,6 +204,10 @@ tables! {
     TASK_STAYS = b'Y';
     /// Copies of the logs of active and lost runs.
     LOG_COPIES = b'=';
+    /// What each task's runs have used, over time.
+    TASK_USAGE = 0xe6;
+    /// The measured power of the chips of each task's latest run.
+    TASK_CHIP_POWER = 0xe7;
     /// Messages that their webhooks have not accepted yet.
     WEBHOOK_OUTBOX = 0xb0;
     /// The recipients of messages about each task, and what they have been sent.

@@ -1,6 +1,7 @@
 """Tests against a running node, which tests/e2e/jobs/python.rs starts and names in CAUSEWAY_ADDR and CAUSEWAY_TOKEN."""
 
 import os
+import time
 
 import pytest
 
@@ -76,6 +77,17 @@ def test_following_shows_every_attempt_however_late_it_begins(client):
     task = client.submit({"name": "r", "run": "echo try; exit 75", "retry": {"max_attempts": 3, "on_exit": [75]}})
     client.wait(task, timeout=120, check=False)
     assert "".join(client.follow(task, stream="stdout")) == "try\n" * 3
+
+
+def test_a_running_task_is_measured(client):
+    task = client.submit({"name": "measured", "run": "sleep 120"})
+    deadline = time.monotonic() + 100
+    while (usage := client.usage(task)).now is None and time.monotonic() < deadline:
+        time.sleep(0.2)
+    client.cancel(task)
+    assert usage.now.memory_bytes > 0
+    assert usage.history
+    assert usage.summary.chip_load_permille is None
 
 
 def test_work_continues_from_a_checkpoint_and_nothing_is_dropped_until_it_is_deleted(client, tmp_path, caplog):

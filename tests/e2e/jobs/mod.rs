@@ -17,3 +17,4 @@ mod retries;
 mod secrets;
 mod sizing;
 mod storage;
+mod usage;

@@ -1,6 +1,7 @@
 //! What the `local` backend and the runner do alike for a run's command: its variables and its termination.
 
 pub mod devices;
+pub mod load;
 pub mod port;
 pub mod termination;
 pub mod variables;

@@ -20,6 +20,7 @@ use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOU
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
+use adapter_contract::usage::Sample;
 use adapter_files::log;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -293,6 +294,16 @@ impl Adapter for LocalAdapter {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         Ok(self.offered_pools())
+    }
+
+    async fn usage(&self, key: RunKey) -> Result<Vec<Sample>, AdapterError> {
+        let running = lock(&self.inner.runs)
+            .get(&folder::name_of(&key))
+            .and_then(|known| (known.state == RunState::Running).then(|| known.shares.clone()));
+        let sample = folder::read_json::<Sample>(&self.folder(key).join(folder::USAGE)).ok();
+        let Some((shares, mut sample)) = running.zip(sample) else { return Ok(Vec::new()) };
+        sample.chips = self.inner.accelerators.usage(&shares).await;
+        Ok(vec![sample])
     }
 
     async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {

@@ -10,6 +10,7 @@
 //!   stdout stderr      size-limited logs
 //!   preparing          exists until the command starts, if slow steps come before it
 //!   progress           what such a step is doing
+//!   usage.json         the latest sample of its cores, memory and disk
 //!   checkpoint*        saved checkpoints
 //!   outputs/           archives of folders and patterns
 //!   image.json overlay/  the id of the run's image, and its changes to it
@@ -41,6 +42,7 @@ pub(crate) const PREPARING: &str = "preparing";
 /// Exists while the run is frozen because its lease has lapsed.
 pub(crate) const LAPSED: &str = "lapsed";
 pub(crate) const PROGRESS: &str = "progress";
+pub(crate) const USAGE: &str = "usage.json";
 /// Attempts, 1 ms apart, to take a lock that another process may be probing briefly.
 const CLAIM_TRIES: u32 = 100;
 /// The node's socket for notices, next to the run folders.

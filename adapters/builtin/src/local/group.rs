@@ -277,6 +277,13 @@ impl RunGroup {
             .unwrap_or(0)
     }
 
+    /// The memory in use, without cached files.
+    pub(crate) fn memory_held(&self) -> Option<u64> {
+        let text = self.memory_file("memory.stat")?;
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        Some(field(if self.v2 { "anon " } else { "rss " })? + field("shmem ").unwrap_or(0))
+    }
+
     /// Peak memory use, in bytes.
     pub fn memory_peak(&self) -> Option<u64> {
         self.memory_file(if self.v2 { "memory.peak" } else { "memory.max_usage_in_bytes" })?.trim().parse().ok()

@@ -25,7 +25,7 @@ pub mod group;
 mod inputs;
 mod known;
 mod launcher;
-mod memory;
+pub(crate) mod memory;
 mod mounts;
 mod network;
 pub mod pids;
@@ -37,7 +37,7 @@ pub mod supervisor;
 mod uids;
 mod warning;
 
-pub use accelerators::{AcceleratorOptions, DeviceOptions};
+pub use accelerators::{AcceleratorOptions, ChipReader, ChipReading, DeviceOptions};
 pub use adapter::{LocalAdapter, OpenLocalError};
 pub use backend::LocalBackend;
 pub use config::{LocalConfig, LocalOptions, UidRange};

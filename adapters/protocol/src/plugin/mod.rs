@@ -12,6 +12,7 @@ mod jobs;
 mod serve;
 mod server;
 mod service;
+mod usage;
 
 pub use credentials::{credential, owner};
 pub use dial::{Dial, serve_dialled};

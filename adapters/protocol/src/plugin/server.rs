@@ -58,12 +58,13 @@ pub enum ServePluginError {
 /// Builds the gRPC server for a backend, independent of the transport.
 pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: CancellationToken) -> Router {
     let service = Arc::new(Service::new(backend, stop));
+    let usage = crate::wire::proto::live_usage_server::LiveUsageServer::from_arc(Arc::clone(&service));
     let jobs = JobsServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
-    builder.add_service(bounded(service)).add_service(folders).add_service(jobs).add_service(host)
+    builder.add_service(bounded(service)).add_service(folders).add_service(usage).add_service(jobs).add_service(host)
 }
 
 pub(super) fn builder() -> Server {

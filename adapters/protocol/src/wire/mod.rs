@@ -10,6 +10,7 @@ mod jobs;
 mod machines;
 mod tasks;
 mod tether;
+mod usage;
 
 pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
 pub use folders::{MOUNTS_VARIABLE, read_mounts, write_mounts};

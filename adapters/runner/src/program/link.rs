@@ -128,6 +128,7 @@ async fn open(
     };
     let channel =
         connected.map_err(|error| format!("failed to connect to the gateway at {}: {}", setting.url, chain(&error)))?;
+    setting.channel.replace(Some(channel.clone()));
     let address = match setting.rank {
         Some(_) => own_address(setting, endpoint.uri()).await.unwrap_or_default(),
         None => String::new(),

@@ -59,6 +59,9 @@ struct Setting {
     progress: transfers::Progress,
     /// Whether the command was started. Its watcher then handles SIGTERM.
     has_started: Cell<bool>,
+    has_chips: Cell<bool>,
+    /// The latest connection to the gateway.
+    channel: std::cell::RefCell<Option<tonic::transport::Channel>>,
 }
 
 /// The runner's entry point.
@@ -88,6 +91,10 @@ pub fn main() -> ExitCode {
             biased;
             () = terminated_before_start(&setting) => EXIT_TERMINATED,
             code = run(&setting) => code,
+            code = async {
+                job::usage::report(&setting).await;
+                std::future::pending::<u8>().await
+            } => code,
         }
     });
     runtime.shutdown_background();
@@ -122,6 +129,8 @@ fn setting() -> Result<Setting, String> {
         rank,
         progress: std::sync::Arc::default(),
         has_started: Cell::new(false),
+        has_chips: Cell::new(false),
+        channel: Default::default(),
         folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,
         instance,

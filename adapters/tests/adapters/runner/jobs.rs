@@ -35,6 +35,29 @@ async fn secrets_stay_off_the_disk_and_are_supplied_again_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_runner_reports_what_its_command_uses() {
+    let dir = tempfile::tempdir().unwrap();
+    let asked =
+        request(&["sh", "-c", "head -c 3000000 /dev/urandom > data; until [ -e ../../stop ]; do sleep 0.1; done"]);
+    let gateway = open_gateway(dir.path()).await;
+    gateway.accept_job(OWNER, &asked, &RunOptions::default()).unwrap();
+    let _runner = start(&gateway, &asked.key, dir.path());
+    let reported = async {
+        loop {
+            match gateway.usage(&asked.key).pop().filter(|sample| sample.cpu_milli.is_some()) {
+                Some(sample) => break sample,
+                None => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
+            }
+        }
+    };
+    let sample = tokio::time::timeout(std::time::Duration::from_secs(60), reported).await.unwrap();
+    assert!(sample.memory_bytes > Some(0) && sample.disk_bytes >= Some(3_000_000), "{sample:?}");
+    std::fs::write(dir.path().join("stop"), "").unwrap();
+    assert_eq!(code(&end(&gateway, &asked.key).await), None);
+    assert!(gateway.usage(&asked.key).is_empty());
+}
+
+#[tokio::test]
 async fn a_refused_upload_and_new_files_come_back_with_a_report() {
     let store = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut asked = request(&["sh", "-c", "touch model; echo w > forgotten"]);

@@ -10,6 +10,7 @@ pub mod purchase;
 pub mod regions;
 pub mod report;
 pub mod ticket;
+pub mod usage;
 
 use consensus_core::negotiation::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};
 use cpi::reason::{Fault, Reason};

@@ -22,6 +22,7 @@ pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;
 mod tickets;
+mod top;
 mod verbs;
 
 use crate::client::{EmptyBody, encode};
@@ -315,6 +316,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let mut task = wait_for_end(&client, context.limit(), false).await?;
             overview::complete(&client, &mut task).await;
             show_status(&output.refreshed(), &task)?;
+            top::show_summary(&client, &task).await?;
             report::show(&client, &task).await;
             return verdict(&task);
         }
@@ -324,6 +326,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let mut task = client.status().await?;
             overview::complete(&client, &mut task).await;
             show_status(output, &task)?;
+            top::show_summary(&client, &task).await?;
             report::show(&client, &task).await;
             checkpoint::report_state(&client, &task).await;
             next_for(output, &task);

@@ -3,6 +3,7 @@
 use super::TaskCommand;
 use super::checkpoint::{self, CheckpointArgs};
 use super::retry::{self, RetryArgs};
+use super::top::{self, TopArgs};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use clap::{ArgMatches, Args as _, Command, FromArgMatches, Subcommand};
@@ -15,6 +16,8 @@ pub enum TaskVerb {
     Retry(RetryArgs),
     /// `task checkpoint`.
     Checkpoint(CheckpointArgs),
+    /// `task top`.
+    Top(TopArgs),
     /// The other verbs.
     Other(TaskCommand),
 }
@@ -24,6 +27,7 @@ impl Subcommand for TaskVerb {
         TaskCommand::augment_subcommands(command)
             .mut_subcommand("retry", |_| RetryArgs::augment_args(Command::new("retry")))
             .mut_subcommand("checkpoint", |_| CheckpointArgs::augment_args(Command::new("checkpoint")))
+            .subcommand(TopArgs::augment_args(Command::new("top")))
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
@@ -31,7 +35,7 @@ impl Subcommand for TaskVerb {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        TaskCommand::has_subcommand(name)
+        name == "top" || TaskCommand::has_subcommand(name)
     }
 }
 
@@ -40,6 +44,7 @@ impl FromArgMatches for TaskVerb {
         match matches.subcommand() {
             Some(("retry", matches)) => RetryArgs::from_arg_matches(matches).map(Self::Retry),
             Some(("checkpoint", matches)) => CheckpointArgs::from_arg_matches(matches).map(Self::Checkpoint),
+            Some(("top", matches)) => TopArgs::from_arg_matches(matches).map(Self::Top),
             _ => TaskCommand::from_arg_matches(matches).map(Self::Other),
         }
     }
@@ -54,6 +59,7 @@ impl TaskVerb {
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         match self {
             Self::Other(command) => super::run(command, context).await,
+            Self::Top(arguments) => top::run(context, arguments).await.map(|()| Exit::Ok),
             Self::Retry(arguments) => retry::run(context, arguments).await,
             Self::Checkpoint(arguments) => checkpoint::run(context, arguments).await.map(|()| Exit::Ok),
         }

@@ -114,6 +114,12 @@ impl Adapter for Workers {
         AdapterHealth { ready: ready > 0, notes: vec![format!("{ready} of {} workers are ready", workers.len())] }
     }
 
+    async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
+        let worker = self.required_worker_of(key).await?;
+        self.reachable(&worker, key)?;
+        worker.adapter.usage(key).await
+    }
+
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         let names: BTreeSet<String> = self.placed().map(|worker| worker.record.pool).collect();
         let pool = |name: String| {

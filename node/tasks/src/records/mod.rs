@@ -13,6 +13,7 @@ mod removal;
 mod rows;
 mod statements;
 mod switches;
+mod usage;
 
 pub use rows::idempotency_row;
 

@@ -61,6 +61,8 @@ impl TaskRecords {
         KEPT.delete(batch, id);
         CHECKPOINTS.delete(batch, id);
         HISTORY.delete(batch, id);
+        super::usage::USAGE.delete(batch, id);
+        super::usage::CHIP_POWER.delete(batch, id);
         EVENTS.delete_within(batch, id);
         DECISIONS.delete_within(batch, id);
         STAYS.delete_within(batch, id);

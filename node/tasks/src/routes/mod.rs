@@ -13,6 +13,7 @@ mod retry;
 mod storage;
 mod tasks;
 mod transfer;
+mod usage;
 
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
@@ -29,6 +30,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         tasks::plan => AnyProject(Submit),
         tasks::get => Task(View),
         purchase::purchase => Task(View),
+        usage::task_usage => Task(View),
         tasks::explain => Task(View),
         tasks::places => Task(View),
         tasks::datum_places => AnyProject(View),

@@ -32,6 +32,7 @@ mod resume;
 pub mod retention;
 mod retry;
 pub mod storage;
+pub(crate) mod usage;
 
 use crate::admission::Slot;
 use crate::checkpoints::{ResumeSource, TaskCheckpoints};
@@ -114,6 +115,7 @@ pub struct TaskParts {
 pub struct TaskService {
     pub(crate) parts: TaskParts,
     log_copies: logs::LogCopies,
+    usage: usage::LiveUsage,
     key_locks: Vec<Arc<Mutex<()>>>,
     plan_locks: Vec<Arc<Mutex<()>>>,
     plan_owners: PlanOwners,
@@ -165,6 +167,7 @@ impl TaskService {
         Self {
             parts,
             log_copies: logs::LogCopies::default(),
+            usage: usage::LiveUsage::default(),
             key_locks: striped_locks(),
             plan_locks: striped_locks(),
             plan_owners: PlanOwners::default(),

@@ -11,6 +11,8 @@ import { Facts } from '@/ui/Page';
 const t = texts({
   each: [(count: number) => `${count}, each with:`, (count: number) => `${count} 台，每台配置如下`],
   automatic: ['automatic', '自动'],
+  devices: ['Devices', '设备'],
+  declared: ['None: the chips are only declared', '无：芯片仅为声明'],
   limit: ['Time limit', '运行时限'],
   price: ['Price', '单价'],
   perHour: [(price: string) => `${price} / h`, (price: string) => `${price} / 小时`],
@@ -29,6 +31,7 @@ export function Purchase({ purchase }: { purchase: Schema['PurchaseView'] }): Re
       items={[
         [words.servers, ranks > 1 && t.each(ranks)],
         [words.chip_milli, chip_milli > 0 && `${milli(chip_milli)}${chip_model ? ` × ${chipName(chip_model)}` : ''}`],
+        [t.devices, purchase.declared_chips && t.declared],
         [words.cpu_milli, amount('cpu', milli(purchase.cpu_milli))],
         [words.memory_bytes, amount('memory', bytes(purchase.memory_bytes))],
         [words.storage_bytes, amount('storage', bytes(purchase.storage_bytes))],

@@ -2,7 +2,20 @@
 
 from .client import Client, Document
 from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeout
-from .models import Artifact, Checkpoint, LogEntry, Offer, Plan, Purchase, Reason, Refusal, RunReport, Task
+from .models import (
+    Artifact,
+    Checkpoint,
+    LogEntry,
+    Offer,
+    Plan,
+    Purchase,
+    Reason,
+    Refusal,
+    RunReport,
+    Task,
+    Usage,
+    UsagePoint,
+)
 
 __all__ = [
     "ApiError",
@@ -21,5 +34,7 @@ __all__ = [
     "Task",
     "TaskFailed",
     "Unreachable",
+    "Usage",
+    "UsagePoint",
     "WaitTimeout",
 ]

@@ -20,7 +20,7 @@ from ._inputs import Inputs
 from ._merge import Merge
 from ._outputs import save
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
-from .models import Artifact, Checkpoint, Json, LogEntry, Plan, Purchase, RunReport, Stream, Task
+from .models import Artifact, Checkpoint, Json, LogEntry, Plan, Purchase, RunReport, Stream, Task, Usage
 
 Document = Mapping[str, Any] | str | os.PathLike[str]
 """A task document, or the path of a YAML or JSON file that has one."""
@@ -114,6 +114,10 @@ class Client:
     def purchase(self, task: Task | str) -> Purchase:
         """Returns a task's amounts, time limit and price. They are estimates until it is placed."""
         return Purchase.parse(self._connection.call("GET", _path(task) + "/purchase"))
+
+    def usage(self, task: Task | str) -> Usage:
+        """Returns the cores, memory, disk and chips that a task uses: now, over time, and in sum."""
+        return Usage.parse(self._connection.call("GET", _path(task) + "/usage"))
 
     def get(self, task: Task | str) -> Task:
         """Returns a task's current status."""

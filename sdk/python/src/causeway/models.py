@@ -105,6 +105,42 @@ class Purchase:
 
 
 @dataclass(frozen=True)
+class UsagePoint:
+    """What all ranks used in a period: sizes at their highest, the rest as means. None is not measured."""
+
+    at: str
+    cpu_milli: int | None
+    memory_bytes: int | None
+    disk_bytes: int | None
+    chip_load_permille: int | None
+    chip_memory_bytes: int | None
+    chip_power_mw: int | None
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        chips = raw["chip_load_permille"], raw["chip_memory_bytes"], raw["chip_power_mw"]
+        return cls(raw["at"], raw["cpu_milli"], raw["memory_bytes"], raw["disk_bytes"], *chips)
+
+
+@dataclass(frozen=True)
+class Usage:
+    """A task's measured usage. `raw` also has each rank and chip."""
+
+    now: UsagePoint | None
+    summary: UsagePoint | None
+    history: list[UsagePoint]
+    chip_energy_mwh: int | None
+    chips_idle: bool
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        now, summary = (UsagePoint.parse(raw[name]) if raw[name] else None for name in ("now", "summary"))
+        history = [UsagePoint.parse(point) for point in raw["history"]]
+        return cls(now, summary, history, raw["chip_energy_mwh"], raw["chips_idle"], raw)
+
+
+@dataclass(frozen=True)
 class Plan:
     """Where a task would run. The chosen offer is held for a minute."""
 

@@ -13,11 +13,13 @@ mod grant;
 mod health;
 mod listing;
 mod options;
+mod readings;
 pub(super) mod tool;
 mod vendor;
 
 pub(crate) use grant::Grant;
 pub use options::{AcceleratorOptions, DeviceOptions};
+pub use readings::{ChipReader, ChipReading};
 
 use super::known::lock;
 use super::schedule::Schedule;
@@ -26,6 +28,7 @@ use crate::command::devices::ROCR;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
 use adapter_contract::host::{ChipReport, HostReport};
 use adapter_contract::limits::PoolLimits;
+use adapter_contract::usage::ChipSample;
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipModel, PoolSpec, ServerClass};
@@ -91,6 +94,7 @@ pub(super) struct Accelerators {
     schedules: Vec<Schedule>,
     /// The devices that the node has taken out of service.
     excluded: Mutex<BTreeSet<String>>,
+    reader: ChipReader,
 }
 
 /// Checks one source's devices for ever.
@@ -133,7 +137,8 @@ impl AcceleratorOptions {
 impl Accelerators {
     /// Detects the devices, and checks them until `stop` is cancelled.
     pub async fn detect(options: &AcceleratorOptions, stop: &CancellationToken) -> Self {
-        let mut all = Self { options: options.clone(), ..Self::default() };
+        let reader = ChipReader::with_tools_in(&options.tools_dir);
+        let mut all = Self { options: options.clone(), reader, ..Self::default() };
         let mut sources = Vec::new();
         for vendor in Vendor::ALL.into_iter().filter(|_| options.detect) {
             let tools = vendor.tools(options);
@@ -159,6 +164,23 @@ impl Accelerators {
     /// Checks all devices now.
     pub async fn recheck(&self) {
         join_all(self.schedules.iter().map(Schedule::refresh)).await;
+    }
+
+    /// The usage of the devices of which a run has these `shares`. A part of a device gets that part of its power.
+    pub async fn usage(&self, shares: &BTreeMap<String, u64>) -> Vec<ChipSample> {
+        let mut dies = Vec::new();
+        for device in lock(&self.sources).values().flatten().flat_map(|found| &found.devices) {
+            if let Some(milli) = shares.get(&device.id) {
+                dies.extend(device.runtime_ids.iter().map(|id| (id.clone(), *milli)));
+            }
+        }
+        let readings = if dies.is_empty() { Vec::new() } else { self.reader.read().await };
+        let samples = dies.into_iter().filter_map(|(id, milli)| {
+            let mut sample = readings.iter().find(|reading| reading.id == id)?.sample;
+            sample.power_mw = sample.power_mw.map(|power| power.saturating_mul(milli) / 1000);
+            Some(sample)
+        });
+        samples.collect()
     }
 
     /// Keeps new runs off these devices.

@@ -59,6 +59,8 @@ pub(super) struct Scratch {
     memory_bytes: u64,
     memory_files: u64,
     bytes: u64,
+    /// The result of the last complete walk.
+    counted_bytes: Option<u64>,
     /// The previous walk exceeded the limit.
     over: bool,
 }
@@ -99,6 +101,7 @@ impl Scratch {
             memory_bytes: 0,
             memory_files: 0,
             bytes: 0,
+            counted_bytes: None,
             over: false,
         }
     }
@@ -126,8 +129,14 @@ impl Scratch {
         self.open.clear();
         self.deep.clear();
         self.counted.clear();
+        self.counted_bytes = Some(self.bytes);
         self.memory_files = std::mem::take(&mut self.memory_bytes);
         (self.unlinked, self.next, self.bytes, self.over) = (None, 0, 0, over);
+    }
+
+    /// The bytes that the last complete walk found.
+    pub fn counted_bytes(&self) -> Option<u64> {
+        self.counted_bytes
     }
 
     /// The size limit for all folders together.

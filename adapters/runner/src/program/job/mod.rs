@@ -3,6 +3,7 @@
 mod launch;
 mod npus;
 mod result;
+pub(super) mod usage;
 mod watcher;
 
 use super::Setting;
@@ -64,6 +65,8 @@ impl Job {
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
                 setting.has_started.set(true);
+                let chips = order.env.get(adapter_builtin::command::variables::CHIPS);
+                setting.has_chips.set(chips.is_some_and(|chips| chips != "0"));
                 job.logs = Some(launched.logs.clone());
                 let lease = lease.unwrap_or(Duration::from_millis(order.lease_ttl_ms));
                 job.lease.set(lease);

@@ -23,11 +23,13 @@ import { Residency } from './Residency';
 import { RunAgain } from './RunAgain';
 import { Summary } from './Summary';
 import { TaskDocument } from './TaskDocument';
+import { IdleChips, Usage } from './Usage';
 
 const t = texts({
   tasks: ['Tasks', '任务'],
   summary: ['Summary', '概况'],
   logs: ['Logs', '日志'],
+  usage: ['Usage', '用量'],
   placement: ['Placement', '调度'],
   document: ['Document', '任务文档'],
   residency: ['Residency', '数据驻留'],
@@ -106,10 +108,12 @@ function Details({ task }: { task: Task }): ReactNode {
       {task.state === 'finishing' && task.reason?.code === 'disk_full' && (
         <WaitingResults detail={task.reason.detail} />
       )}
+      {task.state === 'running' && !task.array && <IdleChips task={task} />}
       <UrlTabs
         tabs={[
           { key: 'summary', label: t.summary, children: summary },
           !task.array && can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
+          !task.array && task.runs > 0 && { key: 'usage', label: t.usage, children: <Usage task={task} /> },
           !isDeferred(task) && { key: 'placement', label: t.placement, children: <Placement task={task} /> },
           { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
           !neverLeft && { key: 'residency', label: t.residency, children: <Residency task={task} /> },

@@ -2,6 +2,8 @@
 //! fails.
 
 use super::{Step, Supervision};
+use crate::command::load::ProcessLoad;
+use crate::local::folder;
 use crate::local::group::RunGroup;
 use crate::local::memory::{Resident, system_v_bytes};
 use crate::local::supervisor::child::open_files_max;
@@ -15,6 +17,8 @@ use std::time::Duration;
 
 /// Memory poll interval if no cgroup limits memory.
 const MEMORY_POLL_MS: u64 = 200;
+/// Interval between samples of the run's usage.
+const SAMPLE_MS: u64 = 4000;
 /// How long to search for a file that has reached the size limit, after a success and after a failure.
 const SEARCH_BUDGETS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
 /// Half of the process ids that the kernel provides for each core by default.
@@ -35,6 +39,8 @@ pub(super) struct Limits {
     reached: LimitsHit,
     memory_poll_ms: u64,
     scan_ms: u64,
+    sample_ms: u64,
+    load: ProcessLoad,
 }
 
 impl Limits {
@@ -43,6 +49,8 @@ impl Limits {
             reached: LimitsHit::default(),
             memory_poll_ms: now_ms + MEMORY_POLL_MS,
             scan_ms: now_ms + SCAN_INTERVAL_MS,
+            sample_ms: now_ms,
+            load: ProcessLoad::default(),
         }
     }
 
@@ -104,6 +112,10 @@ impl Supervision<'_> {
         self.read_counters();
         let pids = self.pids().list_quickly();
         let found = self.scratch.count_step(|| pids.clone());
+        if now_ms >= self.limits.sample_ms {
+            self.limits.sample_ms = now_ms + SAMPLE_MS;
+            self.write_sample(&pids);
+        }
         if let Some(folder) = self.scratch.unread() {
             let (name, folder) = (self.name, folder.display());
             eprintln!("run-supervisor {name}: {folder} cannot be read and is not counted in the run's disk usage");
@@ -112,6 +124,14 @@ impl Supervision<'_> {
             self.report(Limit::Storage);
             self.stop(Reason::new(ReasonCode::KilledBySignal, "SIGKILL"), 0);
         }
+    }
+
+    /// Writes what `Adapter::usage` returns, apart from the chips.
+    fn write_sample(&mut self, pids: &[i32]) {
+        let mut sample = self.limits.load.sample(pids);
+        sample.memory_bytes = self.group.as_ref().and_then(RunGroup::memory_held).or(sample.memory_bytes);
+        sample.disk_bytes = self.scratch.counted_bytes();
+        let _ = folder::write_json(&self.folder.0, folder::USAGE, &sample);
     }
 
     /// Returns the memory that the run holds, if it is more than `limit`.
