@@ -273,6 +273,7 @@ impl Provider {
             if let Some(count) = self.leases_of_pool.get_mut(&slot.pool) {
                 *count = count.saturating_sub(1);
             }
+            self.withhold_chips_of(attempt);
             self.allocate_displaced();
             self.given_back(slot);
             self.changes += 1;
