@@ -3,11 +3,12 @@
 use crate::review::{Reviewer, RunEnding};
 use crate::shared::FolderSource;
 use adapter_contract::contract::Adapter;
+use consensus_core::negotiation::HostInput;
 use cpi::resource::PoolSpec;
 use cpi::task::job::TaskDocument;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// Table of backends and pools. Clones share the table.
 #[derive(Clone)]
@@ -22,6 +23,7 @@ struct Inner {
     /// The declared pools; each names its backend.
     pools: Vec<PoolSpec>,
     reviewer: Option<Reviewer>,
+    fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
     folder_sources: Vec<Arc<dyn FolderSource>>,
 }
 
@@ -64,6 +66,17 @@ impl Backends {
     /// The sources of a task's folders.
     pub(crate) fn folder_sources_of(&self, spec: &TaskDocument) -> Vec<Arc<dyn FolderSource>> {
         self.folder_sources().into_iter().filter(|source| source.is_used_by(spec)).collect()
+    }
+
+    /// Lets the negotiator lend the chips of runs whose files take long. It must be given all that this returns, in order.
+    pub fn report_fetches(&self) -> mpsc::UnboundedReceiver<HostInput> {
+        let (sender, reports) = mpsc::unbounded_channel();
+        self.write(|inner| inner.fetch_reports = Some(sender));
+        reports
+    }
+
+    pub(crate) fn fetch_reports(&self) -> Option<mpsc::UnboundedSender<HostInput>> {
+        self.read(|inner| inner.fetch_reports.clone())
     }
 
     pub(crate) async fn review(&self, ending: RunEnding) {

@@ -175,6 +175,7 @@ impl RunExecutor {
                 _ = activity_timer.tick(), if !executor.jobs.is_empty() => executor.poll_activity(),
                 _ = poll_timer.tick() => {
                     executor.poll_runs();
+                    executor.report_fetches();
                     executor.sweep();
                 }
             }
@@ -215,6 +216,7 @@ impl RunExecutor {
                     phase,
                     admitted: std::time::Instant::now(),
                     start: false,
+                    is_waiting: false,
                     is_restaged: false,
                     cancel: false,
                     release: false,
@@ -315,7 +317,7 @@ impl RunExecutor {
         });
     }
 
-    fn submit(&mut self, key: RunKey) {
+    pub(super) fn submit(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         if job.bound.is_none() && BoundInputs::are_needed(&job.spec) {
             return self.stage_bound(key);
@@ -486,11 +488,8 @@ impl RunExecutor {
                 match staged {
                     Ok(()) => {
                         job.phase = Phase::Staged;
-                        let start = job.start;
                         self.report(key, RunReportState::Staged);
-                        if start {
-                            self.submit(key);
-                        }
+                        self.start_fetched(key);
                     }
                     Err(reason) => self.fail(key, reason),
                 }
@@ -502,7 +501,7 @@ impl RunExecutor {
                 match inputs {
                     Ok(inputs) => {
                         job.bound = Some(inputs);
-                        self.submit(key);
+                        self.start_fetched(key);
                     }
                     Err(reason) => self.fail(key, reason),
                 }

@@ -44,6 +44,8 @@ pub(super) struct Job {
     pub lease_until: Instant,
     /// A start was requested; submit once the inputs are staged.
     pub start: bool,
+    /// It has given up its order to start, so that its chips can be lent while its files are fetched.
+    pub is_waiting: bool,
     /// Its staging was resumed after a restart, and the next renewal requests the start.
     pub is_restaged: bool,
     /// Cancellation was requested.

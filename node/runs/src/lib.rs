@@ -21,6 +21,7 @@ pub mod channel;
 pub mod custodians;
 mod events;
 mod executor;
+mod fetch_first;
 mod finish;
 mod folders;
 mod housekeeping;

@@ -276,6 +276,10 @@ impl Placement {
             log_bytes_max: config.adapters.local.log_bytes_max,
             stop: stop.clone(),
         };
+        background::spawn(
+            "fetch_reports",
+            storage::forward_fetches(executor.backends.report_fetches(), negotiation.clone(), stop.clone()),
+        );
         let (regions, limits) = (members.clone(), Arc::clone(&plugins));
         let lookups = ExecutorSettings {
             region_of: Box::new(move |member| regions.region(member)),

@@ -73,6 +73,10 @@ tags! {
     /// On a pool's row in the catalogue: its terms of sale, unless it has none beyond its price list.
     pub(crate) POOL_TERMS: crate::catalogue::PoolTerms = optional(104);
 
+    // Transfers: from 220.
+    /// On a lease: its room is lent while its files are fetched.
+    pub(crate) LENT: bool = optional(220);
+
     // Images: from 136.
     /// On a task: its document has `args` or `user`, which earlier releases cannot read.
     pub(crate) IMAGE_FIELDS: bool = critical(136);

@@ -240,6 +240,7 @@ impl Negotiator {
         if let Some(shapes) = self.origin.directory_mut().demand_mut().fresh(now.mono) {
             self.provider.set_shapes(shapes);
         }
+        self.provider.settle_loans(now, &mut self.out);
         self.provider.review_changes(now, &mut self.out);
         self.origin.pump(now, &mut self.out);
         self.settle_custody(now);

@@ -1,10 +1,13 @@
-//! Garbage collection of the artifact store.
+//! Background work for tasks' files: garbage collection of the artifact store, and reports of long transfers.
 
+use consensus_core::negotiation::HostInput;
 use node_artifacts::{ArtifactStore, Retention};
-use node_tasks::negotiation::TaskReadModel;
+use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinError, spawn_blocking};
+use tokio_util::sync::CancellationToken;
 
 /// Interval between artifact garbage collections.
 pub(crate) const COLLECT_EVERY: Duration = Duration::from_secs(600);
@@ -20,6 +23,25 @@ pub(super) async fn collect(
         Err(error) => tracing::warn!(%error, "failed to collect expired artifacts"),
     }
     Ok(())
+}
+
+/// Passes the executor's reports of transfers to the negotiator.
+pub(super) async fn forward_fetches(
+    mut reports: UnboundedReceiver<HostInput>,
+    negotiation: NegotiationHandle,
+    stop: CancellationToken,
+) {
+    while let Some(Some(report)) = stop.run_until_cancelled(reports.recv()).await {
+        // A run would wait for ever if its report were lost.
+        loop {
+            let report = report.clone();
+            let sent = negotiation.update(move |machine, now| machine.handle_host(now, report)).await;
+            if sent.is_ok() || stop.is_cancelled() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
 }
 
 /// Forgets the uploaders of artifacts that were collected.

@@ -34,6 +34,17 @@ pub enum HostInput {
     /// Replaces the runs whose machine cannot be reached. Their leases are not renewed, so their origins decide how
     /// long to wait.
     Unreachable(BTreeSet<Attempt>),
+    /// The files of a run are being fetched.
+    Fetching {
+        /// The run.
+        attempt: Attempt,
+        /// How much longer that is expected to take.
+        left_ms: u64,
+        /// Whether the executor has given up its order to start. It then reports `Fetched`, and waits for another.
+        is_waiting: bool,
+    },
+    /// The files of a waiting run have arrived.
+    Fetched(Attempt),
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +100,10 @@ impl Provider {
                     out.run_after(lease.persist, RunOrder::Cancel(attempt));
                 }
             }
+            HostInput::Fetching { attempt, left_ms, is_waiting } => {
+                self.note_fetching(now, attempt, left_ms, is_waiting, out);
+            }
+            HostInput::Fetched(attempt) => self.note_fetched(attempt, out),
             HostInput::Withhold(withheld) => {
                 self.hosts.withheld = withheld;
                 self.withhold_chips();

@@ -191,6 +191,9 @@ impl Provider {
             return;
         }
         let origin = lease.record.origin;
+        if let Some(loan) = self.loans.get_mut(&attempt).filter(|_| matches!(notice, RunNotice::Staged)) {
+            loan.note_staged();
+        }
         match notice {
             RunNotice::Staged => out.send(origin, Message::Progress(attempt, Progress::Staged)),
             RunNotice::Started => {

@@ -16,6 +16,7 @@ mod calendar;
 mod charging;
 mod credit;
 mod eviction;
+mod fetching;
 mod fitting;
 mod flaw;
 mod hold;
@@ -144,6 +145,7 @@ pub struct Provider {
     pub(super) own_only: bool,
     pub(super) disk_full: bool,
     hosts: hosts::Hosts,
+    loans: BTreeMap<Attempt, fetching::Loan>,
     /// Recently evicted tasks, with the reason for which they are declined.
     pub(super) evicted: BTreeMap<TaskId, Reason>,
     /// For each task, the manual pools that recently did not fulfil its work order, with the reason.
@@ -218,6 +220,7 @@ impl Provider {
             own_only: false,
             disk_full: false,
             hosts: hosts::Hosts::default(),
+            loans: BTreeMap::new(),
             evicted: BTreeMap::new(),
             failed_orders: BTreeMap::new(),
             failed_starts: BTreeMap::new(),
@@ -377,7 +380,7 @@ impl Provider {
             let record = &lease.record;
             let slot =
                 place.map(|(pool, class)| Slot { pool, class, server: record.server, chips: record.seats.chips });
-            let running = record.phase != LeasePhase::Ended;
+            let running = !self.loans.contains_key(attempt) && record.phase != LeasePhase::Ended;
             let (capacity, others) = (&mut self.capacity, &record.seats.others);
             lease.left = None;
             lease.slot = slot.filter(|slot| running && capacity.take_all(*slot, others, &record.quantity));
@@ -497,6 +500,12 @@ impl Provider {
             let origin = record.origin;
             self.partners.charge_record(&record);
             match record.phase {
+                LeasePhase::Started
+                    if rows.get(Row::Lease(attempt)).get(crate::extension::tags::LENT) == Some(true) =>
+                {
+                    self.loans.insert(attempt, fetching::Loan::restored(now.mono));
+                    out.run(RunOrder::Prepare(Box::new(record.grant(self.config.lease_ttl_ms))));
+                }
                 LeasePhase::Accepted => out.run(RunOrder::Prepare(Box::new(record.grant(self.config.lease_ttl_ms)))),
                 LeasePhase::Bound | LeasePhase::Started => {
                     out.run(RunOrder::Reattach(Box::new(record.grant(self.config.lease_ttl_ms))));

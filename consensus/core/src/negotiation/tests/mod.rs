@@ -6,6 +6,7 @@ mod credit;
 mod extensions;
 mod external;
 mod features;
+mod fetching;
 mod funds;
 mod gangs;
 mod gravity;

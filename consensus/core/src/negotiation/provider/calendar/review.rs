@@ -145,7 +145,11 @@ impl Provider {
                 continue;
             }
             self.load_tenants(now, way.place);
-            let allowed = |server| !reserved.contains(&server) && !self.is_shut(way.place, server, claim);
+            let allowed = |server| {
+                !reserved.contains(&server)
+                    && !self.is_lent(way.place, server)
+                    && !self.is_shut(way.place, server, claim)
+            };
             let found = self.earliest(now, way, &self.calendar.tenants[&way.place], allowed);
             if let Some((start, servers)) = found.filter(|(start, _)| best.as_ref().is_none_or(|it| *start < it.0)) {
                 best = Some((start, *way, servers));

@@ -136,7 +136,11 @@ impl Provider {
         claim: &Claim,
     ) -> impl Fn(u32) -> bool {
         let reservations = self.reservations_against(claim, &Way { place, each: *each, ranks });
-        move |server| reservations.iter().all(|it| it.spares(server, each)) && !self.is_shut(place, server, claim)
+        move |server| {
+            self.spares_loans(place, server, each, claim.end())
+                && reservations.iter().all(|it| it.spares(server, each))
+                && !self.is_shut(place, server, claim)
+        }
     }
 
     /// Whether a server is closed to this task whatever it has free.
@@ -203,7 +207,8 @@ impl Provider {
             cause = Cause::Promised;
         } else if is_free {
             detail += ", but that is reserved for another task";
-            let start = self.reservations_against(claim, &way).iter().map(|it| it.start).max();
+            let start =
+                self.reservations_against(claim, &way).iter().map(|it| it.start).max().or(self.lent_until(place));
             let margin_ms = claim.span.lead_ms.saturating_add(claim.span.stop_ms);
             let fitting_s = start.map_or(0, |start| start.since_ms(now).saturating_sub(margin_ms) / 1000);
             if fitting_s > 0 {
