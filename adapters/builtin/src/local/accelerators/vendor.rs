@@ -9,8 +9,21 @@ use std::path::{Path, PathBuf};
 /// Where CUDA images expect the machine's driver.
 const NVIDIA_LIB: &str = "/usr/local/nvidia/lib64";
 const NVIDIA_BIN: &str = "/usr/local/nvidia/bin";
-const NVIDIA_LIBRARIES: [&str; 5] =
-    ["libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
+const NVIDIA_LIBRARIES: [&str; 7] = [
+    "libcuda.so",
+    "libcudadebugger.so",
+    "libnvidia-",
+    "libnvcuvid.so",
+    "libnvoptix.so",
+    "libEGL_nvidia",
+    "libGLX_nvidia",
+];
+/// The files by which the loaders of EGL and Vulkan find the driver.
+const NVIDIA_GRAPHICS: [&str; 3] = [
+    "/usr/share/glvnd/egl_vendor.d/10_nvidia.json",
+    "/usr/share/vulkan/icd.d/nvidia_icd.json",
+    "/etc/vulkan/icd.d/nvidia_icd.json",
+];
 const LIBRARY_DIRS: [&str; 4] = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
 const ASCEND_FILES: [&str; 6] = [
     "/usr/local/Ascend/driver",
@@ -123,6 +136,7 @@ impl Vendor {
         match self {
             Self::Nvidia => {
                 files.push((Path::new(NVIDIA_BIN).join("nvidia-smi"), tool.to_owned()));
+                files.extend(NVIDIA_GRAPHICS.map(|path| (path.into(), path.into())));
                 let dirs = [options.tools_dir.as_path()].into_iter().chain(LIBRARY_DIRS.map(Path::new));
                 for entry in dirs.flat_map(Path::read_dir).flatten().flatten() {
                     let name = entry.file_name().to_string_lossy().into_owned();
