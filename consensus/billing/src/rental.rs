@@ -1,0 +1,112 @@
+//! Rent for lasting volumes, which any region may sell to any other.
+//!
+//! Each period in which a volume has one size and price is a run. The provider and the buyer each report the period
+//! with their own times, and receipts are then exchanged as for a task. The meter keeps running while the node is down,
+//! because the files stay.
+
+use crate::allocation::Subject;
+use crate::machine::Billing;
+use crate::money::Currency;
+use crate::observation::{Award, Ending, Observation, Outcome};
+use crate::rating::Terms;
+use crate::run::{Purchase, Run, Side};
+use crate::store::{ReadError, Store};
+use consensus_core::time::Timestamp;
+use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
+use cpi::resource::Quantity;
+use cpi::run::RunId;
+use serde::{Deserialize, Serialize};
+
+/// The epoch counter that marks the periods of volumes.
+pub const VOLUME_COUNTER: u64 = u64::MAX - 8;
+/// Their kind in the API, and the server class on their receipts.
+pub const VOLUME: &str = "volume";
+
+/// Whether `run` is a period of a volume.
+pub fn is_volume(run: RunId) -> bool {
+    run.fence.epoch.counter == VOLUME_COUNTER
+}
+
+/// What `run` is charged for, as the API names it.
+pub fn kind_of(run: RunId) -> &'static str {
+    if is_volume(run) { VOLUME } else { Subject::of(run).name() }
+}
+
+/// A period of a volume. Start from `default()`, because fields may be added.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RentalPeriod {
+    /// Counts the volume's periods from 1.
+    pub number: u32,
+    /// The pool whose tariff applies.
+    pub pool: String,
+    /// The volume's size.
+    pub size_bytes: u64,
+    /// The price of that size, in millionths per hour.
+    pub price_hour_micro: u64,
+    /// Its currency.
+    pub currency: String,
+    /// At the provider, when the volume was ready. At the buyer, when it asked for that.
+    pub began_at: Timestamp,
+    /// When it ended, or when the buyer learned of that.
+    pub ended_at: Option<Timestamp>,
+}
+
+/// The other party of a rental.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rental {
+    /// This region keeps the volume for this member.
+    To(MemberId),
+    /// This member keeps it for this project of this region.
+    From(MemberId, String),
+}
+
+impl<S: Store> Billing<S> {
+    /// Applies the current state of a period of `volume`. It may be repeated, and an ended period stays ended.
+    pub fn rent(&mut self, volume: TaskId, rental: &Rental, period: &RentalPeriod) -> Result<(), ReadError> {
+        let buyer = if let Rental::To(buyer) = rental { *buyer } else { self.identity.me };
+        let epoch = Epoch { counter: VOLUME_COUNTER, member: buyer };
+        let run = RunId { task: volume, fence: Fence { epoch, attempt: period.number } };
+        let quantity = Quantity { storage_bytes: period.size_bytes, ..Quantity::default() };
+        let terms = Terms {
+            lease: LeaseId(volume.0),
+            pool: period.pool.as_str().into(),
+            class: VOLUME.into(),
+            price_hour_micro: period.price_hour_micro,
+            currency: Currency::new(&period.currency),
+        };
+        let (book, at) = (&mut self.book, period.began_at);
+        if let Rental::From(provider, project) = rental {
+            book.load((run, Side::Buyer))?;
+            if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
+                let mut purchase = Purchase::new(*provider, project.as_str().into());
+                if let Some(recovered) = book.purchase(run) {
+                    purchase.receipts = recovered.receipts.clone();
+                }
+                purchase.award = Some(Award { provider: *provider, terms, quantity: Some(quantity), at });
+                purchase.started_at = Some(at);
+                book.insert((run, Side::Buyer), Run::Purchase(Box::new(purchase)));
+            }
+            if let Some(at) = period.ended_at
+                && book.purchase(run).is_some_and(|purchase| purchase.ending.is_none())
+                && let Some(purchase) = book.purchase_mut(run)
+            {
+                purchase.ending = Some(Ending { at, wall_ms: None, is_lost: false });
+            }
+            return Ok(());
+        }
+        book.load((run, Side::Provider))?;
+        if book.sale(run).is_none() {
+            self.seller.observe(book, at, Observation::Leased { run, terms, quantity, freezes: false })?;
+            self.seller.observe(book, at, Observation::Running(run))?;
+        }
+        if let Some(at) = period.ended_at
+            && book.sale(run).is_some_and(|sale| !sale.is_settled)
+        {
+            self.seller.observe(book, at, Observation::Ended(run, Outcome::default()))?;
+            self.seller.observe(book, at, Observation::Settled(run))?;
+        }
+        Ok(())
+    }
+}

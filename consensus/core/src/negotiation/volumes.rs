@@ -1,0 +1,48 @@
+//! Keeps a task where its lasting volumes are: the origin ranks only their pools, and the provider takes only their
+//! machine.
+
+use super::document::read_document;
+use super::external::{Pin, Scores};
+use cpi::ids::ContentDigest;
+use cpi::task::job::{TaskDocument, VolumeSite};
+
+/// Stands for the name of a worker.
+pub(crate) type HostKey = u64;
+
+pub(super) fn host_key(name: &str) -> HostKey {
+    ContentDigest::of(name.as_bytes()).0[..8].iter().fold(0, |key, byte| key << 8 | u64::from(*byte))
+}
+
+fn sites_of(task: &TaskDocument) -> impl Iterator<Item = &VolumeSite> {
+    task.job.lasting_volumes.iter().filter_map(|volume| volume.site.as_ref())
+}
+
+/// Parses a document only if it may have volumes, because this runs for every ask.
+fn with_volumes(document: &[u8]) -> Option<TaskDocument> {
+    str::from_utf8(document).ok().filter(|text| text.contains("\"site\""))?;
+    read_document(document).ok()
+}
+
+/// Where the volumes of a task are.
+pub(super) fn sites(document: &[u8]) -> Vec<VolumeSite> {
+    with_volumes(document).map(|task| sites_of(&task).cloned().collect()).unwrap_or_default()
+}
+
+/// The worker that has a task's volumes.
+pub(super) fn host_of(document: &[u8]) -> Option<HostKey> {
+    sites(document).first()?.host.as_deref().map(host_key)
+}
+
+/// The pin to the pools that have a task's volumes. The origin has checked that they are all in one place.
+pub(super) fn pin_of(task: &TaskDocument) -> Option<Scores> {
+    let site = sites_of(task).next()?;
+    let (pool, class) = (site.pools.join(",").into(), site.class.as_deref().unwrap_or_default().into());
+    Some(Scores::Pinned(Box::new(Pin { member: site.member, pool, class })))
+}
+
+/// Replaces `scores` with that pin, if the task has volumes.
+pub(super) fn pin(scores: &mut Scores, document: &[u8]) {
+    if let Some(pinned) = with_volumes(document).as_ref().and_then(pin_of) {
+        *scores = pinned;
+    }
+}

@@ -1,0 +1,53 @@
+//! Lasting volumes of the worker pools. Each is on the disk of one worker.
+
+use super::{Worker, Workers};
+use adapter_contract::contract::{Adapter as _, AdapterError};
+use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
+use cpi::reason::ReasonCode;
+
+impl Workers {
+    /// Passes a request to its worker. The volumes of a removed worker do not exist.
+    pub(super) async fn manage_worker_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let Some(name) = &request.host else { return self.choose_for_volume(request).await };
+        match self.get(name).filter(|worker| worker.record.pool == request.pool) {
+            Some(worker) => worker.manage_volume(request).await,
+            None if matches!(request.action, VolumeAction::Check | VolumeAction::Create) => {
+                Err(AdapterError::fatal(ReasonCode::InvalidTask, format!("pool {} has no worker {name}", request.pool)))
+            }
+            None => Ok(VolumeReport::default()),
+        }
+    }
+
+    /// Finds a worker with space. Those with the most chips come first, and the id spreads volumes among equal ones.
+    async fn choose_for_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let mut open = self.all();
+        open.retain(|worker| worker.record.pool == request.pool && worker.is_open(&self.hosts));
+        let turn = (u128::from_be_bytes(request.id.0) % open.len().max(1) as u128) as usize;
+        open.rotate_left(turn);
+        let chips = |worker: &Worker| worker.record.slot.as_ref().map(|slot| slot.hardware.capacity.chip_milli);
+        open.sort_by_key(|worker| std::cmp::Reverse(chips(worker)));
+        let mut refusal =
+            AdapterError::passing(ReasonCode::AdapterDown, format!("pool {} has no ready worker", request.pool));
+        for worker in open {
+            let mut check = request.clone();
+            check.action = VolumeAction::Check;
+            match worker.manage_volume(check).await {
+                Ok(report) => return Ok(report),
+                Err(error) => refusal = error,
+            }
+        }
+        Err(refusal)
+    }
+}
+
+impl Worker {
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let name = &self.record.name;
+        let Some(slot) = self.record.slot.as_ref().filter(|_| self.adapter.connection().is_some()) else {
+            return Err(AdapterError::passing(ReasonCode::AdapterDown, format!("worker {name} is offline")));
+        };
+        let mut report = self.adapter.manage_volume(request).await?;
+        report.host = Some((name.clone(), slot.class.clone()));
+        Ok(report)
+    }
+}

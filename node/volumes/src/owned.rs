@@ -1,0 +1,397 @@
+//! The volumes of this region's projects, wherever they are kept.
+
+use crate::hosting::Hosting;
+use crate::protocol::{MANAGE, Order, Request, Status};
+use crate::quotas::Holder;
+use crate::rent::Rent;
+use crate::{SIZES, Turns, VolumeParts, failed};
+use consensus_billing::rental::Rental;
+use consensus_core::time::Timestamp;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::is_volume_name;
+use cpi::units::ByteSize;
+use futures::StreamExt as _;
+use node_api::access::Owner;
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::time::{now, rfc3339};
+use node_api::volumes::{NewVolume, VolumeState, VolumeView};
+use node_mesh::CallError;
+use node_storage::{Table, tables};
+use node_telemetry::background::{self, Ticks};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
+
+/// A project and a name.
+type Key = (String, String);
+
+const VOLUMES: Table<Key, Owned> = Table::versioned::<1>(tables::VOLUMES);
+const MAINTAIN_EVERY: Duration = Duration::from_secs(2);
+/// The interval between calls about a volume with an unfinished change, and about any other, in ms.
+const SYNC_EVERY_MS: (u64, u64) = (10_000, 600_000);
+const SYNCS_AT_ONCE: usize = 8;
+/// A hard budget or a prepaid balance must cover this many hours of a new or larger volume.
+const COVERED_HOURS: u64 = 24;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Owned {
+    pub id: TaskId,
+    /// The region that keeps it.
+    pub member: MemberId,
+    /// That region's last response.
+    pub status: Status,
+    pub is_deleting: bool,
+    wanted_bytes: u64,
+    /// When the first request that is still unanswered was sent.
+    asked_at: Option<Timestamp>,
+    synced_at: Timestamp,
+    rent: Rent,
+    created_by: String,
+    created_at: Timestamp,
+}
+
+enum SyncError {
+    /// The region changed nothing.
+    Refused(Reason),
+    /// The request is repeated in the background.
+    Unanswered(Reason),
+}
+
+/// The service. Clones share it.
+#[derive(Clone)]
+pub struct Volumes {
+    pub(crate) parts: Arc<VolumeParts>,
+    pub(crate) hosting: Arc<Hosting>,
+    turns: Arc<Turns>,
+    /// Held from the check of a name or a quota until the volume that passed it is stored.
+    admitting: Arc<Mutex<()>>,
+}
+
+fn invalid(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::field(FieldError::new(field, message))
+}
+
+fn check_size(size_bytes: u64) -> Result<(), ApiError> {
+    if SIZES.contains(&size_bytes) { Ok(()) } else { Err(invalid("size_bytes", "a volume has 1 MiB to 1 PiB")) }
+}
+
+/// The hints of reason codes are about tasks.
+fn refused(reason: Reason) -> ApiError {
+    let hint = "`causeway volume list` and `causeway volume quota` show the project's volumes and limits.";
+    let code = match reason.code {
+        ReasonCode::Contended => Code::Conflict,
+        ReasonCode::QuotaExceeded | ReasonCode::InvalidTask => Code::Refused,
+        _ => ApiError::from(reason.clone()).code,
+    };
+    ApiError::new(code, if reason.detail.is_empty() { reason.to_string() } else { reason.detail }).hint(hint)
+}
+
+impl Volumes {
+    /// Serves other regions' calls, and finishes interrupted changes in the background until `stop`.
+    pub fn start(parts: VolumeParts, stop: &CancellationToken) -> Self {
+        let parts = Arc::new(parts);
+        let hosting = Arc::new(Hosting::new(Arc::clone(&parts)));
+        parts.mesh.serve(MANAGE, Arc::clone(&hosting), |hosting, from, request| async move {
+            Ok(hosting.respond(from, request).await)
+        });
+        let volumes = Self { parts, hosting, turns: Arc::new(Turns::new()), admitting: Arc::default() };
+        let (service, mut ticks) = (volumes.clone(), Ticks::delayed(MAINTAIN_EVERY, stop));
+        let maintain = async move {
+            let mut is_first = true;
+            while ticks.next().await {
+                let results = tokio::join!(service.hosting.maintain(is_first), service.maintain(is_first));
+                match results.0.and(results.1) {
+                    Ok(()) => is_first = false,
+                    Err(reason) => tracing::warn!(%reason, "failed to maintain the volumes; will retry"),
+                }
+            }
+        };
+        background::spawn("volumes", stop.clone().run_until_cancelled_owned(maintain));
+        volumes
+    }
+
+    pub(crate) fn all(&self) -> Result<Vec<(Key, Owned)>, Reason> {
+        VOLUMES.rows(&self.parts.records).collect::<Result<_, _>>().map_err(failed)
+    }
+
+    fn of_project(&self, project: &str) -> Result<Vec<(Key, Owned)>, Reason> {
+        VOLUMES.rows(&self.parts.records).within(project).collect::<Result<_, _>>().map_err(failed)
+    }
+
+    pub(crate) fn find(&self, project: &str, name: &str) -> Result<Option<Owned>, Reason> {
+        VOLUMES.get(&self.parts.records, &(project.to_owned(), name.to_owned())).map_err(failed)
+    }
+
+    /// Reads a volume for a change.
+    async fn lock(&self, (project, name): &Key) -> Result<(Owned, MutexGuard<'_, ()>), ApiError> {
+        let missing = || {
+            let error = ApiError::not_found(format!("volume {name:?} in project {project}"));
+            error.hint("`causeway volume list` shows the names.")
+        };
+        let id = self.find(project, name)?.ok_or_else(missing)?.id;
+        let turn = self.turns.take(id).await;
+        Ok((self.find(project, name)?.filter(|owned| owned.id == id).ok_or_else(missing)?, turn))
+    }
+
+    async fn store(&self, key: &Key, owned: &Owned) -> Result<(), Reason> {
+        VOLUMES.store(&self.parts.records, key, owned).await.map_err(failed)
+    }
+
+    pub(crate) fn sizes_of(&self, project: &str) -> Result<Vec<u64>, Reason> {
+        let kept = self.of_project(project)?.into_iter().filter(|(_, owned)| owned.status.is_kept());
+        Ok(kept.map(|(_, owned)| owned.wanted_bytes).collect())
+    }
+
+    fn view(&self, (project, name): &Key, owned: &Owned) -> VolumeView {
+        let (members, mut view) = (&self.parts.members, owned.status.view(owned.id));
+        (view.project, view.name) = (project.clone(), name.clone());
+        (view.origin, view.region) = (members.region(self.parts.mesh.me()), members.region(owned.member));
+        (view.created_by, view.created_at) = (owned.created_by.clone(), rfc3339(owned.created_at));
+        if owned.is_deleting {
+            view.state = VolumeState::Deleting;
+        }
+        view
+    }
+
+    /// A project's volumes by name, as they were last confirmed.
+    pub fn list(&self, project: &str) -> Result<Vec<VolumeView>, ApiError> {
+        Ok(self.of_project(project)?.iter().map(|(key, owned)| self.view(key, owned)).collect())
+    }
+
+    /// Returns a volume, after asking its region for its current state.
+    pub async fn get(&self, project: &str, name: &str) -> Result<VolumeView, ApiError> {
+        let key = (project.to_owned(), name.to_owned());
+        let (mut owned, _turn) = self.lock(&key).await?;
+        // A failure is shown as its problem.
+        let _ = self.sync(&key, &mut owned).await;
+        Ok(self.view(&key, &owned))
+    }
+
+    /// Checks the project's quota and funds for `more` bytes that add `price_hour_micro`.
+    fn check_limits(&self, project: &str, more: u64, (price_hour_micro, currency): (u64, &str)) -> Result<(), ApiError> {
+        let (holder, region) = (Holder::Project(project.to_owned()), self.parts.members.region(self.parts.mesh.me()));
+        holder.check(&self.parts.records, &self.sizes_of(project)?, more, (project, &region)).map_err(refused)?;
+        let funds = self.parts.negotiation.funds_of(project);
+        if funds.get(currency).is_some_and(|left| *left < price_hour_micro.saturating_mul(COVERED_HOURS)) {
+            let detail = format!("the budget or balance of project {project} does not cover one day of the volume");
+            return Err(Reason::new(ReasonCode::BudgetExceeded, detail).into());
+        }
+        Ok(())
+    }
+
+    /// Asks the region where a new volume would be, and what it would cost.
+    async fn quote(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<Owned, ApiError> {
+        if !is_volume_name(&new.name) {
+            return Err(invalid("name", "1 to 32 of a-z, 0-9 and -, beginning with a letter and not ending with -"));
+        }
+        check_size(new.size_bytes)?;
+        let member = match &new.region {
+            Some(region) => self.member_named(region).ok_or_else(|| {
+                invalid("region", format!("there is no region {region:?}; `causeway member list` shows the names"))
+            })?,
+            None => self.parts.mesh.me(),
+        };
+        self.check_name(owner.project, &new.name)?;
+        let mut id = TaskId(rand::random());
+        id.0[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
+        let (pool, host) = (new.pool.clone(), new.host.clone());
+        let order = Order { id, size_bytes: new.size_bytes, pool, host, periods: 0 };
+        // A task can use several volumes only if they are in one place.
+        let is_near = |other: &Owned| {
+            other.member == member
+                && other.status.state == VolumeState::Ready
+                && new.host.is_none()
+                && new.pool.as_ref().is_none_or(|pool| *pool == other.status.pool)
+        };
+        let near = self.of_project(owner.project)?.into_iter().map(|(_, other)| other).find(is_near);
+        let mut status = None;
+        if let Some(Owned { status: Status { pool, host, .. }, .. }) = near {
+            let request = Request::Check(Order { pool: Some(pool), host, ..order.clone() });
+            status = self.call(member, &request).await.map_err(refused)?.ok();
+        }
+        let status = match status {
+            Some(status) => status,
+            None => self.call(member, &Request::Check(order)).await.map_err(refused)?.map_err(refused)?,
+        };
+        Ok(Owned {
+            id,
+            member,
+            status,
+            is_deleting: false,
+            wanted_bytes: new.size_bytes,
+            asked_at: Some(now()),
+            synced_at: now(),
+            rent: Rent::default(),
+            created_by: owner.user.to_owned(),
+            created_at: now(),
+        })
+    }
+
+    pub(crate) fn member_named(&self, region: &str) -> Option<MemberId> {
+        let members = self.parts.members.load();
+        members.iter().find(|(_, known)| known.place.region.as_str() == region).map(|(member, _)| *member)
+    }
+
+    fn check_name(&self, project: &str, name: &str) -> Result<(), ApiError> {
+        let Some(owned) = self.find(project, name)? else { return Ok(()) };
+        let rest = if owned.is_deleting { ", which is still being deleted" } else { "" };
+        let error = ApiError::new(Code::Conflict, format!("project {project} already has a volume {name}{rest}"));
+        Err(error.hint(format!("See `causeway volume get {name}`, or choose another name.")))
+    }
+
+    /// Makes the checks of [`Self::create`], and returns the volume that it would create.
+    pub async fn preview(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
+        let owned = self.quote(owner, &new).await?;
+        self.check_limits(owner.project, new.size_bytes, (owned.status.price_hour_micro, &owned.status.currency))?;
+        Ok(self.view(&(owner.project.to_owned(), new.name), &owned))
+    }
+
+    /// Creates a volume. If its region or backend stops responding, it is returned as `creating`.
+    pub async fn create(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
+        let (key, mut owned) = ((owner.project.to_owned(), new.name.clone()), self.quote(owner, &new).await?);
+        let _turn = self.turns.take(owned.id).await;
+        {
+            let _admitting = self.admitting.lock().await;
+            self.check_name(owner.project, &new.name)?;
+            self.check_limits(owner.project, new.size_bytes, (owned.status.price_hour_micro, &owned.status.currency))?;
+            self.store(&key, &owned).await?;
+        }
+        if let Some(accounts) = &self.parts.accounts {
+            accounts.label_volume(owned.id, &new.name, owner.user).await?;
+        }
+        if let Err(SyncError::Refused(reason)) = self.sync(&key, &mut owned).await {
+            owned.is_deleting = true;
+            let _ = self.sync(&key, &mut owned).await;
+            return Err(refused(reason));
+        }
+        Ok(self.view(&key, &owned))
+    }
+
+    /// Grows a volume, which then has its pool's current price.
+    pub async fn resize(&self, project: &str, name: &str, size_bytes: u64) -> Result<VolumeView, ApiError> {
+        check_size(size_bytes)?;
+        let key = (project.to_owned(), name.to_owned());
+        let (mut owned, _turn) = self.lock(&key).await?;
+        let view = self.view(&key, &owned);
+        if view.state != VolumeState::Ready {
+            return Err(ApiError::new(Code::Conflict, format!("volume {name} has the state {}", view.state.name())));
+        }
+        let Some(more) = size_bytes.checked_sub(owned.wanted_bytes) else {
+            return Err(invalid("size_bytes", format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes))));
+        };
+        if more > 0 {
+            let _admitting = self.admitting.lock().await;
+            let price = u128::from(view.price_hour_micro) * u128::from(more) / u128::from(view.size_bytes.max(1));
+            self.check_limits(project, more, (u64::try_from(price).unwrap_or(u64::MAX), &view.currency))?;
+            (owned.wanted_bytes, owned.asked_at) = (size_bytes, owned.asked_at.or(Some(now())));
+            self.store(&key, &owned).await?;
+        }
+        self.sync(&key, &mut owned).await.map_err(SyncError::into_api)?;
+        Ok(self.view(&key, &owned))
+    }
+
+    /// Deletes a volume and its files, unless a run uses it.
+    pub async fn delete(&self, project: &str, name: &str) -> Result<(), ApiError> {
+        let key = (project.to_owned(), name.to_owned());
+        let (mut owned, _turn) = self.lock(&key).await?;
+        owned.is_deleting = true;
+        let result = self.sync(&key, &mut owned).await;
+        if matches!(result, Err(SyncError::Refused(_))) {
+            (owned.is_deleting, owned.status.problem) = (false, None);
+            self.store(&key, &owned).await?;
+        }
+        result.map_err(SyncError::into_api)
+    }
+
+    /// The outer error means that there was no response.
+    async fn call(&self, member: MemberId, request: &Request) -> Result<Result<Status, Reason>, Reason> {
+        self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| {
+            let region = self.parts.members.region(member);
+            match error {
+                CallError::Unsupported { .. } => {
+                    Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} has no lasting volumes"))
+                }
+                _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
+            }
+        })
+    }
+
+    /// Stores the intent, sends it to the volume's region, and stores the response. The caller holds the volume's turn.
+    async fn sync(&self, key: &Key, owned: &mut Owned) -> Result<(), SyncError> {
+        let asked_at = *owned.asked_at.get_or_insert_with(now);
+        self.store(key, owned).await.map_err(SyncError::Unanswered)?;
+        let (id, periods) = (owned.id, owned.rent.last_number());
+        let (pool, host) = (Some(owned.status.pool.clone()), owned.status.host.clone());
+        let order = Order { id, size_bytes: owned.wanted_bytes, pool, host, periods };
+        let members = self.parts.members.load();
+        let response = if members.contains_key(&owned.member) || members.is_empty() {
+            self.call(owned.member, &if owned.is_deleting { Request::Delete(id) } else { Request::Keep(order) }).await
+        } else {
+            let problem = Some("its region has left the federation".to_owned());
+            Ok(Ok(Status { state: VolumeState::Lost, period: None, problem, ..owned.status.clone() }))
+        };
+        owned.synced_at = now();
+        let result = match response {
+            Ok(Ok(status)) => {
+                owned.rent.follow(&status, asked_at, owned.synced_at);
+                (owned.status, owned.asked_at) = (status, None);
+                Ok(())
+            }
+            Ok(Err(reason)) => {
+                (owned.wanted_bytes, owned.asked_at) = (owned.status.size_bytes, None);
+                owned.status.problem = Some(reason.to_string());
+                Err(SyncError::Refused(reason))
+            }
+            Err(reason) => {
+                owned.status.problem = Some(reason.detail.clone());
+                Err(SyncError::Unanswered(reason))
+            }
+        };
+        self.store(key, owned).await.map_err(SyncError::Unanswered)?;
+        let rental = Rental::From(owned.member, key.0.clone());
+        let is_reported = owned.rent.report(self.parts.accounts.as_ref(), id, rental).await;
+        if owned.is_deleting && result.is_ok() && !owned.rent.is_due {
+            VOLUMES.remove(&self.parts.records, key).await.map_err(|error| SyncError::Unanswered(failed(error)))?;
+        } else if is_reported {
+            self.store(key, owned).await.map_err(SyncError::Unanswered)?;
+        }
+        result
+    }
+
+    /// Calls the regions of the volumes that are due. After a start, reports every volume to billing again.
+    async fn maintain(&self, is_first: bool) -> Result<(), Reason> {
+        let is_due = |owned: &Owned| {
+            let is_unfinished = owned.asked_at.is_some()
+                || owned.is_deleting
+                || owned.rent.is_due
+                || owned.status.state == VolumeState::Creating;
+            is_first || now().0.abs_diff(owned.synced_at.0) >= if is_unfinished { SYNC_EVERY_MS.0 } else { SYNC_EVERY_MS.1 }
+        };
+        let due: Vec<Key> = self.all()?.into_iter().filter(|(_, owned)| is_due(owned)).map(|(key, _)| key).collect();
+        let sync = |key: Key| async move {
+            if let Ok((mut owned, _turn)) = self.lock(&key).await {
+                owned.rent.is_due |= is_first;
+                let _ = self.sync(&key, &mut owned).await;
+            }
+        };
+        futures::stream::iter(due).for_each_concurrent(SYNCS_AT_ONCE, sync).await;
+        Ok(())
+    }
+}
+
+impl SyncError {
+    fn into_api(self) -> ApiError {
+        match self {
+            Self::Refused(reason) => refused(reason),
+            Self::Unanswered(reason) => {
+                refused(reason).hint("The change is stored, and is made as soon as the region responds.")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+golden::tables!(json: VOLUMES);

@@ -1,0 +1,69 @@
+//! The periods of a volume, kept with it until billing has them.
+
+use crate::protocol::Status;
+use consensus_billing::rental::{Rental, RentalPeriod};
+use consensus_core::time::Timestamp;
+use cpi::ids::TaskId;
+use node_billing::Accounts;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rent {
+    /// The last period, after those that billing may lack.
+    periods: Vec<RentalPeriod>,
+    /// Whether billing has yet to store a change.
+    pub is_due: bool,
+}
+
+impl Rent {
+    pub fn last_number(&self) -> u32 {
+        self.periods.last().map_or(0, |period| period.number)
+    }
+
+    /// Ends the open period unless `status` names it, and begins at `began_at` the one that it names.
+    pub fn follow(&mut self, status: &Status, began_at: Timestamp, now: Timestamp) {
+        let is_over = |period: &&mut RentalPeriod| period.ended_at.is_none() && status.period != Some(period.number);
+        if let Some(period) = self.periods.last_mut().filter(is_over) {
+            (period.ended_at, self.is_due) = (Some(now), true);
+        }
+        if let Some(number) = status.period.filter(|number| *number > self.last_number()) {
+            let mut period = RentalPeriod::default();
+            (period.number, period.began_at) = (number, began_at);
+            (period.pool, period.size_bytes) = (status.pool.clone(), status.size_bytes);
+            (period.price_hour_micro, period.currency) = (status.price_hour_micro, status.currency.clone());
+            self.periods.push(period);
+            self.is_due = true;
+        }
+    }
+
+    /// Reports the periods to billing if they are due. Returns whether that changed them.
+    pub async fn report(&mut self, accounts: Option<&Accounts>, volume: TaskId, rental: Rental) -> bool {
+        if !self.is_due {
+            return false;
+        }
+        if let Some(accounts) = accounts
+            && let Err(error) = accounts.rent(volume, rental, self.periods.clone()).await
+        {
+            tracing::warn!(%volume, error = error.detail, "failed to meter a volume; will retry");
+            return false;
+        }
+        self.periods.drain(..self.periods.len().saturating_sub(1));
+        self.is_due = false;
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_follow_the_status_and_an_ended_one_never_reopens() {
+        let mut rent = Rent::default();
+        for (period, at) in [(Some(1), 10), (Some(1), 20), (Some(2), 30), (None, 40), (Some(2), 50), (Some(3), 60)] {
+            rent.follow(&Status { period, ..Status::default() }, Timestamp(at - 1), Timestamp(at));
+        }
+        let spans: Vec<_> = rent.periods.iter().map(|it| (it.number, it.began_at.0, it.ended_at.map(|at| at.0))).collect();
+        assert_eq!(spans, [(1, 9, Some(30)), (2, 29, Some(40)), (3, 59, None)]);
+    }
+}
