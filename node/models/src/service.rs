@@ -1,0 +1,219 @@
+//! Pins a task's models at submission, and gives them to its runs.
+
+use crate::catalog::Catalog;
+use crate::client::{Failure, HubClient, Repository};
+use crate::download::{Download, Retries};
+use crate::snapshot::{Snapshot, is_commit};
+use adapter_contract::vault::Secret;
+use async_trait::async_trait;
+use consensus_store::{Records, StoreError};
+use cpi::ids::MemberId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::{Hub, JobFeatures, ModelInput, ModelSource, TaskDocument};
+use node_api::access::DEFAULT_PROJECT;
+use node_api::problem::{ApiError, Code, FieldError};
+use node_config::ModelsSection;
+use node_runs::cache::{CacheEntry, RegionCache};
+use node_runs::custodians::SecretSource as _;
+use node_runs::shared::{Delivery, FolderSource, StagingRun};
+use node_tasks::negotiation::NegotiationHandle;
+use node_tasks::secrets::SecretDelivery;
+use node_tasks::service::resolve::Resolver;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// The timeout of a lookup at submission, where there may be two, and in staging.
+const LOOKUP_TIMEOUT: (Duration, Duration) = (Duration::from_secs(12), Duration::from_secs(120));
+/// For this long after the hub has confirmed a caller's access, staging does not ask again.
+const FRESH: Duration = Duration::from_secs(600);
+/// How long staging waits for a hub that it cannot reach, before the task is placed again.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
+/// The first interval between reports of a download's progress, which doubles up to the second.
+const REPORT_EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// The dependencies of the service.
+pub struct ModelParts {
+    /// This member.
+    pub me: MemberId,
+    /// The node's records.
+    pub records: Records,
+    /// The region's cache.
+    pub cache: RegionCache,
+    /// Has the tokens of this region's projects, and fetches those of its runs.
+    pub secrets: Arc<SecretDelivery>,
+    /// Learns which models this region lacks.
+    pub negotiation: NegotiationHandle,
+}
+
+/// The service. Share it in an `Arc`.
+pub struct Models {
+    parts: ModelParts,
+    catalog: Catalog,
+    hugging_face: Option<HubClient>,
+    modelscope: Option<HubClient>,
+}
+
+/// The repository's name with its hub's scheme.
+fn name_of(source: &ModelSource) -> String {
+    format!("{}://{}", source.hub.scheme(), source.repository)
+}
+
+fn size_text(bytes: u64) -> String {
+    if bytes < 1 << 30 {
+        format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    } else {
+        format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))
+    }
+}
+
+impl Models {
+    /// The job features for the hubs that `config` does not turn off.
+    pub fn features(config: &ModelsSection) -> JobFeatures {
+        let hubs = [Hub::HuggingFace, Hub::ModelScope].into_iter().filter(|hub| config.endpoint(*hub).is_some());
+        hubs.fold(JobFeatures::NONE, |all, hub| all.with(hub.feature()))
+    }
+
+    /// Uses the hubs or mirrors in `config`.
+    pub fn new(config: &ModelsSection, parts: ModelParts) -> Self {
+        let client = |hub| Some(HubClient::new(hub, config.endpoint(hub)?.parse().ok()?));
+        let catalog = Catalog { records: parts.records.clone() };
+        Self { parts, catalog, hugging_face: client(Hub::HuggingFace), modelscope: client(Hub::ModelScope) }
+    }
+
+    /// Forgets old responses of the hubs.
+    pub async fn prune(&self) -> Result<(), StoreError> {
+        self.catalog.prune().await
+    }
+
+    fn client(&self, hub: Hub) -> Result<&HubClient, Reason> {
+        let client = if hub == Hub::ModelScope { &self.modelscope } else { &self.hugging_face };
+        let off = || format!("this region has turned {}:// off, in [models] of its configuration", hub.scheme());
+        client.as_ref().ok_or_else(|| Reason::new(ReasonCode::BackendUnsupported, off()))
+    }
+
+    /// Replaces the revision with its commit, and records the files and whether they need the project's token.
+    async fn pin(&self, project: &str, model: &mut ModelInput) -> Result<(), ApiError> {
+        let invalid = |why: String| ApiError::field(FieldError::new(format!("inputs.{}", model.path), why));
+        let mut source: ModelSource = model.from.parse().map_err(invalid)?;
+        let secret = model.token_secret.clone().unwrap_or_else(|| source.hub.token_secret().to_owned());
+        let token = self.parts.secrets.secrets().value(project, &secret)?;
+        let flag = if project == DEFAULT_PROJECT { String::new() } else { format!(" --project {project}") };
+        let set = format!("`causeway secret set {secret}{flag}`");
+        if token.is_none() && model.token_secret.is_some() {
+            return Err(Reason::new(ReasonCode::SecretMissing, format!("project {project} has no secret {secret}: run {set}")).into());
+        }
+        let public = Repository { client: self.client(source.hub)?, source: &source, token: None };
+        let own = Repository { token: token.as_ref(), ..public };
+        // The token goes to the region that runs the task only if the model needs it.
+        let is_needed = model.token_secret.is_some() || token.is_some() && self.catalog.knows(&own) && !self.catalog.knows(&public);
+        let mut caller = if is_needed { own } else { public };
+        let mut found = self.catalog.lookup(&caller, Duration::ZERO, LOOKUP_TIMEOUT.0).await;
+        if !is_needed && token.is_some() && matches!(found, Err(Failure::Denied(_) | Failure::Transient(..))) {
+            caller = own;
+            found = self.catalog.lookup(&caller, Duration::ZERO, LOOKUP_TIMEOUT.0).await;
+        }
+        let needs_token = caller.token.is_some();
+        let snapshot = found.map_err(|failure| match failure {
+            Failure::Denied(why) if needs_token => invalid(format!("{source}: {why}"))
+                .hint(format!("Check the name, and that the token in the secret {secret} has access; {set} replaces it.")),
+            Failure::Denied(why) => invalid(format!("{source}: {why}"))
+                .hint(format!("Check the name. For a gated or private model, store a token with {set}.")),
+            Failure::Invalid(why) => invalid(format!("{source}: {why}")),
+            Failure::Transient(why, wait) => {
+                let error = ApiError::new(Code::Unavailable, format!("cannot look up {source}: {why}"));
+                let hint = "Submit the task again later. The operator can name a mirror in [models] of the configuration.";
+                ApiError { retry_after_s: wait.map(|wait| wait.as_secs() + 1), ..error.hint(hint) }
+            }
+        })?;
+        let snapshot = snapshot.select(model).map_err(|why| invalid(format!("{source}: {why}")))?;
+        let digest = snapshot.digest(&name_of(&source));
+        (model.digest, model.size_bytes) = (Some(digest), Some(snapshot.size_bytes()));
+        source.revision = Some(snapshot.commit);
+        (model.from, model.token_secret) = (source.to_string(), needs_token.then_some(secret));
+        let (me, is_remote) = (self.parts.me, !self.parts.cache.contains(&digest));
+        Ok(self.parts.negotiation.update(move |machine, _| machine.set_remote_input(me, digest, is_remote)).await?)
+    }
+
+    /// Checks the run's access with this region's hub, and returns the files that the origin pinned.
+    async fn confirm(&self, repository: &Repository<'_>, model: &ModelInput) -> Result<Snapshot, Reason> {
+        let mut retries = Retries::new(UNREACHABLE_MAX);
+        let snapshot = loop {
+            match self.catalog.lookup(repository, FRESH, LOOKUP_TIMEOUT.1).await {
+                Ok(snapshot) => break snapshot,
+                // The origin has found the model, so another region's hub may have it too.
+                Err(Failure::Denied(why) | Failure::Invalid(why)) => return Err(Reason::new(ReasonCode::TransferFailed, why)),
+                Err(failure) => retries.after(failure).await?,
+            }
+        };
+        let is_pinned = |chosen: &Snapshot| {
+            (Some(chosen.digest(&name_of(repository.source))), Some(chosen.size_bytes())) == (model.digest, model.size_bytes)
+        };
+        let differs = || format!("{} has other files for this commit than the origin's hub", repository.client.host());
+        snapshot.select(model).ok().filter(is_pinned).ok_or_else(|| Reason::new(ReasonCode::TransferFailed, differs()))
+    }
+
+    async fn deliver(&self, run: &StagingRun, model: &ModelInput, token: Option<&Secret>) -> Result<Delivery, Reason> {
+        let source = model.from.parse::<ModelSource>().ok().filter(|it| it.revision.as_deref().is_some_and(is_commit));
+        let source = source.ok_or_else(|| Reason::new(ReasonCode::InvalidTask, "the origin has not pinned it"))?;
+        let repository = Repository { client: self.client(source.hub)?, source: &source, token };
+        let snapshot = self.confirm(&repository, model).await?;
+        let entry = CacheEntry::new(snapshot.digest(&name_of(&source)), source.to_string(), snapshot.size_bytes());
+        self.parts.cache.deliver(run, &model.path, &entry, |folder| download(run, repository, &snapshot, folder)).await
+    }
+}
+
+/// Fills a draft of the cache, and reports the progress in the task's history.
+async fn download(run: &StagingRun, repository: Repository<'_>, snapshot: &Snapshot, folder: PathBuf) -> Result<(), Reason> {
+    let (name, total, done) = (name_of(repository.source), snapshot.size_bytes(), AtomicU64::new(0));
+    run.report(format!("downloading {name} from {}: {}", repository.client.host(), size_text(total)));
+    let download = Download { repository, snapshot, folder: &folder, done: &done };
+    let mut all = std::pin::pin!(download.all());
+    let (mut interval, mut reported, began) = (REPORT_EVERY.0, 0, Instant::now());
+    loop {
+        if let Ok(result) = tokio::time::timeout(interval, &mut all).await {
+            let seconds = began.elapsed().as_secs();
+            return result.inspect(|()| tracing::info!(model = %repository.source, bytes = total, seconds, "downloaded a model"));
+        }
+        let now = done.load(Ordering::Relaxed).min(total);
+        let pace = match now.saturating_sub(reported) / interval.as_secs() {
+            0 => "waiting for the hub".to_owned(),
+            rate => format!("{}/s, about {} min left", size_text(rate), ((total - now) / rate).div_ceil(60)),
+        };
+        run.report(format!("downloading {name}: {} of {}, {pace}", size_text(now), size_text(total)));
+        (interval, reported) = ((interval * 2).min(REPORT_EVERY.1), now);
+    }
+}
+
+#[async_trait]
+impl Resolver for Models {
+    async fn resolve(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
+        for model in &mut task.job.models {
+            self.pin(project, model).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl FolderSource for Models {
+    fn is_used_by(&self, spec: &TaskDocument) -> bool {
+        !spec.job.models.is_empty()
+    }
+
+    async fn stage(&self, run: &StagingRun) -> Result<Vec<Delivery>, Reason> {
+        let (models, mut deliveries) = (&run.spec.job.models, Vec::new());
+        let tokens = match models.iter().any(|model| model.token_secret.is_some()) {
+            true => self.parts.secrets.fetch(&run.lease).await?.storage,
+            false => Default::default(),
+        };
+        for model in models {
+            let token = model.token_secret.as_ref().and_then(|name| tokens.get(name));
+            let name = model.from.split('@').next().unwrap_or_default();
+            let delivery = self.deliver(run, model, token).await;
+            deliveries.push(delivery.map_err(|reason| Reason::new(reason.code, format!("{name}: {}", reason.detail)))?);
+        }
+        Ok(deliveries)
+    }
+}
