@@ -34,10 +34,10 @@ rules:
   - apiGroups: [""]
     resources: [resourcequotas, persistentvolumeclaims, events]
     verbs: [get, list, watch]
-  # scratch volumes before Kubernetes 1.21; later versions create a pod's claims themselves
+  # lasting volumes; scratch volumes need only `create`, and only before Kubernetes 1.21
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [create]
+    verbs: [create, patch, delete]
   # optional: runs request DRA devices through claim templates
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]

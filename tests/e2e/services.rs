@@ -272,6 +272,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("order", "0123456789abcdef".to_owned()),
         ("kind", "task".to_owned()),
         ("secret", "HF_TOKEN".to_owned()),
+        ("volume", "pip-cache".to_owned()),
         ("tariff", "standard".to_owned()),
         ("currency", "CNY".to_owned()),
         ("span", "month".to_owned()),

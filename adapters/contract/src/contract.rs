@@ -12,6 +12,7 @@ use crate::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
 use crate::ticket::RunnerTicket;
+use crate::volume::{VolumeReport, VolumeRequest};
 use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -371,6 +372,12 @@ pub trait Adapter: Send + Sync + 'static {
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         let _ = (key, after);
         Ok(None)
+    }
+
+    /// Creates, grows, inspects or deletes a lasting volume. Only with the job feature `LASTING_VOLUMES`.
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let _ = request;
+        Err(AdapterError::unsupported("keep lasting volumes"))
     }
 
     /// Describes what a starting run is doing, such as pulling its image or downloading an input.

@@ -93,12 +93,15 @@ pub struct RunMount {
     /// The key of a folder that the backend holds for the run; see [`crate::contract::Adapter::hold_folder`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cached: Option<ContentDigest>,
+    /// The size of a lasting volume when the run was staged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
 }
 
 impl RunMount {
     /// A folder that the run can only read.
     pub fn read_only(path: impl Into<String>, source: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), source: source.into(), writable: false, cached: None }
+        Self { path: path.into(), source: source.into(), writable: false, cached: None, size_bytes: None }
     }
 
     /// A folder that the run can change.

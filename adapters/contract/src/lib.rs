@@ -13,3 +13,4 @@ pub mod sync;
 pub mod ticket;
 pub mod usage;
 pub mod vault;
+pub mod volume;

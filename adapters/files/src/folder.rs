@@ -16,5 +16,5 @@ pub use index::FileIndex;
 pub(crate) use index::link_digest;
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
 pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
-pub use pattern::{Pattern, Position, is_pattern, split_pattern};
+pub use pattern::{Pattern, Position, is_pattern, matches_path, split_pattern};
 pub use scan::{IGNORE_FILE, Listing, Scan, Selection, list, list_up_to, scan};

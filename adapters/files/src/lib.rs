@@ -13,3 +13,4 @@ pub mod log;
 pub mod outputs;
 pub mod remote;
 pub mod start;
+pub mod volume;

@@ -6,6 +6,7 @@ use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
+use adapter_protocol::wire::proto::volumes_client::VolumesClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -17,6 +18,7 @@ pub(super) struct Client {
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
+    pub(super) volumes: VolumesClient<Channel>,
 }
 
 /// The plugin's client on a channel.
@@ -28,6 +30,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         folders: FoldersClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
+        volumes: VolumesClient::new(channel.clone()),
         jobs: JobsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),

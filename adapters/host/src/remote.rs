@@ -14,6 +14,7 @@ use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
+use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_protocol::wire::{
     LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, proto, reason_from_wire, resource_of, write_mounts,
 };
@@ -149,10 +150,22 @@ impl Adapter for PluginAdapter {
     }
 
     fn job_features(&self) -> JobFeatures {
+        let own = self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features);
         match self.unit.runners() {
-            Some(link) => link.gateway.job_features(),
-            None => self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features),
+            // The runner provides the rest, but only the platform can keep a volume.
+            Some(link) => link.gateway.job_features().with(JobFeatures(own.0 & JobFeatures::LASTING_VOLUMES.0)),
+            None => own,
         }
+    }
+
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        self.can().await?;
+        if !self.job_features().contains(JobFeatures::LASTING_VOLUMES) {
+            return Err(AdapterError::unsupported("keep lasting volumes"));
+        }
+        let manage =
+            |mut client: Client, request| async move { Ok(client.volumes.manage_volume(request).await?.into_inner()) };
+        self.checked("manage_volume", self.call("manage_volume", proto::VolumeRequest::from(request), manage).await?)
     }
 
     async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {

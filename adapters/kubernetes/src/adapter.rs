@@ -12,10 +12,12 @@ use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
+use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_rules::{RuleLibrary, Rules};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Firmness, PoolSpec};
+use cpi::task::job::JobFeatures;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,6 +178,15 @@ impl Adapter for KubernetesAdapter {
         }
         inner.await_job_status(key).await;
         inner.delete_job(&key).await
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        if self.inner.lasting_config().is_some() { JobFeatures::LASTING_VOLUMES } else { JobFeatures::NONE }
+    }
+
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        self.refresh();
+        self.inner.manage_volume(request).await
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -208,6 +208,7 @@ pub(super) fn job(request: &RunRequest, context: &JobContext<'_>) -> Result<RunO
     let device = device_request(context, &request.pool, &request.class, request.need.chip_milli)?;
     let mut job = convert(context, "submit", source, device)?;
     let template = &mut job["spec"]["template"];
+    crate::lasting::mount(&mut template["spec"], request);
     let claim_template = pod::complete_run(template, context, &request.need, device)?;
     if let Some(grace_ms) = request.env.get(GRACE_VARIABLE).and_then(|text| text.parse::<u64>().ok()) {
         let seconds = grace_ms.div_ceil(1000) + if context.runner.is_some() { REPORT_SECONDS } else { 0 };

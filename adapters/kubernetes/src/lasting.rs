@@ -96,8 +96,8 @@ impl Inner {
             _ => {}
         }
         let phase = |claim: &PersistentVolumeClaim| claim.status.as_ref().and_then(|status| status.phase.clone());
-        let found =
-            found.filter(|claim| claim.metadata.deletion_timestamp.is_none() && phase(claim).as_deref() != Some("Lost"));
+        let found = found
+            .filter(|claim| claim.metadata.deletion_timestamp.is_none() && phase(claim).as_deref() != Some("Lost"));
         let modes = found.as_ref().and_then(|claim| claim.spec.as_ref()?.access_modes.as_ref());
         let mut report = VolumeReport::default();
         report.is_shared = modes.map_or(config.shared, |modes| modes.iter().any(|mode| mode == "ReadWriteMany"));

@@ -25,6 +25,7 @@ mod hold;
 mod inner;
 mod inventory;
 mod job;
+mod lasting;
 mod logs;
 mod overlay;
 mod placement;

@@ -44,7 +44,11 @@ pub enum Subject {
 
 impl Subject {
     /// The subject of `run`. Allocations are marked by epoch counters that no task reaches, so receipts sign the mark.
+    /// A [volume](crate::rental) counts as a reservation.
     pub fn of(run: RunId) -> Self {
+        if crate::rental::is_volume(run) {
+            return Self::Reservation;
+        }
         let is_marked = |subject: &Self| subject.counter() == Some(run.fence.epoch.counter);
         [Self::Machine, Self::Reservation].into_iter().find(is_marked).unwrap_or(Self::Task)
     }

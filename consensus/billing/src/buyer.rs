@@ -156,10 +156,15 @@ impl Buyer {
     pub fn judge(&self, book: &mut Book<impl Store>, now: Timestamp, receipt: &Receipt) -> Result<Verdict, ReadError> {
         let run = receipt.run;
         let unknown = || Verdict::Object(Box::new(Objection { ground: Ground::UnknownRun, award: None, ending: None }));
-        if Subject::of(run) != Subject::Task && receipt.provider != self.me {
+        let is_volume = crate::rental::is_volume(run);
+        if Subject::of(run) != Subject::Task && !is_volume && receipt.provider != self.me {
             return Ok(unknown());
         }
         book.load((run, Side::Buyer))?;
+        if is_volume && book.purchase(run).is_none_or(|purchase| purchase.provider != receipt.provider) {
+            // The provider's response, which begins the period here, may have been lost.
+            return Ok(Verdict::Later);
+        }
         let is_complete =
             |purchase: &Purchase| purchase.award.is_some() && (purchase.ending.is_some() || !receipt.is_closing());
         if !book.purchase(run).is_some_and(is_complete) {

@@ -41,6 +41,7 @@ pub mod proof;
 pub mod rating;
 pub mod receipt;
 pub mod recovery;
+pub mod rental;
 pub mod rounding;
 pub mod run;
 mod seller;

@@ -9,7 +9,7 @@ use crate::machine::Billing;
 use crate::money::Currency;
 use crate::observation::{Award, Ending, Observation, Outcome};
 use crate::rating::Terms;
-use crate::run::{Purchase, Run, Side};
+use crate::run::Side;
 use crate::store::{ReadError, Store};
 use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
@@ -80,13 +80,11 @@ impl<S: Store> Billing<S> {
         if let Rental::From(provider, project) = rental {
             book.load((run, Side::Buyer))?;
             if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
-                let mut purchase = Purchase::new(*provider, project.as_str().into());
-                if let Some(recovered) = book.purchase(run) {
-                    purchase.receipts = recovered.receipts.clone();
+                self.buyer.ensure(book, run, *provider, None);
+                if let Some(purchase) = book.purchase_mut(run) {
+                    purchase.award = Some(Award { provider: *provider, terms, quantity: Some(quantity), at });
+                    (purchase.project, purchase.started_at) = (project.as_str().into(), Some(at));
                 }
-                purchase.award = Some(Award { provider: *provider, terms, quantity: Some(quantity), at });
-                purchase.started_at = Some(at);
-                book.insert((run, Side::Buyer), Run::Purchase(Box::new(purchase)));
             }
             if let Some(at) = period.ended_at
                 && book.purchase(run).is_some_and(|purchase| purchase.ending.is_none())

@@ -5,16 +5,20 @@
 mod datasets;
 mod features;
 mod json;
+mod models;
 mod notify;
 mod omitted;
 mod variables;
+mod volumes;
 
 pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, PinnedDataset};
 pub use features::JobFeatures;
 pub(super) use json::{InputKind, is_upload};
+pub use models::{Hub, ModelInput, ModelSource};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
+pub use volumes::{LastingVolume, VolumeSite};
 
 use super::TaskSpec;
 use crate::ids::ContentDigest;
@@ -110,6 +114,12 @@ pub struct JobOptions {
     /// The `inputs` whose `from` is `data:NAME`.
     #[serde(skip)]
     pub datasets: Vec<DatasetInput>,
+    /// The `inputs` whose `from` is an `hf://` or `modelscope://` URL.
+    #[serde(skip)]
+    pub models: Vec<ModelInput>,
+    /// The `volumes` that have no `size`.
+    #[serde(skip)]
+    pub lasting_volumes: Vec<LastingVolume>,
     /// The `outputs` whose `to` is `data:NAME`. They are also in [`TaskSpec::outputs`].
     #[serde(skip)]
     pub dataset_outputs: Vec<DatasetOutput>,

@@ -28,10 +28,23 @@ impl JsonSchema for TaskDocument {
             input["description"] = json!("A file or folder that is placed in the run's directory.");
             input["properties"]["from"]["description"] = json!(
                 "A file, folder or pattern on the submitter's machine, which the CLI uploads; an `s3://`, `https://` \
-                 or `http://` URL; `task:TASK/OUTPUT`; or a dataset, `data:NAME[@VERSION]`."
+                 or `http://` URL; a model, `hf://OWNER/NAME[@REVISION]` or `modelscope://...`; `task:TASK/OUTPUT`; \
+                 or a dataset, `data:NAME[@VERSION]`."
             );
+            let patterns = |what: &str| json!({ "type": "array", "items": { "type": "string" }, "description": what });
+            input["properties"]["include"] = patterns("For a model: patterns of the files to take. Default: all.");
+            input["properties"]["exclude"] = patterns("For a model: patterns of the files to leave out.");
+            let secret = "For a model: the secret with the token. Default: `HF_TOKEN` or `MODELSCOPE_API_TOKEN`.";
+            input["properties"]["token_secret"] = json!({ "type": "string", "description": secret });
             input["properties"]["folder"] =
                 json!({ "type": "boolean", "description": "Whether `digest` names the manifest of a folder." });
+        }
+        if let Some(volume) = definitions.get_mut("ScratchVolume") {
+            volume["description"] = json!(
+                "With a `size`, a scratch directory that is deleted after the run. Without one, a lasting volume of the project."
+            );
+            volume["required"] = json!(["name", "path"]);
+            volume["properties"]["home"] = json!({ "type": "boolean", "description": "For a lasting volume: whether it is the command's `HOME`." });
         }
         if let Some(output) = definitions.get_mut("OutputFile") {
             output["description"] = json!("A file, folder or pattern that is collected after the run.");
@@ -55,7 +68,7 @@ pub fn document_schema() -> Value {
     allow(&mut fields["env"], json!({ "type": "array", "items": { "type": ["string", "object"] } }));
     allow(&mut fields["array"], json!({ "type": ["string", "array"] }));
     allow(&mut fields["notify"], json!({ "type": ["string", "array"] }));
-    for list in ["inputs", "outputs"] {
+    for list in ["inputs", "outputs", "volumes"] {
         allow(&mut fields[list]["items"], text.clone());
     }
     for field in ["inputs", "outputs", "secrets", "after", "after_any", "checkpoint"] {
@@ -66,6 +79,9 @@ pub fn document_schema() -> Value {
     types["Variant"]["properties"]["run"] = json!({ "type": "string", "description": "Replaces the task's script." });
     for list in ["regions", "exclude_regions", "cities", "residency"] {
         allow(&mut types["Placement"]["properties"][list], text.clone());
+    }
+    for list in ["include", "exclude"] {
+        allow(&mut types["InputFile"]["properties"][list], text.clone());
     }
     for list in ["to", "when"] {
         allow(&mut types["Notification"]["properties"][list], text.clone());

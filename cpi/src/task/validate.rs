@@ -123,6 +123,7 @@ fn check_all(task: &TaskSpec, job: &JobOptions, dictionary: &Dictionary) -> Resu
     check.inputs(task, job);
     check.outputs(task, job);
     check.datasets(task, job);
+    check.models(task, job);
     check.volumes(task, job);
     check.limits(task);
     check.options(task, job);

@@ -54,6 +54,13 @@ impl Access {
             return Err(ApiError::new(Code::Conflict, "the default project cannot be removed")
                 .hint("Revoke its grants instead."));
         }
+        if self.has_volumes(name) {
+            return Err(ApiError::new(
+                Code::Conflict,
+                format!("project {name} has lasting volumes, which are still charged"),
+            )
+            .hint(format!("Delete them first; see `causeway volume list --project {name}`.")));
+        }
         self.change(caller, |directory| {
             let project = directory.projects.get(name).filter(|project| !project.removed);
             let removed = Project { removed: true, ..project.ok_or_else(|| missing("project", name))?.clone() };

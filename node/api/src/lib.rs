@@ -37,4 +37,5 @@ pub mod storage;
 pub mod system;
 pub mod tasks;
 pub mod time;
+pub mod volumes;
 pub mod workers;

@@ -248,6 +248,9 @@ impl Driver {
                     Decision::Correct(run, amount, note) => self.billing.correct(now(), run, amount, &note),
                     Decision::Approve(run, amount) => self.billing.approve(run, &amount),
                     Decision::EndPeriod(run) => self.billing.end_period(run),
+                    Decision::Rent(volume, rental, periods) => {
+                        periods.iter().try_for_each(|it| self.billing.rent(volume, &rental, it)).map_err(Into::into)
+                    }
                     Decision::Recover(recover) => recover(&mut self.billing),
                     Decision::Close(period) => self.billing.close(now(), period),
                     Decision::ApproveStatement(provider, period, issued_at) => {

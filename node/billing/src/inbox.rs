@@ -7,6 +7,7 @@ use consensus_billing::charging::Fact;
 use consensus_billing::money::Money;
 use consensus_billing::payment::{Payment, PaymentKey};
 use consensus_billing::period::Period;
+use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Billing, Observation, SettleError};
 use consensus_core::negotiation::{Attempt, CheckpointMark, Record, Restored, RowExtensions, RunNotice};
@@ -28,6 +29,8 @@ pub(crate) enum Decision {
     Approve(Attempt, Money),
     /// Ends the open period of a machine.
     EndPeriod(Attempt),
+    /// The current periods of a lasting volume.
+    Rent(cpi::ids::TaskId, Rental, Vec<RentalPeriod>),
     Close(Period),
     /// The provider, the month, and when the statement was issued.
     ApproveStatement(MemberId, Period, Timestamp),

@@ -46,6 +46,10 @@ pub(crate) async fn note_order(records: &Records, operation: &OperationRecord) -
     LABELS.store(records, &operation.resource, &labels).await
 }
 
+pub(crate) async fn note_volume(records: &Records, volume: TaskId, name: &str, user: &str) -> Result<(), StoreError> {
+    LABELS.store(records, &volume, &Labels { user: user.to_owned(), name: Some(name.to_owned()) }).await
+}
+
 fn id_of(receipt: &Receipt) -> TaskId {
     if Subject::of(receipt.run) == Subject::Task { receipt.run.task } else { TaskId(receipt.terms.lease.0) }
 }

@@ -21,6 +21,7 @@ mod index;
 mod labels;
 mod planned_stop;
 mod recovery;
+mod rentals;
 pub mod routes;
 mod rows;
 mod service;

@@ -55,6 +55,7 @@ pub mod terminal;
 mod tests;
 mod tls_files;
 pub mod vault;
+pub mod volume;
 pub mod webhook;
 pub mod worker;
 

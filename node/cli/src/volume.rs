@@ -138,7 +138,10 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
             show(context, volume, COLUMNS, "name")?;
             context.output.say(match dry_run {
                 true => "nothing was created".to_owned(),
-                false => format!("use it with `causeway run --volume {0}:PATH`, or `volumes: [{0}:PATH]` in a task", new.name),
+                false => format!(
+                    "use it with `causeway run --volume {0}:PATH`, or `volumes: [{0}:PATH]` in a task",
+                    new.name
+                ),
             });
         }
         VolumeCommand::List { hosted: false, list } => {
@@ -149,7 +152,8 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         }
         VolumeCommand::Get { name } => show(context, client.get(&path(&name), Vec::new()).await?, COLUMNS, "name")?,
         VolumeCommand::Resize { name, size } => {
-            let volume = client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
+            let volume =
+                client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
             show(context, volume, COLUMNS, "name")?;
         }
         VolumeCommand::Delete { name, hosted, yes } => {
@@ -165,7 +169,12 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
     Ok(Exit::Ok)
 }
 
-async fn quota(context: &Context, client: &Client, limit: Option<String>, partner: Option<String>) -> Result<Value, CliError> {
+async fn quota(
+    context: &Context,
+    client: &Client,
+    limit: Option<String>,
+    partner: Option<String>,
+) -> Result<Value, CliError> {
     let limit_bytes = match limit.as_deref() {
         None => return client.list("/v1/volume-quotas", Vec::new(), true).await,
         Some("unlimited" | "none") => None,

@@ -16,6 +16,8 @@ pub struct AddedKeys {
     pub allow_root: BTreeSet<String>,
     /// `[transfers]`.
     pub transfers: crate::TransfersSection,
+    /// `[models]`.
+    pub models: crate::ModelsSection,
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.

@@ -102,6 +102,7 @@ impl KeyTree {
             adapters.insert("plugin".to_owned(), Self::List(Box::new(Self::Table(plugin))));
         }
         root.insert(crate::transfers::KEY.to_owned(), Self::Leaf);
+        root.insert(crate::models::KEY.to_owned(), Self::Leaf);
         let schema = schemars::schema_for!(PoolSpec).to_value();
         let mut pool = Self::of_schema(&schema, &schema);
         if let Self::Table(keys) = &mut pool {

@@ -113,6 +113,13 @@ pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
         }
         text => out.push_str(text),
     }
+    match crate::models::to_toml(&loaded.added_keys().models).as_str() {
+        "" if detail == Detail::Documented => {
+            out.push('\n');
+            example(&mut out, crate::models::EXAMPLE);
+        }
+        text => out.push_str(text),
+    }
     match crate::local_devices::to_toml(&loaded.added_keys().local_devices).as_str() {
         "" if detail == Detail::Documented => {
             out.push('\n');

@@ -101,6 +101,9 @@ pub fn request(operation: &str) -> Option<Value> {
         "members_rotate_keys" => json!({ "signing_key": DIGEST.trim_start_matches("sha256:") }),
         "members_set_policy" => json!({ "admission_approvals": 1 }),
         "artifacts_missing" => json!({ "digests": [DIGEST] }),
+        "volumes_create" => json!({ "name": "pip-cache", "size_bytes": 21_474_836_480_u64 }),
+        "volumes_resize" => json!({ "size_bytes": 53_687_091_200_u64 }),
+        "volumes_set_project_quota" | "volumes_set_partner_quota" => json!({ "limit_bytes": 1_099_511_627_776_u64 }),
         "secrets_set" => json!({ "value": "hf_example" }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "tariffs_set" => json!({

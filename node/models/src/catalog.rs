@@ -55,10 +55,17 @@ impl Catalog {
     }
 
     /// Asks the hub, for at most `timeout`, unless it confirmed this commit less than `fresh` ago.
-    pub async fn lookup(&self, repository: &Repository<'_>, fresh: Duration, timeout: Duration) -> Result<Snapshot, Failure> {
+    pub async fn lookup(
+        &self,
+        repository: &Repository<'_>,
+        fresh: Duration,
+        timeout: Duration,
+    ) -> Result<Snapshot, Failure> {
         let (caller, revision) = (caller(repository), revision(repository));
         let remembered = match self.remembered(repository) {
-            Some((snapshot, at_ms)) if is_commit(&revision) && Duration::from_millis(now_ms().abs_diff(at_ms)) < fresh => {
+            Some((snapshot, at_ms))
+                if is_commit(&revision) && Duration::from_millis(now_ms().abs_diff(at_ms)) < fresh =>
+            {
                 return Ok(snapshot);
             }
             other => other.map(|(snapshot, _)| snapshot),

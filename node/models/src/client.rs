@@ -35,7 +35,8 @@ pub(crate) enum Failure {
 
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
-        let (step, error) = (if error.is_connect() { "cannot connect" } else { "the request failed" }, error.without_url());
+        let (step, error) =
+            (if error.is_connect() { "cannot connect" } else { "the request failed" }, error.without_url());
         let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| (*error).source());
         Self::Transient(format!("{step}: {}", causes.last().map(ToString::to_string).unwrap_or_default()), None)
     }

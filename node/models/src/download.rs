@@ -3,8 +3,8 @@
 use crate::client::{Failure, Repository, header};
 use crate::snapshot::{File, Hash, Snapshot};
 use cpi::reason::{Reason, ReasonCode};
-use futures::stream::FuturesUnordered;
 use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use reqwest::StatusCode;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 use std::io::{self, Read as _};
@@ -109,7 +109,8 @@ impl Partial {
 async fn on_disk(step: impl FnOnce() -> io::Result<Partial> + Send + 'static) -> Result<Partial, Reason> {
     let done = tokio::task::spawn_blocking(step).await.unwrap_or_else(|error| Err(io::Error::other(error)));
     done.map_err(|error| {
-        let code = if error.kind() == io::ErrorKind::StorageFull { ReasonCode::StagingFull } else { ReasonCode::Internal };
+        let code =
+            if error.kind() == io::ErrorKind::StorageFull { ReasonCode::StagingFull } else { ReasonCode::Internal };
         Reason::new(code, format!("failed to write it to the cache: {error}"))
     })
 }
@@ -152,7 +153,10 @@ impl Download<'_> {
                 }
                 partial = self.restart(partial, file).await?;
                 if std::mem::replace(&mut was_wrong, true) {
-                    return Err(Reason::new(ReasonCode::InputCorrupt, "twice, its content did not match the hub's hash"));
+                    return Err(Reason::new(
+                        ReasonCode::InputCorrupt,
+                        "twice, its content did not match the hub's hash",
+                    ));
                 }
                 continue;
             }

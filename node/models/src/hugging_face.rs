@@ -49,9 +49,10 @@ fn next_query(link: &str) -> Option<&str> {
 fn file(entry: Entry) -> Result<File, Failure> {
     let hash = match &entry.lfs {
         // The hub masks these hashes for a caller without access.
-        Some(large) => Hash::Sha256(hex(&large.oid, 64).ok_or_else(|| {
-            Failure::Denied("it is gated: its terms must be accepted at the hub".to_owned())
-        })?),
+        Some(large) => Hash::Sha256(
+            hex(&large.oid, 64)
+                .ok_or_else(|| Failure::Denied("it is gated: its terms must be accepted at the hub".to_owned()))?,
+        ),
         None => hex(&entry.oid, 40).map_or(Hash::Unknown, Hash::GitBlob),
     };
     Ok(File { path: entry.path, size_bytes: entry.size, hash })

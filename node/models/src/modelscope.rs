@@ -60,7 +60,9 @@ pub(crate) fn file_url(repository: &Repository<'_>, commit: &str, path: &str) ->
 async fn data<T: DeserializeOwned>(repository: &Repository<'_>, url: Url) -> Result<Option<T>, Failure> {
     match repository.json::<Envelope<T>>(url).await?.0 {
         Envelope { code: 200, data } => Ok(data),
-        Envelope { code, .. } => Err(Failure::Denied(format!("it is private or does not exist (the hub's code is {code})"))),
+        Envelope { code, .. } => {
+            Err(Failure::Denied(format!("it is private or does not exist (the hub's code is {code})")))
+        }
     }
 }
 
@@ -78,7 +80,9 @@ pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Fa
     let url = api(repository, "repo/files", &[("Revision", commit.as_str()), ("Recursive", "True")]);
     let entries = data::<Listing>(repository, url).await?.and_then(|listing| listing.files).ok_or_else(unknown)?;
     if entries.len() >= LISTED_MAX {
-        return Err(Failure::Invalid(format!("it has {LISTED_MAX} files or more, which the hub does not list in full")));
+        return Err(Failure::Invalid(format!(
+            "it has {LISTED_MAX} files or more, which the hub does not list in full"
+        )));
     }
     let file = |entry: Entry| {
         let hash = entry.sha256.and_then(|text| hex(&text, 64)).map_or(Hash::Unknown, Hash::Sha256);

@@ -102,12 +102,17 @@ impl Models {
         let flag = if project == DEFAULT_PROJECT { String::new() } else { format!(" --project {project}") };
         let set = format!("`causeway secret set {secret}{flag}`");
         if token.is_none() && model.token_secret.is_some() {
-            return Err(Reason::new(ReasonCode::SecretMissing, format!("project {project} has no secret {secret}: run {set}")).into());
+            return Err(Reason::new(
+                ReasonCode::SecretMissing,
+                format!("project {project} has no secret {secret}: run {set}"),
+            )
+            .into());
         }
         let public = Repository { client: self.client(source.hub)?, source: &source, token: None };
         let own = Repository { token: token.as_ref(), ..public };
         // The token goes to the region that runs the task only if the model needs it.
-        let is_needed = model.token_secret.is_some() || token.is_some() && self.catalog.knows(&own) && !self.catalog.knows(&public);
+        let is_needed =
+            model.token_secret.is_some() || token.is_some() && self.catalog.knows(&own) && !self.catalog.knows(&public);
         let mut caller = if is_needed { own } else { public };
         let mut found = self.catalog.lookup(&caller, Duration::ZERO, LOOKUP_TIMEOUT.0).await;
         if !is_needed && token.is_some() && matches!(found, Err(Failure::Denied(_) | Failure::Transient(..))) {
@@ -116,14 +121,16 @@ impl Models {
         }
         let needs_token = caller.token.is_some();
         let snapshot = found.map_err(|failure| match failure {
-            Failure::Denied(why) if needs_token => invalid(format!("{source}: {why}"))
-                .hint(format!("Check the name, and that the token in the secret {secret} has access; {set} replaces it.")),
+            Failure::Denied(why) if needs_token => invalid(format!("{source}: {why}")).hint(format!(
+                "Check the name, and that the token in the secret {secret} has access; {set} replaces it."
+            )),
             Failure::Denied(why) => invalid(format!("{source}: {why}"))
                 .hint(format!("Check the name. For a gated or private model, store a token with {set}.")),
             Failure::Invalid(why) => invalid(format!("{source}: {why}")),
             Failure::Transient(why, wait) => {
                 let error = ApiError::new(Code::Unavailable, format!("cannot look up {source}: {why}"));
-                let hint = "Submit the task again later. The operator can name a mirror in [models] of the configuration.";
+                let hint =
+                    "Submit the task again later. The operator can name a mirror in [models] of the configuration.";
                 ApiError { retry_after_s: wait.map(|wait| wait.as_secs() + 1), ..error.hint(hint) }
             }
         })?;
@@ -143,12 +150,15 @@ impl Models {
             match self.catalog.lookup(repository, FRESH, LOOKUP_TIMEOUT.1).await {
                 Ok(snapshot) => break snapshot,
                 // The origin has found the model, so another region's hub may have it too.
-                Err(Failure::Denied(why) | Failure::Invalid(why)) => return Err(Reason::new(ReasonCode::TransferFailed, why)),
+                Err(Failure::Denied(why) | Failure::Invalid(why)) => {
+                    return Err(Reason::new(ReasonCode::TransferFailed, why));
+                }
                 Err(failure) => retries.after(failure).await?,
             }
         };
         let is_pinned = |chosen: &Snapshot| {
-            (Some(chosen.digest(&name_of(repository.source))), Some(chosen.size_bytes())) == (model.digest, model.size_bytes)
+            (Some(chosen.digest(&name_of(repository.source))), Some(chosen.size_bytes()))
+                == (model.digest, model.size_bytes)
         };
         let differs = || format!("{} has other files for this commit than the origin's hub", repository.client.host());
         snapshot.select(model).ok().filter(is_pinned).ok_or_else(|| Reason::new(ReasonCode::TransferFailed, differs()))
@@ -165,7 +175,12 @@ impl Models {
 }
 
 /// Fills a draft of the cache, and reports the progress in the task's history.
-async fn download(run: &StagingRun, repository: Repository<'_>, snapshot: &Snapshot, folder: PathBuf) -> Result<(), Reason> {
+async fn download(
+    run: &StagingRun,
+    repository: Repository<'_>,
+    snapshot: &Snapshot,
+    folder: PathBuf,
+) -> Result<(), Reason> {
     let (name, total, done) = (name_of(repository.source), snapshot.size_bytes(), AtomicU64::new(0));
     run.report(format!("downloading {name} from {}: {}", repository.client.host(), size_text(total)));
     let download = Download { repository, snapshot, folder: &folder, done: &done };
@@ -174,7 +189,9 @@ async fn download(run: &StagingRun, repository: Repository<'_>, snapshot: &Snaps
     loop {
         if let Ok(result) = tokio::time::timeout(interval, &mut all).await {
             let seconds = began.elapsed().as_secs();
-            return result.inspect(|()| tracing::info!(model = %repository.source, bytes = total, seconds, "downloaded a model"));
+            return result.inspect(
+                |()| tracing::info!(model = %repository.source, bytes = total, seconds, "downloaded a model"),
+            );
         }
         let now = done.load(Ordering::Relaxed).min(total);
         let pace = match now.saturating_sub(reported) / interval.as_secs() {

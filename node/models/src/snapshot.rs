@@ -57,7 +57,8 @@ impl Snapshot {
             return Err(format!("no file matches {pattern:?}; it has {}{more}", some.join(", ")));
         }
         let any = |patterns: &[String], path: &str| patterns.iter().any(|pattern| matches(pattern, path));
-        self.files.retain(|it| (input.include.is_empty() || any(&input.include, &it.path)) && !any(&input.exclude, &it.path));
+        self.files
+            .retain(|it| (input.include.is_empty() || any(&input.include, &it.path)) && !any(&input.exclude, &it.path));
         self.files.sort_by(|a, b| a.path.cmp(&b.path));
         self.files.dedup_by(|a, b| a.path == b.path);
         match self.files.iter().find(|file| !is_run_path(&file.path)) {

@@ -5,7 +5,7 @@ use crate::shared::FolderSource;
 use adapter_contract::contract::Adapter;
 use consensus_core::negotiation::HostInput;
 use cpi::resource::PoolSpec;
-use cpi::task::job::TaskDocument;
+use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{mpsc, watch};
@@ -23,6 +23,7 @@ struct Inner {
     /// The declared pools; each names its backend.
     pools: Vec<PoolSpec>,
     reviewer: Option<Reviewer>,
+    node_features: JobFeatures,
     fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
     folder_sources: Vec<Arc<dyn FolderSource>>,
 }
@@ -47,6 +48,16 @@ impl Backends {
     /// Replaces the declared pools.
     pub fn set_pools(&self, pools: Vec<PoolSpec>) {
         self.write(|inner| inner.pools = pools);
+    }
+
+    /// Offers `features` on every backend that takes folders, because a folder source provides them.
+    pub fn offer(&self, features: JobFeatures) {
+        self.write(|inner| inner.node_features = inner.node_features.with(features));
+    }
+
+    /// The features that were offered.
+    pub fn node_features(&self) -> JobFeatures {
+        self.read(|inner| inner.node_features)
     }
 
     /// Shows the end of each run to `reviewer` before it is reported.

@@ -4,6 +4,7 @@
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
 use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
+use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
@@ -226,6 +227,12 @@ pub(super) fn request(
     env.extend(spec.job.args.as_ref().map(|args| (ARGS_VARIABLE.to_owned(), serde_json::json!(args).to_string())));
     env.remove(USER_VARIABLE);
     env.extend(spec.job.user.map(|_| (USER_VARIABLE.to_owned(), "root".to_owned())));
+    let lasting = &spec.job.lasting_volumes;
+    let ids: Vec<String> = lasting.iter().filter_map(|volume| Some(volume.site.as_ref()?.id.to_string())).collect();
+    env.remove(VOLUME_IDS_VARIABLE);
+    env.extend((!ids.is_empty()).then(|| (VOLUME_IDS_VARIABLE.to_owned(), ids.join(","))));
+    env.remove(HOME_VARIABLE);
+    env.extend(lasting.iter().find(|volume| volume.home).map(|home| (HOME_VARIABLE.to_owned(), home.path.clone())));
     Ok(RunRequest {
         key: lease.key,
         pool: lease.pool.clone(),

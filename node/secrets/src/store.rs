@@ -155,6 +155,9 @@ impl Secrets {
                 secrets.storage.extend(self.value(project, name)?.map(|value| (name.to_owned(), value)));
             }
         }
+        for name in job.models.iter().filter_map(|model| model.token_secret.as_ref()) {
+            secrets.storage.insert(name.clone(), required(name)?);
+        }
         Ok(secrets)
     }
 }

@@ -26,6 +26,7 @@ use node_credit::EvidenceQueue;
 use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
 use node_mesh::MeshHandle;
+use node_models::{ModelParts, Models};
 use node_runs::backends::Backends;
 use node_runs::cache::RegionCache;
 use node_runs::logs::LogService;
@@ -186,6 +187,8 @@ impl Placement {
     ) -> Result<Self, StartPlacementError> {
         let PlacementParts { config, me, mesh, stop, .. } = &parts;
         let backends = Backends::new(config.pools.clone());
+        backends.offer(Models::features(&added_keys.models));
+        backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
         let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
         plugins.require_chips_by_config(added_keys.require_chips.clone());
@@ -265,6 +268,18 @@ impl Placement {
         })?;
         let peers = RunPeers { mesh: mesh.clone(), members: members.clone(), negotiation: negotiation.clone() };
         let run_services = RunServices::new(&parts, peers, &plugins, fetcher.clone());
+        let model_parts = ModelParts {
+            me: *me,
+            records: parts.records.clone(),
+            cache: cache.clone(),
+            secrets: Arc::clone(&run_services.secrets),
+            negotiation: negotiation.clone(),
+        };
+        let (models, cached) = (Arc::new(Models::new(&added_keys.models, model_parts)), cache.clone());
+        backends.add_folder_source(models.clone());
+        frames.report_held(Arc::new(move |_: MemberId, digest: &ContentDigest| cached.contains(digest)));
+        let prune = |models: Arc<Models>| async move { models.prune().await };
+        background::every("model_snapshots", Duration::from_secs(86_400), stop, Arc::clone(&models), prune);
         let executor = ExecutorParts {
             backends,
             fetcher: fetcher.clone(),
@@ -361,6 +376,7 @@ impl Placement {
             submits_max: config.http.concurrency_max,
         });
         let service = Arc::new(service.with_checkpoints(run_services.checkpoints.clone()));
+        service.resolve_with(models);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
         Ok(Self {
             tasks: Arc::new(Tasks::start(service, stop.clone())),

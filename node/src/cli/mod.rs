@@ -112,6 +112,9 @@ enum Command {
     /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(node_cli::project_secret::SecretCommand),
+    /// Folders that keep their files from one task to the next: create, list, get, resize, delete, quota.
+    #[command(subcommand)]
+    Volume(node_cli::volume::VolumeCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(node_cli::quota::QuotaCommand),
@@ -300,6 +303,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
         Command::Secret(command) => block_on(node_cli::project_secret::run(command, context)),
+        Command::Volume(command) => block_on(node_cli::volume::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
         Command::Region(command) => block_on(command.run(context)),

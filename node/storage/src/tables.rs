@@ -169,6 +169,18 @@ tables! {
     /// Projects' secrets, encrypted with the vault's key. See [`secrets_of`].
     PROJECT_SECRETS = b'z';
 
+    // node-models
+    /// What the hubs have shown to each token.
+    MODEL_SNAPSHOTS = 0xf3;
+
+    // node-volumes
+    /// The lasting volumes of this region's projects.
+    VOLUMES = 0xf0;
+    /// The lasting volumes that this region keeps.
+    HOSTED_VOLUMES = 0xf1;
+    /// Limits on the volumes of projects and partner regions.
+    VOLUME_QUOTAS = 0xf2;
+
     // node-supply
     /// Operations on machines.
     OPERATIONS = b'M';

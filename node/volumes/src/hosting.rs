@@ -88,7 +88,12 @@ impl Hosting {
             view.created_at = rfc3339(hosted.created_at);
             view
         };
-        Ok(self.all()?.into_iter().filter(|(_, hosted)| hosted.status.state != VolumeState::Deleted).map(view).collect())
+        Ok(self
+            .all()?
+            .into_iter()
+            .filter(|(_, hosted)| hosted.status.state != VolumeState::Deleted)
+            .map(view)
+            .collect())
     }
 
     /// Checks the size, the policy and the quota for a volume that grows to `size_bytes`. Returns `status` with that size
@@ -113,7 +118,8 @@ impl Hosting {
     async fn admit(&self, owner: MemberId, order: &Order) -> Result<Hosted, Reason> {
         let (backends, region) = (&self.parts.backends, self.region());
         let mut pools = backends.pools();
-        let keeps = |name: &str| backends.get(name).is_some_and(|it| it.job_features().contains(JobFeatures::LASTING_VOLUMES));
+        let keeps =
+            |name: &str| backends.get(name).is_some_and(|it| it.job_features().contains(JobFeatures::LASTING_VOLUMES));
         pools.retain(|pool| keeps(&pool.backend));
         let able = pools.iter().take(12).map(|pool| pool.name.as_str()).collect::<Vec<_>>().join(", ");
         let mut refusal = None;
@@ -145,14 +151,18 @@ impl Hosting {
         let action = if order.periods == 0 { VolumeAction::Check } else { VolumeAction::Inspect };
         let report = self.manage(order.id, &hosted, action).await.map_err(|error| error.reason)?;
         if order.periods == 0 && order.host.is_some() && report.host.is_none() {
-            return Err(Reason::new(ReasonCode::BackendUnsupported, format!("pool {pool} has no workers to choose from")));
+            return Err(Reason::new(
+                ReasonCode::BackendUnsupported,
+                format!("pool {pool} has no workers to choose from"),
+            ));
         }
         self.locate(&mut hosted, &report);
         Ok(hosted)
     }
 
     async fn manage(&self, id: TaskId, hosted: &Hosted, action: VolumeAction) -> Result<VolumeReport, AdapterError> {
-        let missing = || AdapterError::passing(ReasonCode::AdapterDown, format!("backend {} is not running", hosted.backend));
+        let missing =
+            || AdapterError::passing(ReasonCode::AdapterDown, format!("backend {} is not running", hosted.backend));
         let adapter = self.parts.backends.get(&hosted.backend).ok_or_else(missing)?;
         let mut request = VolumeRequest::new(id, action, hosted.status.size_bytes, hosted.status.pool.clone());
         request.host.clone_from(&hosted.status.host);

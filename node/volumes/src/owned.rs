@@ -171,7 +171,12 @@ impl Volumes {
     }
 
     /// Checks the project's quota and funds for `more` bytes that add `price_hour_micro`.
-    fn check_limits(&self, project: &str, more: u64, (price_hour_micro, currency): (u64, &str)) -> Result<(), ApiError> {
+    fn check_limits(
+        &self,
+        project: &str,
+        more: u64,
+        (price_hour_micro, currency): (u64, &str),
+    ) -> Result<(), ApiError> {
         let (holder, region) = (Holder::Project(project.to_owned()), self.parts.members.region(self.parts.mesh.me()));
         holder.check(&self.parts.records, &self.sizes_of(project)?, more, (project, &region)).map_err(refused)?;
         let funds = self.parts.negotiation.funds_of(project);
@@ -280,7 +285,10 @@ impl Volumes {
             return Err(ApiError::new(Code::Conflict, format!("volume {name} has the state {}", view.state.name())));
         }
         let Some(more) = size_bytes.checked_sub(owned.wanted_bytes) else {
-            return Err(invalid("size_bytes", format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes))));
+            return Err(invalid(
+                "size_bytes",
+                format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes)),
+            ));
         };
         if more > 0 {
             let _admitting = self.admitting.lock().await;
@@ -311,9 +319,10 @@ impl Volumes {
         self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| {
             let region = self.parts.members.region(member);
             match error {
-                CallError::Unsupported { .. } => {
-                    Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} has no lasting volumes"))
-                }
+                CallError::Unsupported { .. } => Reason::new(
+                    ReasonCode::BackendUnsupported,
+                    format!("the release of {region} has no lasting volumes"),
+                ),
                 _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
             }
         })
@@ -368,7 +377,8 @@ impl Volumes {
                 || owned.is_deleting
                 || owned.rent.is_due
                 || owned.status.state == VolumeState::Creating;
-            is_first || now().0.abs_diff(owned.synced_at.0) >= if is_unfinished { SYNC_EVERY_MS.0 } else { SYNC_EVERY_MS.1 }
+            is_first
+                || now().0.abs_diff(owned.synced_at.0) >= if is_unfinished { SYNC_EVERY_MS.0 } else { SYNC_EVERY_MS.1 }
         };
         let due: Vec<Key> = self.all()?.into_iter().filter(|(_, owned)| is_due(owned)).map(|(key, _)| key).collect();
         let sync = |key: Key| async move {

@@ -40,7 +40,8 @@ impl Holder {
 
     /// Those that have a limit set.
     pub fn all(records: &Records) -> Result<Vec<Self>, Reason> {
-        let keys: Vec<(String, String)> = VOLUME_QUOTAS.rows(records).keys().collect::<Result<_, _>>().map_err(failed)?;
+        let keys: Vec<(String, String)> =
+            VOLUME_QUOTAS.rows(records).keys().collect::<Result<_, _>>().map_err(failed)?;
         let holder = |(kind, name): (String, String)| match kind.as_str() {
             "project" => Some(Self::Project(name)),
             _ => name.parse().ok().map(Self::Partner),
@@ -58,10 +59,18 @@ impl Holder {
     }
 
     /// Checks that `more` bytes fit besides volumes of `sizes`. `name` is the holder's, and `region` this one's.
-    pub fn check(&self, records: &Records, sizes: &[u64], more: u64, (name, region): (&str, &str)) -> Result<(), Reason> {
+    pub fn check(
+        &self,
+        records: &Records,
+        sizes: &[u64],
+        more: u64,
+        (name, region): (&str, &str),
+    ) -> Result<(), Reason> {
         let (kind, used) = (self.kind(), sizes.iter().copied().fold(0, u64::saturating_add));
         let detail = match self.limit(records)? {
-            _ if sizes.len() >= COUNT_MAX => format!("{kind} {name} already has {COUNT_MAX} volumes, which is the limit"),
+            _ if sizes.len() >= COUNT_MAX => {
+                format!("{kind} {name} already has {COUNT_MAX} volumes, which is the limit")
+            }
             Some(limit) if used.saturating_add(more) > limit => format!(
                 "{kind} {name} has {} of volumes and may have {}, so {} more do not fit; the operator of {region} can \
                  raise that with `causeway volume quota SIZE --{kind} {name}`",

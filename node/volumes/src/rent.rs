@@ -63,7 +63,8 @@ mod tests {
         for (period, at) in [(Some(1), 10), (Some(1), 20), (Some(2), 30), (None, 40), (Some(2), 50), (Some(3), 60)] {
             rent.follow(&Status { period, ..Status::default() }, Timestamp(at - 1), Timestamp(at));
         }
-        let spans: Vec<_> = rent.periods.iter().map(|it| (it.number, it.began_at.0, it.ended_at.map(|at| at.0))).collect();
+        let spans: Vec<_> =
+            rent.periods.iter().map(|it| (it.number, it.began_at.0, it.ended_at.map(|at| at.0))).collect();
         assert_eq!(spans, [(1, 9, Some(30)), (2, 29, Some(40)), (3, 59, None)]);
     }
 }

@@ -138,9 +138,8 @@ async fn list_hosted(
     params(("volume" = String, Path, description = "The volume's id")),
     responses((status = 204, description = "Done")))]
 async fn delete_hosted(Service(volumes): Service<Volumes>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
-    let missing = || {
-        ApiError::not_found(format!("hosted volume {id:?}")).hint("`causeway volume list --hosted` shows the ids.")
-    };
+    let missing =
+        || ApiError::not_found(format!("hosted volume {id:?}")).hint("`causeway volume list --hosted` shows the ids.");
     let volume: TaskId = id.parse().map_err(|_| missing())?;
     let deleted = volumes.hosting.delete(None, volume).await;
     let status = deleted.map_err(|reason| ApiError::new(Code::Conflict, reason.detail))?;

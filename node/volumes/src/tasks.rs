@@ -12,7 +12,6 @@ use node_api::problem::{ApiError, FieldError};
 use node_api::volumes::VolumeState;
 use node_runs::shared::{Delivery, FolderSource, StagingRun};
 use node_tasks::service::resolve::Resolver;
-use std::path::PathBuf;
 
 fn invalid(message: String) -> ApiError {
     ApiError::field(FieldError::new("volumes", message))
@@ -37,7 +36,9 @@ impl Volumes {
             return Err(invalid(format!("volume {name} is in {region}, which the task's `placement` excludes")));
         }
         if task.ranks > 1 && !status.is_shared {
-            return Err(invalid(format!("only one server at a time can use volume {name}, but the task has several ranks")));
+            return Err(invalid(format!(
+                "only one server at a time can use volume {name}, but the task has several ranks"
+            )));
         }
         let mut site = VolumeSite::new(owned.id, owned.member, status.pools);
         (site.host, site.class) = (status.host, status.class);
@@ -62,7 +63,9 @@ impl Resolver for Volumes {
             if (site.member, &site.host) != (first.member, &first.host) || !shares_a_pool {
                 let (one, other) = (self.place_of(first), self.place_of(site));
                 let (a, b) = (&volumes[0].name, &volume.name);
-                return Err(invalid(format!("volume {a} is at {one} and volume {b} at {other}, so no run can have both")));
+                return Err(invalid(format!(
+                    "volume {a} is at {one} and volume {b} at {other}, so no run can have both"
+                )));
             }
         }
         for (volume, site) in task.job.lasting_volumes.iter_mut().zip(sites) {
@@ -92,7 +95,9 @@ impl Mounts {
         let hosted = hosted.ok_or_else(|| lost("is not kept in this region"))?;
         match hosted.status.state {
             VolumeState::Ready if hosted.status.pools.contains(&run.lease.pool) && hosted.status.host == site.host => {
-                Ok(Delivery::Mount(RunMount::writable(volume.path.clone(), PathBuf::from(hosted.source))))
+                let mut mount = RunMount::writable(volume.path.clone(), hosted.source);
+                mount.size_bytes = Some(hosted.status.size_bytes);
+                Ok(Delivery::Mount(mount))
             }
             VolumeState::Ready => Err(lost(&format!("is not in pool {}", run.lease.pool))),
             VolumeState::Deleting | VolumeState::Deleted => Err(lost("was deleted")),

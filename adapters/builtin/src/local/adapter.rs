@@ -21,6 +21,7 @@ use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
+use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_files::log;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -45,6 +46,9 @@ const FILLING_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// How long a run waits for a check of its chips. If the tool is slower, the previous check counts.
 const CHIP_CHECK_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// How long a call about a volume waits for the disk. A deletion continues afterwards.
+const VOLUME_CALL_MAX: std::time::Duration = std::time::Duration::from_secs(8);
 
 /// Why the backend cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -334,7 +338,11 @@ impl Adapter for LocalAdapter {
     fn job_features(&self) -> JobFeatures {
         let files = JobFeatures::FOLDERS.with(JobFeatures::URLS).with(JobFeatures::CHECKPOINTS);
         let cache = if self.inner.cache.is_some() { JobFeatures::CACHE } else { JobFeatures::NONE };
-        let files = if self.has_namespaces() { files.with(JobFeatures::MOUNTS).with(cache) } else { files };
+        let files = if self.has_namespaces() {
+            files.with(JobFeatures::MOUNTS).with(JobFeatures::LASTING_VOLUMES).with(cache)
+        } else {
+            files
+        };
         let owns_images = lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.owns_images);
         let has_root = owns_images && !self.inner.launcher.options.images.root_pools.is_empty();
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
@@ -346,6 +354,15 @@ impl Adapter for LocalAdapter {
         let latest = adapter_files::checkpoint::latest(&self.folder(key))
             .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the checkpoint: {error}")))?;
         Ok(latest.filter(|found| found.sequence > after))
+    }
+
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let runs_dir = self.inner.config.runs_dir.clone();
+        let managed = tokio::task::spawn_blocking(move || super::volumes::manage(&runs_dir, &request));
+        match tokio::time::timeout(VOLUME_CALL_MAX, managed).await {
+            Ok(done) => done.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string()))),
+            Err(_) => Err(AdapterError::passing(ReasonCode::Busy, "the machine's disk is still working on it")),
+        }
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {

@@ -76,6 +76,9 @@ impl Runs {
             if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES || name == super::mounts::CACHE {
                 continue;
             }
+            if name == super::volumes::VOLUMES {
+                continue;
+            }
             if name.starts_with('.') {
                 // Partly created or partly removed when the node died.
                 if let Err(error) = remove_tree(&entry.path()) {

@@ -35,6 +35,7 @@ mod secrets;
 pub mod shutdown;
 pub mod supervisor;
 mod uids;
+mod volumes;
 mod warning;
 
 pub use accelerators::{AcceleratorOptions, ChipReader, ChipReading, DeviceOptions};

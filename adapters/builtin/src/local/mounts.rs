@@ -100,7 +100,8 @@ pub(super) fn resolve(runs: &Runs, mounts: &mut [RunMount]) -> Result<(), Adapte
         }
         let shown = mount.source.display().to_string();
         let source = mount.source.canonicalize().ok().filter(|source| source.is_dir());
-        if let Some(settings) = &runs.launcher.options.plugin_mounts {
+        let is_volume = source.as_ref().is_some_and(|it| super::volumes::is_volume(&runs.config.runs_dir, it));
+        if let Some(settings) = runs.launcher.options.plugin_mounts.as_ref().filter(|_| !is_volume) {
             let readable = runs.config.read_paths.iter().filter(|_| !mount.writable);
             let mut allowed = settings.mountable.iter().chain(readable).filter_map(|folder| folder.canonicalize().ok());
             if !allowed.any(|folder| source.as_ref().is_some_and(|source| source.starts_with(folder))) {

@@ -78,6 +78,11 @@ impl Pattern {
     }
 }
 
+/// Matches a whole path as Python's `fnmatch` does: wildcards also match `/` and a leading dot.
+pub fn matches_path(pattern: &str, path: &str) -> bool {
+    matches(&pattern.chars().collect::<Vec<_>>(), &path.chars().collect::<Vec<_>>())
+}
+
 /// Matches one name, backtracking only to the last `*`.
 fn matches(pattern: &[char], name: &[char]) -> bool {
     let (mut at, mut done, mut star) = (0, 0, None);

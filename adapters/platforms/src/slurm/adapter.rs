@@ -18,6 +18,7 @@ use super::site::Site;
 use super::submission::{JobSpec, JobTime, chip_of};
 use super::table::is_live;
 use super::token::Tokens;
+use super::volumes;
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
@@ -28,9 +29,11 @@ use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, Res
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::{DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RunnerTicket};
+use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
-use cpi::resource::{Firmness, PoolSpec, VolumePlace};
+use cpi::resource::{Firmness, PoolSpec, Quantity, VolumePlace};
+use cpi::task::job::JobFeatures;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -45,6 +48,8 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The interval between reads of the QOS and association limits.
 const ACCOUNTING_INTERVAL: Duration = Duration::from_secs(60);
+/// The time limit of a job that deletes a volume, in ms. The next job continues its work.
+const DELETION_MS: u64 = 3_600_000;
 /// The `PATH` of a job.
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
@@ -204,6 +209,36 @@ impl SlurmAdapter {
             limits,
         };
         job.source(&self.config, &cluster, api)
+    }
+
+    /// Has a job delete a volume's folder in `parent`. Returns whether one has finished.
+    async fn delete_volume(&self, parent: &str, request: &VolumeRequest) -> Result<bool, AdapterError> {
+        let name = volumes::deletion_name(request.id);
+        let jobs = self.jobs.named(&name, Duration::ZERO).await?;
+        let is_done = jobs.values().any(|job| job.job_state == "COMPLETED");
+        if is_done || jobs.values().any(is_live) {
+            return Ok(is_done);
+        }
+        let cluster = self.nodes.newest(self.poll() * 5).await?;
+        let classes = cluster.pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
+        let class = classes.min_by_key(|class| class.per_server.chip_milli).map_or("", |class| class.name.as_str());
+        let options = self.site.options(&request.pool, None);
+        let limits = self.nodes.job_limits(&cluster, &request.pool, &options);
+        let job = JobSpec {
+            tag: &name,
+            pool: &request.pool,
+            class,
+            need: &Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, ..Quantity::default() },
+            program: volumes::deletion(parent, request.id),
+            env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
+            time: JobTime::within(DELETION_MS, 0, limits),
+            ranks: 1,
+            options: &options,
+            limits,
+        };
+        let source = job.source(&self.config, &cluster, self.rest.version().await?)?;
+        let document = self.converter.submission(&request.pool, &source)?;
+        self.jobs.submit(&name, 0, self.rest.submit(&document), Duration::ZERO).await.map(|()| false)
     }
 
     /// Polls the jobs named `name` until `wanted` holds. Returns `false` on timeout.
@@ -386,6 +421,19 @@ impl Adapter for SlurmAdapter {
             gangs: true,
             ..Capabilities::default()
         }
+    }
+
+    fn job_features(&self) -> JobFeatures {
+        if self.site.volumes_dir.is_some() { JobFeatures::LASTING_VOLUMES } else { JobFeatures::NONE }
+    }
+
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let parent =
+            self.site.volumes_dir.as_deref().ok_or_else(|| AdapterError::unsupported("keep lasting volumes"))?;
+        let mut report = VolumeReport::default();
+        (report.source, report.is_shared) = (volumes::folder(parent, request.id).into(), true);
+        report.exists = request.action != VolumeAction::Delete || !self.delete_volume(parent, &request).await?;
+        Ok(report)
     }
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {

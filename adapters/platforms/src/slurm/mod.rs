@@ -42,6 +42,7 @@ mod submission;
 mod table;
 mod token;
 mod verdict;
+mod volumes;
 
 pub use adapter::SlurmAdapter;
 pub use backend::SlurmBackend;

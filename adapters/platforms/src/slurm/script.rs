@@ -34,7 +34,7 @@ pub(super) struct Script<'a> {
     pub needs_step: bool,
 }
 
-fn quote(word: &str) -> String {
+pub(super) fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
@@ -68,6 +68,7 @@ impl Script<'_> {
             let on_exit = format!(r#"trap '[ "${{causeway_ready:-}}" ] || exit {EXIT_PREAMBLE}' EXIT"#);
             format!("{on_exit}\nset -e\n{code}\nset +e\ncauseway_ready=1\n")
         });
+        script.push_str(&super::volumes::create(&self.volumes()));
         script.push_str(&super::npus::export(self.chip, &quote(&self.config.srun)));
         if self.config.runner == DOWNLOAD {
             script.push_str(&self.with_download()?);
@@ -77,6 +78,10 @@ impl Script<'_> {
         // `module` is a function that the login scripts define.
         let shell: &[&str] = if preamble.is_some() { &["/bin/bash", "-l", "-c"] } else { &["/bin/sh", "-c"] };
         Ok(shell.iter().map(|word| (*word).to_owned()).chain([script]).collect())
+    }
+
+    fn volumes(&self) -> Vec<String> {
+        super::volumes::folders_of(self.site.volumes_dir.as_deref(), self.request)
     }
 
     /// Downloads the runner to each node, starts it, and deletes it afterwards. Slurm sends SIGTERM to every process of
@@ -121,6 +126,7 @@ exit $causeway_code
         let is_chip = |prefix: &str| self.chip.is_some_and(|model| model.starts_with(prefix));
         let ascend = if is_chip("HWA") || is_chip("GENNPU") { ASCEND_MOUNTS } else { "" };
         let mounts = format!("{folder}:{folder},{runner}:{MOUNTED_RUNNER}:ro{ascend}");
+        let mounts = self.volumes().iter().fold(mounts, |all, volume| format!("{all},{volume}:{volume}"));
         let more = self.site.image_args.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ");
         Ok(match runtime {
             ImageRuntime::Apptainer => {

@@ -46,6 +46,7 @@ pub(super) struct Site {
     pub images: Option<ImageRuntime>,
     pub apptainer: String,
     pub image_args: Vec<String>,
+    pub volumes_dir: Option<String>,
     pub list_timeout_ms: u64,
     pub pools: BTreeMap<String, JobOptions>,
     pub origins: BTreeMap<String, JobOptions>,
@@ -116,6 +117,7 @@ impl Default for Site {
             images: None,
             apptainer: "apptainer".to_owned(),
             image_args: Vec::new(),
+            volumes_dir: None,
             list_timeout_ms: 120_000,
             pools: BTreeMap::new(),
             origins: BTreeMap::new(),
@@ -146,6 +148,7 @@ impl Site {
                 "description": "How jobs run images. Without it, tasks with an image are declined." },
             "apptainer": text("The apptainer or singularity program on the cluster's nodes. Default apptainer, looked up in PATH."),
             "image_args": words("More options for apptainer exec, or for srun with Pyxis."),
+            "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes; without it, the cluster keeps none."),
             "list_timeout_ms": { "type": "integer", "minimum": 1000, "maximum": 3_600_000, "default": 120_000,
                 "description": "Timeout for listing all jobs of a large cluster, in the background." },
             "pools": overrides("Job options by pool. They override those at the top level."),
@@ -181,6 +184,10 @@ impl Site {
         let mut options = self.pools.values().chain(self.origins.values()).chain([&self.defaults]);
         if options.any(|options| options.max_time_minutes == Some(0)) {
             return Err(invalid("max_time_minutes 0: expected at least 1"));
+        }
+        if let Some(path) = self.volumes_dir.as_ref().filter(|path| !path.starts_with('/') || path.contains([',', ':']))
+        {
+            return Err(invalid(format!("volumes_dir {path:?}: expected an absolute path without ',' or ':'")));
         }
         for (key, path) in [("runner", &config.runner), ("run_dir", &config.run_dir)] {
             if self.images.is_some() && path.contains([',', ':']) {

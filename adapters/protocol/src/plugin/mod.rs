@@ -13,6 +13,7 @@ mod serve;
 mod server;
 mod service;
 mod usage;
+mod volumes;
 
 pub use credentials::{credential, owner};
 pub use dial::{Dial, serve_dialled};

@@ -8,6 +8,7 @@ use crate::wire::proto::adapter_server::AdapterServer;
 use crate::wire::proto::folders_server::FoldersServer;
 use crate::wire::proto::host_server::HostServer;
 use crate::wire::proto::jobs_server::JobsServer;
+use crate::wire::proto::volumes_server::VolumesServer;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +65,14 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
-    builder.add_service(bounded(service)).add_service(folders).add_service(usage).add_service(jobs).add_service(host)
+    let volumes = VolumesServer::from_arc(Arc::clone(&service));
+    builder
+        .add_service(bounded(service))
+        .add_service(folders)
+        .add_service(usage)
+        .add_service(jobs)
+        .add_service(volumes)
+        .add_service(host)
 }
 
 pub(super) fn builder() -> Server {

@@ -11,6 +11,7 @@ mod machines;
 mod tasks;
 mod tether;
 mod usage;
+mod volumes;
 
 pub use fault::{fault_of, reason_from_wire, reason_to_wire, status_of};
 pub use folders::{MOUNTS_VARIABLE, read_mounts, write_mounts};

@@ -87,6 +87,12 @@ tags! {
 
     // Machines: from 48.
 
+    // Models and lasting volumes: from 240.
+    /// On a task: its document names models or lasting volumes, which earlier releases cannot read.
+    pub(crate) VOLUME_FIELDS: bool = critical(240);
+    /// On an ask without a task document: the worker that has the task's volumes.
+    pub(crate) VOLUME_HOST: u64 = optional(241);
+
     // Pools: from 64.
 
     // Budgets and balances: from 112.

@@ -26,7 +26,7 @@ fn may_omit_amounts(spec: &TaskSpec) -> bool {
     may_omit(&spec.resources) || spec.variants.iter().any(|variant| may_omit(&variant.resources))
 }
 
-/// Total size of the uploaded files and folders that declare one, and of the datasets.
+/// Total size of the uploaded files and folders that declare one, and of the datasets and models.
 pub fn input_bytes(task: &TaskDocument) -> u64 {
     let datasets = task.job.pinned_datasets().map(|dataset| dataset.size_bytes);
     task.job
@@ -34,5 +34,6 @@ pub fn input_bytes(task: &TaskDocument) -> u64 {
         .iter()
         .map(|folder| folder.size_bytes)
         .chain(datasets)
+        .chain(task.job.pinned_models().map(|(_, bytes)| bytes))
         .fold(super::need::stated_bytes(task), u64::saturating_add)
 }

@@ -25,6 +25,9 @@ pub enum Scores {
 
 /// The only server class that may run a task, whatever its region's credit score. Verification probes use it because,
 /// unlike a placement constraint, it does not appear in the document that the provider receives.
+///
+/// A task with lasting volumes is pinned to their place too, but is subject to credit scores. Its pin may list several
+/// pools, separated by commas, and an empty class admits all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     /// The provider.
@@ -33,6 +36,16 @@ pub struct Pin {
     pub pool: SmolStr,
     /// The server class.
     pub class: SmolStr,
+}
+
+impl Pin {
+    pub(super) fn admits_pool(&self, pool: &str) -> bool {
+        self.pool.split(',').any(|name| name == pool)
+    }
+
+    pub(super) fn admits(&self, pool: &str, class: &str) -> bool {
+        self.admits_pool(pool) && (self.class.is_empty() || self.class == class)
+    }
 }
 
 impl Scores {

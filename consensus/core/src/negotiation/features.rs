@@ -24,6 +24,12 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
     if features.contains(JobFeatures::ARGS) || features.contains(JobFeatures::ROOT) {
         extensions.set(tags::IMAGE_FIELDS, &true);
     }
+    if [JobFeatures::LASTING_VOLUMES, JobFeatures::HUGGING_FACE, JobFeatures::MODELSCOPE]
+        .iter()
+        .any(|it| features.contains(*it))
+    {
+        extensions.set(tags::VOLUME_FIELDS, &true);
+    }
     if features.contains(JobFeatures::DATASETS) {
         extensions.set(tags::DATASET_FIELDS, &true);
     }
@@ -83,6 +89,9 @@ pub(super) fn ask_message(mut ask: Ask, features: JobFeatures) -> Extended<Messa
     let mut extensions = Extensions::default();
     if let Some(document) = ask.document.take_if(|_| ask.mode != AskMode::CommitIf) {
         let needs = JobNeeds { features: features.0, entry_points: EntryPoints::of(&ask.need, &document).0 };
+        if let Some(host) = super::volumes::host_of(&document) {
+            extensions.set(tags::VOLUME_HOST, &host);
+        }
         if needs != JobNeeds::default() {
             extensions.set(tags::JOB_NEEDS, &needs);
             ask.document = Some(legacy::ask_summary(needs));

@@ -71,6 +71,7 @@ mod start_failure;
 mod stay;
 mod target;
 pub(crate) mod timers;
+mod volumes;
 mod work_order;
 
 pub use crate::legacy::digest::{DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, IDENTIFIERS_MAX, JOBS_SEQUENCE};

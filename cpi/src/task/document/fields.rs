@@ -50,6 +50,8 @@ pub(super) enum Shape {
     ExitCodes,
     Input,
     Output,
+    /// A map, or `NAME:PATH` for a lasting volume.
+    Volume,
 }
 
 pub(super) type Convert = fn(&str) -> Result<Value, String>;
@@ -92,7 +94,7 @@ pub(super) const TASK: &[Field] = &[
     optional("placement", Shape::Map(PLACEMENT), "{ regions: [dalian] }"),
     optional("inputs", Shape::List(&Shape::Input), "[train.py, data/]"),
     optional("outputs", Shape::List(&Shape::Output), "[result.json, checkpoints/]"),
-    optional("volumes", Shape::List(&Shape::Map(VOLUME)), "[{ name: scratch, size: 200 GiB, path: tmp }]"),
+    optional("volumes", Shape::List(&Shape::Volume), "[{ name: scratch, size: 200 GiB, path: tmp }]"),
     optional("checkpoint", Shape::Checkpoint, "{ path: checkpoints, every: 30m }"),
     optional("array", Shape::Array, "{ indices: 0-999, concurrency: 10 }"),
     optional("after", TEXTS, "[prepare]"),
@@ -160,6 +162,9 @@ pub(super) const INPUT: &[Field] = &[
     optional("size_bytes", U64, "1024"),
     optional("executable", Shape::Flag, "true"),
     optional("folder", Shape::Flag, "true"),
+    optional("include", TEXTS, r#"["*.json", "*.safetensors"]"#),
+    optional("exclude", TEXTS, r#"["onnx/"]"#),
+    optional("token_secret", Shape::Text, "HF_TOKEN"),
 ];
 
 pub(super) const OUTPUT: &[Field] = &[
@@ -168,10 +173,11 @@ pub(super) const OUTPUT: &[Field] = &[
     optional("optional", Shape::Flag, "true"),
 ];
 
-const VOLUME: &[Field] = &[
+pub(super) const VOLUME: &[Field] = &[
     required("name", Shape::Text, "scratch"),
-    required("size", Shape::Size, "200 GiB"),
+    optional("size", Shape::Size, "200 GiB"),
     required("path", Shape::Folder, "tmp"),
+    optional("home", Shape::Flag, "true"),
 ];
 
 pub(super) const CHECKPOINT: &[Field] =

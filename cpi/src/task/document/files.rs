@@ -1,12 +1,12 @@
 //! Reads inputs and outputs: their short forms, default paths, and spellings such as `./x` and `x/`.
 
 use super::Places;
-use super::fields::{Field, INPUT, OUTPUT};
+use super::fields::{Field, INPUT, OUTPUT, VOLUME};
 use super::reader::{Read, Reader, invalid};
 use crate::task::is_run_path;
-use crate::task::job::{DATASET_SCHEME, InputKind, is_upload, is_url};
+use crate::task::job::{DATASET_SCHEME, Hub, InputKind, is_upload, is_url};
 use crate::text::{Content, Node};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
@@ -31,6 +31,12 @@ impl Reader {
             (None, Some(from)) => default_path(from),
             (None, None) => return Err(invalid(node.at, field.name, "an input needs `from`, or `path` and `digest`")),
         };
+        let is_model = from.as_deref().and_then(Hub::of).is_some();
+        if let Some(name) =
+            ["include", "exclude", "token_secret"].into_iter().find(|name| !is_model && !input[*name].is_null())
+        {
+            return Err(invalid(node.at, name, "this is for an input from hf:// or modelscope://"));
+        }
         input["path"] = target.into();
         if let Some(from) = from {
             input["from"] = from.into();
@@ -41,6 +47,20 @@ impl Reader {
             return Err(invalid(node.at, "folder", "this is for uploaded folders; to send one, write `from: data/`"));
         }
         Ok(input)
+    }
+
+    pub(super) fn volume(&mut self, node: &Node, field: &Field, path: &str) -> Read {
+        if !matches!(node.content, Content::Map(_)) {
+            let parts = self.text(node, field)?.split_once(':');
+            let expected =
+                || invalid(node.at, field.name, "write a lasting volume as NAME:PATH, as in pip-cache:.cache/pip");
+            return parts.map(|(name, at)| json!({ "name": name, "path": folder_path(at) })).ok_or_else(expected);
+        }
+        let volume = self.map(node, VOLUME, path)?;
+        if volume.contains_key("size") && volume.contains_key("home") {
+            return Err(invalid(node.at, "home", "this is for a lasting volume, which has no `size` in a task"));
+        }
+        Ok(volume.into())
     }
 
     pub(super) fn output(&mut self, node: &Node, field: &Field, path: &str) -> Read {
@@ -67,6 +87,7 @@ pub(super) fn renumber(task: &Map<String, Value>, places: &mut Places) {
     };
     group("inputs", |input| InputKind::of(input) as u8);
     group("outputs", |output| u8::from(is_upload(output)));
+    group("volumes", |volume| u8::from(volume["size"].is_null()));
 }
 
 /// Removes leading `./` and trailing slashes.
@@ -95,6 +116,9 @@ fn default_path(from: &str) -> String {
     };
     if let Some(dataset) = from.strip_prefix(DATASET_SCHEME) {
         return dataset.split('@').next().unwrap_or_default().to_owned();
+    }
+    if let Some((_, model)) = Hub::of(from) {
+        return last_name(model.split('@').next().unwrap_or_default());
     }
     if let Some((scheme, rest)) = from.split_once("://") {
         let is_http = scheme.starts_with("http");

@@ -137,6 +137,7 @@ impl Reader {
             Shape::ExitCodes => self.list(node, field, Shape::Whole(i32::MIN.into(), i32::MAX.into()), path),
             Shape::Input => self.input(node, field, path),
             Shape::Output => self.output(node, field, path),
+            Shape::Volume => self.volume(node, field, path),
         }
     }
 

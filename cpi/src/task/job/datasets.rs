@@ -107,11 +107,11 @@ pub struct DatasetOutput {
 impl JobOptions {
     /// The paths of the inputs that are read-only folders, in their canonical order.
     pub fn mounted_paths(&self) -> impl Iterator<Item = &String> {
-        self.datasets.iter().map(|input| &input.path)
+        self.datasets.iter().map(|input| &input.path).chain(self.models.iter().map(|input| &input.path))
     }
 
     pub(in crate::task) fn mounted_paths_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        self.datasets.iter_mut().map(|input| &mut input.path)
+        self.datasets.iter_mut().map(|input| &mut input.path).chain(self.models.iter_mut().map(|input| &mut input.path))
     }
 
     /// The datasets whose versions the origin has pinned.

@@ -1,6 +1,6 @@
 //! The job features that a task needs and that a backend supports.
 
-use super::TaskDocument;
+use super::{Hub, TaskDocument};
 use serde::{Deserialize, Serialize};
 
 /// A set of job features.
@@ -33,6 +33,12 @@ impl JobFeatures {
     pub const CACHE: Self = Self(1 << 9);
     /// Datasets as inputs and outputs. The node provides this on every backend that has [`Self::FOLDERS`].
     pub const DATASETS: Self = Self(1 << 10);
+    /// The backend keeps lasting volumes.
+    pub const LASTING_VOLUMES: Self = Self(1 << 11);
+    /// Inputs from Hugging Face. The node provides this like [`Self::DATASETS`], unless its operator has turned it off.
+    pub const HUGGING_FACE: Self = Self(1 << 12);
+    /// The same for ModelScope.
+    pub const MODELSCOPE: Self = Self(1 << 13);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -46,6 +52,9 @@ impl JobFeatures {
         (Self::MOUNTS, "mounted folders"),
         (Self::CACHE, "cached folders"),
         (Self::DATASETS, "datasets"),
+        (Self::LASTING_VOLUMES, "lasting volumes"),
+        (Self::HUGGING_FACE, "hf:// inputs"),
+        (Self::MODELSCOPE, "modelscope:// inputs"),
     ];
 
     /// The union.
@@ -77,10 +86,14 @@ impl TaskDocument {
         let job = &self.job;
         let is_many = |path: &str| path.ends_with('/') || path.contains(['*', '?']);
         let has_folders = !job.folders.is_empty() || self.outputs.iter().any(|output| is_many(&output.path));
+        let uses = |hub: Hub| job.models.iter().any(|model| Hub::of(&model.from).is_some_and(|(of, _)| of == hub));
         [
             (has_folders, JobFeatures::FOLDERS),
             (!job.datasets.is_empty() || !job.dataset_outputs.is_empty(), JobFeatures::DATASETS),
             (!job.downloads.is_empty() || !job.uploads.is_empty(), JobFeatures::URLS),
+            (uses(Hub::HuggingFace), JobFeatures::HUGGING_FACE),
+            (uses(Hub::ModelScope), JobFeatures::MODELSCOPE),
+            (!job.lasting_volumes.is_empty(), JobFeatures::LASTING_VOLUMES),
             (!job.secrets.is_empty(), JobFeatures::SECRETS),
             (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),

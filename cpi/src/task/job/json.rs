@@ -1,6 +1,6 @@
 //! The canonical JSON form of a [`TaskDocument`]: one flat object, with all kinds of inputs and outputs in their lists.
 
-use super::{DATASET_SCHEME, DatasetOutput, JobOptions, TaskDocument, TaskInput, is_url};
+use super::{DATASET_SCHEME, DatasetOutput, Hub, JobOptions, TaskDocument, TaskInput, is_url};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value, from_value, json, to_value};
 
@@ -28,6 +28,7 @@ pub(in crate::task) enum InputKind {
     Download,
     Task,
     Dataset,
+    Model,
 }
 
 impl InputKind {
@@ -42,6 +43,8 @@ impl InputKind {
             Self::Task
         } else if from.starts_with(DATASET_SCHEME) && entry["digest"].is_null() {
             Self::Dataset
+        } else if Hub::of(from).is_some() {
+            Self::Model
         } else {
             Self::File
         }
@@ -97,6 +100,12 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     for dataset in &job.datasets {
         append("inputs", to_value(dataset)?);
     }
+    for model in &job.models {
+        append("inputs", to_value(model)?);
+    }
+    for volume in &job.lasting_volumes {
+        append("volumes", to_value(volume)?);
+    }
     for upload in &job.uploads {
         append("outputs", to_value(upload)?);
     }
@@ -113,6 +122,7 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
                 InputKind::Folder => job.folders.push(from_value(entry)?),
                 InputKind::Download => job.downloads.push(from_value(entry)?),
                 InputKind::Dataset => job.datasets.push(from_value(entry)?),
+                InputKind::Model => job.models.push(from_value(entry)?),
                 InputKind::Task => {
                     let source = entry["from"].as_str().and_then(|from| from.strip_prefix("task:")).unwrap_or_default();
                     let (task, output) = source.split_once('/').unwrap_or((source, ""));
@@ -120,6 +130,11 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
                     job.task_inputs.push(TaskInput { path, task: task.to_owned(), output: output.to_owned() });
                 }
             }
+        }
+    }
+    if let Some(Value::Array(volumes)) = fields.get_mut("volumes") {
+        for entry in volumes.extract_if(.., |entry| entry["size"].is_null()) {
+            job.lasting_volumes.push(from_value(entry)?);
         }
     }
     if let Some(Value::Array(outputs)) = fields.get_mut("outputs") {

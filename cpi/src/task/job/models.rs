@@ -1,5 +1,6 @@
 //! Inputs that are model repositories: `hf://OWNER/NAME[@REVISION]` and `modelscope://OWNER/NAME[@REVISION]`.
 
+use super::JobFeatures;
 use crate::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -19,7 +20,8 @@ impl Hub {
     /// The hub whose scheme `from` begins with, and the rest.
     pub fn of(from: &str) -> Option<(Self, &str)> {
         let (scheme, rest) = from.split_once("://")?;
-        let hub = [Self::HuggingFace, Self::ModelScope].into_iter().find(|hub| hub.scheme().eq_ignore_ascii_case(scheme));
+        let hub =
+            [Self::HuggingFace, Self::ModelScope].into_iter().find(|hub| hub.scheme().eq_ignore_ascii_case(scheme));
         Some((hub?, rest))
     }
 
@@ -28,6 +30,14 @@ impl Hub {
         match self {
             Self::HuggingFace => "hf",
             Self::ModelScope => "modelscope",
+        }
+    }
+
+    /// The job feature of its inputs.
+    pub fn feature(self) -> JobFeatures {
+        match self {
+            Self::HuggingFace => JobFeatures::HUGGING_FACE,
+            Self::ModelScope => JobFeatures::MODELSCOPE,
         }
     }
 
@@ -63,7 +73,8 @@ impl FromStr for ModelSource {
                 && !name.starts_with('.')
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
         };
-        let (repository, form) = (repository.trim_end_matches('/'), format!("{}://OWNER/NAME[@REVISION]", hub.scheme()));
+        let (repository, form) =
+            (repository.trim_end_matches('/'), format!("{}://OWNER/NAME[@REVISION]", hub.scheme()));
         match repository.split('/').collect::<Vec<_>>()[..] {
             [owner, name] if is_name(owner) && is_name(name) => {}
             ["datasets" | "spaces", _, _, ..] => return Err(format!("only models are supported: write {form}")),
@@ -115,6 +126,11 @@ pub struct ModelInput {
 }
 
 impl super::JobOptions {
+    /// The digest and the size of each model that the origin has pinned.
+    pub fn pinned_models(&self) -> impl Iterator<Item = (ContentDigest, u64)> {
+        self.models.iter().filter_map(|model| model.digest.zip(model.size_bytes))
+    }
+
     /// Removes what the origin added to models and volumes, so that a repeated submission can be recognised.
     pub fn unpin_models_and_volumes(&mut self) {
         self.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);

@@ -133,6 +133,8 @@ impl TaskDocument {
         (first_download..).zip(&mut job.downloads).for_each(|(at, input)| visit("inputs", at, "from", &mut input.from));
         (first_upload..).zip(&mut job.uploads).for_each(|(at, output)| visit("outputs", at, "to", &mut output.to));
         (0..).zip(&mut spec.volumes).for_each(|(at, volume)| visit("volumes", at, "path", &mut volume.path));
+        let lasting = (spec.volumes.len()..).zip(&mut job.lasting_volumes);
+        lasting.for_each(|(at, volume)| visit("volumes", at, "path", &mut volume.path));
         job.checkpoint.iter_mut().for_each(|checkpoint| visit("checkpoint", 0, "path", &mut checkpoint.path));
     }
 

@@ -1,9 +1,9 @@
 //! Validates inputs, outputs and volumes.
 //!
-//! Entries are numbered as in the canonical JSON form: files, folders, downloads, outputs of other tasks, then datasets.
+//! Entries are numbered as in the canonical JSON form: files, folders, downloads, outputs of other tasks, datasets, then models.
 
-use super::{Check, FILES_MAX, VOLUMES_MAX, is_run_path, is_volume_name};
-use crate::task::job::{DatasetRef, JobOptions, is_url};
+use super::{Check, FILES_MAX, VOLUMES_MAX, is_run_path, is_variable_name, is_volume_name};
+use crate::task::job::{DatasetRef, JobOptions, ModelSource, is_url};
 use crate::task::{InputFile, TaskSpec};
 use std::collections::BTreeSet;
 
@@ -70,7 +70,8 @@ impl Check<'_> {
                 None | Some("") => self.wrong(format!("inputs[{index}]"), "`from` or `digest` is required"),
                 Some(from) if is_url(from) => self.wrong(format!("inputs[{index}]"), "a URL has no `size_bytes`"),
                 Some(from) => {
-                    let message = "only s3://, https:// and http:// URLs are supported";
+                    let message =
+                        "only s3://, https:// and http:// URLs are supported, and hf:// and modelscope:// for models";
                     self.unless(!from.contains("://"), &format!("inputs[{index}].from"), message);
                 }
             }
@@ -128,6 +129,20 @@ impl Check<'_> {
         }
     }
 
+    pub(super) fn models(&mut self, task: &TaskSpec, job: &JobOptions) {
+        for (index, model) in (input_paths(task, job).len() - job.models.len()..).zip(&job.models) {
+            if let Err(message) = model.from.parse::<ModelSource>() {
+                self.wrong(format!("inputs[{index}].from"), message);
+            }
+            for (name, patterns) in [("include", &model.include), ("exclude", &model.exclude)] {
+                let is_valid = patterns.len() <= 64 && patterns.iter().all(|it| (1..=255).contains(&it.len()));
+                self.unless(is_valid, &format!("inputs[{index}].{name}"), "at most 64 patterns of 1 to 255 bytes");
+            }
+            let is_secret = model.token_secret.as_deref().is_none_or(is_variable_name);
+            self.unless(is_secret, &format!("inputs[{index}].token_secret"), "write a secret's name, such as HF_TOKEN");
+        }
+    }
+
     pub(super) fn outputs(&mut self, task: &TaskSpec, job: &JobOptions) {
         self.unless(task.outputs.len() + job.uploads.len() <= FILES_MAX, "outputs", "at most 1000 outputs");
         for (index, path) in output_paths(task, job).enumerate() {
@@ -152,27 +167,33 @@ impl Check<'_> {
     }
 
     pub(super) fn volumes(&mut self, task: &TaskSpec, job: &JobOptions) {
-        if task.volumes.is_empty() {
+        if task.volumes.is_empty() && job.lasting_volumes.is_empty() {
             return;
         }
-        self.unless(task.volumes.len() <= VOLUMES_MAX, "volumes", "at most 8 volumes");
+        self.unless(task.volumes.len() + job.lasting_volumes.len() <= VOLUMES_MAX, "volumes", "at most 8 volumes");
+        let homes = job.lasting_volumes.iter().filter(|volume| volume.home).count();
+        self.unless(homes <= 1, "volumes", "only one volume can be the home");
         let mut names = BTreeSet::new();
         let mut taken: Vec<&str> = input_paths(task, job).into_iter().map(|(path, _)| path).collect();
         taken.extend(output_paths(task, job).map(|path| path.trim_end_matches('/')));
         taken.extend(job.checkpoint.iter().map(|checkpoint| checkpoint.path.as_str()));
-        for (index, volume) in task.volumes.iter().enumerate() {
+        let scratch = task.volumes.iter().map(|volume| (&volume.name, &volume.path, Some(volume.size)));
+        let lasting = job.lasting_volumes.iter().map(|volume| (&volume.name, &volume.path, None));
+        for (index, (name, path, size)) in scratch.chain(lasting).enumerate() {
             let at = format!("volumes[{index}]");
-            let name = "1 to 32 of a-z, 0-9 and -, beginning with a letter and not ending with -";
-            self.unless(is_volume_name(&volume.name), &format!("{at}.name"), name);
-            self.unless(names.insert(&volume.name), &format!("{at}.name"), "volume names must be unique");
-            self.at_least(&format!("{at}.size"), volume.size, VOLUME_BYTES_MIN);
-            self.path(&format!("{at}.path"), &volume.path);
+            let rule = "1 to 32 of a-z, 0-9 and -, beginning with a letter and not ending with -";
+            self.unless(is_volume_name(name), &format!("{at}.name"), rule);
+            self.unless(names.insert(name), &format!("{at}.name"), "volume names must be unique");
+            if let Some(size) = size {
+                self.at_least(&format!("{at}.size"), size, VOLUME_BYTES_MIN);
+            }
+            self.path(&format!("{at}.path"), path);
             // On some platforms a volume is a separate disk, where inputs are not staged and outputs are not collected.
-            if let Some(other) = taken.iter().find(|other| overlap(other, &volume.path)) {
+            if let Some(other) = taken.iter().find(|other| overlap(other, path)) {
                 let rule = "a volume must not overlap inputs, outputs, the checkpoint or other volumes";
                 self.wrong(format!("{at}.path"), format!("overlaps {other:?}; {rule}"));
             }
-            taken.push(&volume.path);
+            taken.push(path);
         }
     }
 

@@ -8,6 +8,7 @@ use consensus_billing::money::MICRO_MAX;
 use consensus_billing::proof::Hash;
 use consensus_billing::rating::{FreeReason, Terms, Usage};
 use consensus_billing::receipt::{Kind, Objection, Receipt, SignedReceipt, VerifyError};
+use consensus_billing::rental::{VOLUME, VOLUME_COUNTER, kind_of};
 use consensus_billing::run::Receipts;
 use consensus_core::codec;
 use cpi::ids::{Epoch, Fence, MemberId};
@@ -19,11 +20,11 @@ use serde_json::{Value, json};
 const VERSION: u8 = 1;
 const EVIDENCE_BYTES_MAX: usize = 64 << 10;
 
-/// A receipt's id: `TASK-FENCE`. For a machine or reservation, that word replaces the fence's counter.
+/// A receipt's id: `TASK-FENCE`. For a machine, reservation or volume, that word replaces the fence's counter.
 pub fn receipt_id(run: RunId) -> String {
     match Subject::of(run) {
         Subject::Task => format!("{}-{}", run.task, run.fence),
-        subject => format!("{}-{}.{}.{}", run.task, subject.name(), run.fence.epoch.member, run.fence.attempt),
+        _ => format!("{}-{}.{}.{}", run.task, kind_of(run), run.fence.epoch.member, run.fence.attempt),
     }
 }
 
@@ -33,7 +34,8 @@ pub fn parse_receipt_id(text: &str) -> Option<RunId> {
     let (counter, rest) = fence.split_once('.')?;
     let (member, attempt) = rest.split_once('.')?;
     let subject = [Subject::Machine, Subject::Reservation].into_iter().find(|subject| subject.name() == counter);
-    let counter = subject.map_or_else(|| counter.parse().ok(), Subject::counter)?;
+    let other = || if counter == VOLUME { Some(VOLUME_COUNTER) } else { counter.parse().ok() };
+    let counter = subject.map_or_else(other, Subject::counter)?;
     let epoch = Epoch { counter, member: member.parse().ok()? };
     Some(RunId { task: task.parse().ok()?, fence: Fence { epoch, attempt: attempt.parse().ok()? } })
 }
@@ -88,7 +90,7 @@ impl ReceiptView {
             |(reason, duration_ms): (FreeReason, u64)| FreeTimeView { reason: reason.name().to_owned(), duration_ms };
         Self {
             id: receipt_id(run),
-            kind: Subject::of(run).name().to_owned(),
+            kind: kind_of(run).to_owned(),
             task: run.task.to_string(),
             resource: (Subject::of(run) != Subject::Task).then(|| terms.lease.to_string()),
             side: parties.side,

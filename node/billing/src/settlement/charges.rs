@@ -5,7 +5,6 @@ use super::{Selection, Settlements};
 use crate::discounts::History;
 use crate::labels;
 use crate::service::{SCAN_ROWS, bad_token, internal};
-use consensus_billing::allocation::Subject;
 use consensus_billing::money::Currency;
 use consensus_billing::month::{Month, MonthKey};
 use consensus_billing::period::Period;
@@ -163,7 +162,7 @@ impl Settlements {
         let billed_ms = saturate(charge.sums.billed_ms);
         let measure = receipt.basis.as_ref().map(|basis| basis.measure(&receipt.quantity, billed_ms.unsigned_abs()));
         let run = ChargedRun {
-            kind: Subject::of(receipt.run).name().to_owned(),
+            kind: consensus_billing::rental::kind_of(receipt.run).to_owned(),
             measure_unit: measure.map(|measure| measure.unit.name().to_owned()),
             measure_micro: measure.and_then(|it| it.micro).map(|micro| saturate(micro.into()) * billed_ms.signum()),
             receipt: receipt_id(receipt.run),

@@ -57,6 +57,9 @@ pub struct CommandArgs {
     /// Another input: a file, folder, pattern, URL or `task:TASK/OUTPUT`.
     #[arg(long, value_name = "SOURCE")]
     input: Vec<String>,
+    /// Mount this lasting volume of the project at a path in the run's directory.
+    #[arg(long, value_name = "NAME:PATH")]
+    volume: Vec<String>,
     #[command(flatten)]
     links: LinkArgs,
     /// Bring back this file, folder or pattern of the run's directory.
@@ -157,6 +160,7 @@ impl CommandArgs {
             "grace_period": self.grace_period,
             "secrets": self.secret,
             "inputs": self.input,
+            "volumes": self.volume,
             "outputs": self.fetch,
             "checkpoint": self.checkpoint,
             "array": self.array,

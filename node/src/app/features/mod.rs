@@ -59,6 +59,7 @@ features! {
     supply::intake => node_intake::routes::router,
     supply::orders => node_orders::routes::router,
     money::billing => node_billing::routes::router,
+    money::volumes => node_volumes::routes::router,
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
     restore::accounts,

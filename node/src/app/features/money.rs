@@ -55,6 +55,21 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn volumes(app: &mut App) -> anyhow::Result<()> {
+    let placement = app.placement()?;
+    let parts = node_volumes::VolumeParts {
+        records: app.records.clone(),
+        mesh: app.mesh.clone(),
+        members: placement.members.clone(),
+        backends: placement.plugins.backends().clone(),
+        negotiation: placement.negotiation.clone(),
+        accounts: app.config.billing.enabled.then(|| app.get::<node_billing::Accounts>()).transpose()?,
+    };
+    let volumes = app.provide(node_volumes::Volumes::start(parts, &app.stop));
+    placement.tasks.service().resolve_with(Arc::new(volumes));
+    Ok(())
+}
+
 /// Looks a server class up among this region's current pools, and its models in the active dictionary.
 fn measurement_basis(plugins: Arc<Plugins>, dictionary: DictionaryService) -> BasisLookup {
     Arc::new(move |pool, class| {

@@ -274,6 +274,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/checkpoints",
     // A name is created once; a second request gets 409.
     "/v1/projects",
+    "/v1/volumes",
     "/v1/users",
     "/v1/groups",
     "/v1/roles",

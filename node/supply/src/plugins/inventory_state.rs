@@ -145,7 +145,11 @@ pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeM
         let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
         let own = started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features());
         // The node copies a dataset to a backend that cannot mount it.
-        if own.contains(JobFeatures::FOLDERS) { own.with(JobFeatures::DATASETS) } else { own }
+        if own.contains(JobFeatures::FOLDERS) {
+            own.with(JobFeatures::DATASETS).with(backends.node_features())
+        } else {
+            own
+        }
     };
     declared.iter().map(|pool| (pool.name.clone(), of(pool))).collect()
 }

@@ -8,6 +8,7 @@ use adapter_contract::contract::{
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
+use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_host::WORKER_POOL;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -106,6 +107,10 @@ impl Adapter for Workers {
     fn job_features(&self) -> JobFeatures {
         let common = self.placed().map(|worker| worker.record.features.0).reduce(|a, b| a & b);
         JobFeatures(common.unwrap_or_default())
+    }
+
+    async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        self.manage_worker_volume(request).await
     }
 
     async fn health(&self) -> AdapterHealth {

@@ -13,6 +13,7 @@ mod backend;
 mod enrolment;
 mod monitor;
 mod roster;
+mod volumes;
 
 use crate::hosts::{HostTable, Machine};
 use crate::plugins::{PluginRows, PluginRowsError};

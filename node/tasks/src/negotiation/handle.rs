@@ -56,7 +56,8 @@ impl NegotiationHandle {
         self.funds.store(Arc::new(funds));
     }
 
-    pub(crate) fn funds_of(&self, project: &str) -> BTreeMap<String, u64> {
+    /// What a project may still spend, by currency. Empty if nothing limits it.
+    pub fn funds_of(&self, project: &str) -> BTreeMap<String, u64> {
         self.funds.load().get(project).cloned().unwrap_or_default()
     }
 

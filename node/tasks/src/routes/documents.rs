@@ -188,6 +188,7 @@ pub async fn document(
     })?;
     document.restore_task_variable(id);
     document.job.notify = service.notification(id);
+    document.job.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);
     let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();
     Ok(Json(DocumentView { yaml: yaml_of(&document), document }))
 }

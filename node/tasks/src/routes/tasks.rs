@@ -109,6 +109,9 @@ pub async fn submit(
         (None, Some(_)) => return Err(ApiError::parameter("checkpoint", "needs `resume`")),
         (None, None) => {}
     }
+    if let Ok(Service(service)) = &service {
+        service.resolve_names(owner.project, &mut spec).await?;
+    }
     let mut warnings = warnings_of(&spec);
     if let (Some(notify), Some(notifier)) = (&spec.job.notify, state.extension::<TaskNotifier>()) {
         warnings.extend(notifier.check(owner.project, notify)?);
@@ -180,7 +183,10 @@ pub async fn plan(
 ) -> Result<Json<PricedPlanView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit);
     let _slot = admit(&service, &owner).await?;
-    let (spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
+    let (mut spec, owner, mut hidden) = (body.parse(&state)?, owner?, Vec::new());
+    if let Ok(Service(service)) = &service {
+        service.resolve_names(owner.project, &mut spec).await?;
+    }
     for InputArtifact { digest, .. } in named_inputs(&spec) {
         if !may_read(&state, &creator.caller, &digest).await? {
             hidden.push(digest);

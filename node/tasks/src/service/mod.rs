@@ -27,6 +27,7 @@ mod purchase;
 pub(crate) mod render;
 mod repeats;
 mod reports;
+pub mod resolve;
 mod results;
 mod resume;
 pub mod retention;
@@ -122,6 +123,7 @@ pub struct TaskService {
     places: Arc<Semaphore>,
     checkpoints: Option<TaskCheckpoints>,
     retry_lock: Mutex<()>,
+    resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
     /// Tasks that the notifier has yet to follow.
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
 }
@@ -174,6 +176,7 @@ impl TaskService {
             places,
             checkpoints: None,
             retry_lock: Mutex::default(),
+            resolvers: Default::default(),
             subscribed: Default::default(),
         }
     }
@@ -398,6 +401,7 @@ impl TaskService {
             Some((digest, stored.or(input.size_bytes)?))
         };
         let folders = spec.job.folders.iter().map(|folder| (folder.digest, folder.size_bytes));
+        let folders = folders.chain(spec.job.pinned_models());
         let inputs: Vec<(ContentDigest, u64)> = spec.inputs.iter().filter_map(sized).chain(folders).collect();
         need.input_bytes = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         if !need.is_bounded() {

@@ -10,6 +10,7 @@ impl TaskService {
         let without_index = |mut spec: TaskDocument| {
             spec.job.folders.pop_if(|folder| self.parts.store.is_file_index(folder));
             spec.job.notify = None;
+            spec.job.unpin_models_and_volumes();
             serde_json::to_value(spec).ok()
         };
         let earlier = self.document(task).ok().and_then(|document| serde_json::from_slice(&document).ok());

@@ -78,6 +78,7 @@ impl TaskService {
             _ => None,
         };
         source.into_iter().for_each(|source| source.add_to(&mut spec));
+        self.resolve_names(&task.project, &mut spec).await?;
         let owner = Owner { user: &user, project: &task.project }.to_string();
         let slot = self.parts.negotiation.admission().admit(&task.project).await?;
         let new = match self.submit_admitted(&owner, None, spec, None, Some(slot)).await {

@@ -68,7 +68,10 @@ impl Child<'_> {
         umask(Mode::from_bits_truncate(0o022));
         set_limit(Resource::RLIMIT_CORE, 0, "limit of core files")?;
         set_limit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX, "limit of open files")?;
-        set_limit(Resource::RLIMIT_FSIZE, file_bytes_max(&self.record.request), "limit of file sizes")?;
+        // A volume may grow while the run lasts, so only the count of its files limits them.
+        let has_volumes = self.record.options.mounts.iter().any(|mount| mount.size_bytes.is_some());
+        let file_bytes = if has_volumes { RLIM_INFINITY } else { file_bytes_max(&self.record.request) };
+        set_limit(Resource::RLIMIT_FSIZE, file_bytes, "limit of file sizes")?;
         // RDMA and pinned buffers lock memory, which the memory limit bounds. Raising the hard limit needs privileges.
         let locked = if self.group.is_some() { RLIM_INFINITY } else { self.record.request.need.memory_bytes };
         if setrlimit(Resource::RLIMIT_MEMLOCK, locked, locked).is_err() {

@@ -8,6 +8,7 @@ use crate::local::Network;
 use crate::local::container::Image;
 use crate::local::folder::RunRecord;
 use adapter_contract::job::{ARGS_VARIABLE, RunSecrets, USER_VARIABLE};
+use adapter_contract::volume::HOME_VARIABLE;
 use nix::unistd::{Gid, Uid};
 use std::path::{Path, PathBuf};
 
@@ -40,12 +41,13 @@ pub(super) fn variables(
     let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
     let path =
         of_image.remove("PATH").unwrap_or_else(|| search_path(if image.is_some() { &[] } else { &inside.readable }));
-    let (home, tmp) = (inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
+    let home = request.env.get(HOME_VARIABLE).map_or_else(|| inside.work.clone(), |path| inside.work.join(path));
+    let (home, work, tmp) = (home.to_string_lossy(), inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
     let user = if image.is_some() && request.env.contains_key(USER_VARIABLE) { "root" } else { USER };
     let defaults = [
         ("PATH", &*format!("{home}/.local/bin:{path}")),
         ("HOME", &home),
-        ("PWD", &home),
+        ("PWD", &work),
         ("TMPDIR", &tmp),
         ("LANG", "C.UTF-8"),
         ("USER", user),

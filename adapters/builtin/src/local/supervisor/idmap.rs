@@ -30,6 +30,11 @@ pub(super) fn lend(folder: &Path, id: u32) -> io::Result<()> {
     }
 }
 
+/// Whether [`lend`] can map the ids in `folder`.
+pub(super) fn can_lend(folder: &Path, id: u32) -> bool {
+    mapping(id).and_then(|mapping| sys::mapped_mount(folder, &mapping, true)).is_ok()
+}
+
 /// A user namespace that maps the node's ids to `id`.
 fn mapping(id: u32) -> io::Result<File> {
     // The kernel takes the mapping from a user namespace, which only a process can create.

@@ -20,6 +20,7 @@ mod sys;
 mod unlinked;
 mod uplink;
 mod view;
+mod volumes;
 
 use super::folder::{Notice, NoticeState};
 use super::group::Controllers;

@@ -63,6 +63,8 @@ pub(super) struct Scratch {
     counted_bytes: Option<u64>,
     /// The previous walk exceeded the limit.
     over: bool,
+    /// The result of the last complete walk, until it is taken.
+    total: Option<u64>,
 }
 
 /// A file's disk usage. Excludes XFS's speculative preallocation, which can double a growing file and is reclaimed
@@ -86,6 +88,16 @@ impl Scratch {
         Self::new(folders, bytes_max)
     }
 
+    /// A walk over one folder, without a limit.
+    pub fn of_folder(folder: PathBuf) -> Self {
+        Self::new(vec![folder], u64::MAX)
+    }
+
+    /// Returns the bytes in the folders, once after each complete walk.
+    pub fn take_total(&mut self) -> Option<u64> {
+        self.total.take()
+    }
+
     fn new(folders: Vec<PathBuf>, bytes_max: u64) -> Self {
         Self {
             folders,
@@ -103,6 +115,7 @@ impl Scratch {
             bytes: 0,
             counted_bytes: None,
             over: false,
+            total: None,
         }
     }
 
@@ -213,6 +226,7 @@ impl Scratch {
                         self.next += 1;
                         self.enter(folder);
                     } else if !self.count_unlinked(&pids) {
+                        self.total = Some(self.bytes);
                         self.restart(false);
                         return None;
                     }

@@ -12,6 +12,7 @@ use adapter_contract::ticket::{
     VOLUMES_VARIABLE,
 };
 use adapter_contract::vault::Secret;
+use adapter_contract::volume::HOME_VARIABLE;
 use adapter_files::log::LogWriter;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
@@ -101,7 +102,8 @@ fn environment<'a>(
     drop_redundant(&mut variables, Path::new("/dev"));
     super::npus::select(&mut variables, Path::new("/dev"));
     let (work, tmp) = (setting.folder.join("work"), crate::program::folder::create_tmp(setting)?);
-    let folders = [("HOME", &work), ("PWD", &work), ("TMPDIR", &tmp)];
+    let home = order.env.get(HOME_VARIABLE).map_or_else(|| work.clone(), |path| work.join(path));
+    let folders = [("HOME", &home), ("PWD", &work), ("TMPDIR", &tmp)];
     variables.extend(folders.map(|(name, path)| (name.to_owned(), path.as_os_str().as_bytes().to_vec())));
     let (plain, refused): (Vec<_>, Vec<_>) = order.env.iter().partition(|(name, wanted)| {
         !selects_devices(name) || variables.get(*name).is_some_and(|assigned| is_among(wanted.as_bytes(), assigned))

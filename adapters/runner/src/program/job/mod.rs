@@ -1,5 +1,6 @@
 //! The command of a run: the handle that connections use, and the channels to the task that supervises it.
 
+mod lasting;
 mod launch;
 mod npus;
 mod result;

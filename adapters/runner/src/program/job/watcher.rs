@@ -113,6 +113,7 @@ impl Watcher {
     /// Supervises the command until it has ended, then publishes its result.
     pub async fn watch(mut self) {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
+        let mut overfull = super::lasting::watch(&self.order);
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let suspended = Duration::from_millis(if self.is_frozen() { FROZEN_MS_MAX } else { 0 });
@@ -132,6 +133,9 @@ impl Watcher {
                         pids().signal(Signal::SIGCONT);
                     }
                     self.note_checkpoint(outcome);
+                }
+                Some(why) = overfull.recv() => {
+                    self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.grace(TIME_LIMIT_GRACE));
                 }
                 true = terminated(self.terminate.as_mut()) => {
                     self.by_platform = true;

@@ -68,6 +68,7 @@ impl Origin {
             None => None,
         };
         self.directory.demand_mut().count(&submission.need);
+        crate::negotiation::volumes::pin(&mut submission.scores, &submission.document);
         if let Some(pin) = submission.scores.pin() {
             extensions.set(tags::PIN, pin);
         }

@@ -49,7 +49,8 @@ impl Origin {
     }
 
     /// Begins a plan.
-    pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, request: PlanRequest, out: &mut Outbox) {
+    pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, mut request: PlanRequest, out: &mut Outbox) {
+        crate::negotiation::volumes::pin(&mut request.scores, &request.document);
         if self.plans.len() >= PLANS_MAX {
             self.plans.pop_first();
         }

@@ -71,6 +71,7 @@ pub(super) fn places(region: &Region, task: &Task, dictionary: &Dictionary) -> V
             let fitting = pool.classes.iter().filter(|class| {
                 let quantity = way.at(class.chip.as_ref(), class.volumes());
                 !way.lacks_volumes(class.volumes())
+                    && task.scores.pin().is_none_or(|pin| pin.admits(&pool.name, &class.name))
                     && region.missing_features(pool, class, task.features) == JobFeatures::NONE
                     && !way.lacks_gangs(class.gangs())
                     && !need.lacks_stop(class.stops_on_lapse())

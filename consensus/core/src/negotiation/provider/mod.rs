@@ -31,6 +31,7 @@ mod renewing;
 mod restrictions;
 mod shared;
 mod signal;
+mod volumes;
 
 use super::action::RunOrder;
 use super::amount::total_of;

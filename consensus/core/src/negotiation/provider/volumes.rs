@@ -38,7 +38,10 @@ impl Provider {
         let spec = spec.ok_or_else(|| Reason::new(ReasonCode::AdapterDown, format!("pool {pool} is not available")))?;
         let own_only = self.config.provider.own_only_pools.get(pool).or(self.restrictions.own_only_pools.get(pool));
         if let Some(why) = own_only.filter(|_| from != self.me) {
-            return Err(Reason::new(ReasonCode::PolicyRefused, format!("pool {pool} serves only its own region: {why}")));
+            return Err(Reason::new(
+                ReasonCode::PolicyRefused,
+                format!("pool {pool} serves only its own region: {why}"),
+            ));
         }
         if from != self.me && self.unpriced_from(spec, at) == Some(at) {
             return Err(Reason::new(ReasonCode::PoolCordoned, format!("pool {pool} has no valid tariff")));

@@ -26,6 +26,12 @@ fn refuse(request: &RankingRequest<'_>, clause: Clause, code: ReasonCode, detail
     (clause, if request.verbose { Reason::new(code, detail()) } else { code.into() })
 }
 
+/// Why a pin keeps a task from `place`. A probe's pin gives no reason.
+fn lacks_volumes(features: JobFeatures, place: impl std::fmt::Display) -> String {
+    let has_volumes = features.contains(JobFeatures::LASTING_VOLUMES);
+    if has_volumes { format!("{place} does not have the task's volumes") } else { String::new() }
+}
+
 /// The shapes of each variant, computed once for all regions and only if some digest lists shapes.
 #[derive(Default)]
 pub(crate) struct VariantShapes(OnceCell<Vec<Vec<Shape>>>);
@@ -73,10 +79,13 @@ pub(crate) fn judge(
         }));
     }
     let pin = request.scores.pin();
+    let has_volumes = features.contains(JobFeatures::LASTING_VOLUMES);
     if pin.is_some_and(|pin| pin.member != member) {
-        return Err(refuse(request, Clause::Regions, ReasonCode::RegionExcluded, String::new));
+        return Err(refuse(request, Clause::Regions, ReasonCode::RegionExcluded, || {
+            lacks_volumes(features, &place.region)
+        }));
     }
-    if let Some(shortfall) = region.credit_shortfall.as_ref().filter(|_| pin.is_none()) {
+    if let Some(shortfall) = region.credit_shortfall.as_ref().filter(|_| pin.is_none() || has_volumes) {
         return Err(refuse(request, Clause::Credit, ReasonCode::PolicyRefused, || {
             format!("{} has {shortfall}", place.region)
         }));
@@ -174,7 +183,7 @@ pub(crate) fn judge(
     if best.is_none() && closest.as_ref().is_none_or(|(_, reason)| !reason.code.is_retryable()) {
         // A pool whose platform has been down since its node started has no classes, and may turn out to fit.
         let is_unknown = |pool: &&PoolDigest| {
-            pool.down && !pool.cordoned && pool.classes.is_empty() && pin.is_none_or(|pin| pin.pool == pool.name)
+            pool.down && !pool.cordoned && pool.classes.is_empty() && pin.is_none_or(|pin| pin.admits_pool(&pool.name))
         };
         if let Some(pool) = digest.pools.iter().find(is_unknown) {
             return Err(refuse(request, Clause::Capacity, ReasonCode::AdapterDown, || {
@@ -241,8 +250,9 @@ pub(crate) fn fit(
 ) -> Result<(Quantity, u64), Refusal> {
     let Wanted { pool, class, way, .. } = wanted;
     let place = &region.place.region;
-    if request.scores.pin().is_some_and(|pin| pin.pool != pool.name || pin.class != class.name) {
-        return Err(refuse(request, Clause::Filter, ReasonCode::FilterMismatch, String::new));
+    if request.scores.pin().is_some_and(|pin| !pin.admits(&pool.name, &class.name)) {
+        let detail = || lacks_volumes(features, format_args!("{place}/{}/{}", pool.name, class.name));
+        return Err(refuse(request, Clause::Filter, ReasonCode::FilterMismatch, detail));
     }
     if let Some(prefix) = &request.wishes.prefix
         && !region.has_prefix(pool, prefix)

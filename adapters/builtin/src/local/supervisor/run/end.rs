@@ -18,6 +18,9 @@ impl Supervision<'_> {
     /// Call this after the last step.
     pub(super) fn finish(&mut self, upload_failure: Option<Reason>) -> io::Result<()> {
         self.reap();
+        for warning in self.volumes.iter().filter_map(|volume| volume.count_finally()) {
+            self.logs.note(&warning);
+        }
         if let Some(init) = self.namespaces.close() {
             // Do not wait for a process that is stuck in the kernel.
             if !self.stuck {

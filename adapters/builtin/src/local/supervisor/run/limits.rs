@@ -9,6 +9,7 @@ use crate::local::memory::{Resident, system_v_bytes};
 use crate::local::supervisor::child::open_files_max;
 use crate::local::supervisor::scratch::{SCAN_INTERVAL_MS, allowance, file_bytes_max};
 use crate::local::supervisor::view;
+use crate::local::supervisor::volumes::RunVolume;
 use adapter_files::limits::{Limit, LimitHit, LimitsHit, SAVING_GRACE_MS};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
@@ -110,6 +111,10 @@ impl Supervision<'_> {
             return;
         }
         self.read_counters();
+        if let Some(why) = self.volumes.iter_mut().find_map(RunVolume::count_step).filter(|_| self.cause.is_none()) {
+            // Unlike its storage, the run's volume may have been filled by another, so it may still save its work.
+            self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.time_limit_grace_ms());
+        }
         let pids = self.pids().list_quickly();
         let found = self.scratch.count_step(|| pids.clone());
         if now_ms >= self.limits.sample_ms {

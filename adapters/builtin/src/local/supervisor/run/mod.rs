@@ -14,6 +14,7 @@ use super::child::Child;
 use super::logs::Logs;
 use super::namespaces::Namespaces;
 use super::scratch::Scratch;
+use super::volumes::RunVolume;
 use super::{Launch, block, sys};
 use crate::command::termination::Termination;
 use crate::local::container::{Access, Image, Pull};
@@ -124,6 +125,7 @@ struct Supervision<'a> {
     /// When the command last wrote to a log.
     output_ms: u64,
     scratch: Scratch,
+    volumes: Vec<RunVolume>,
     limits: limits::Limits,
     saver: Option<checkpoint::Saver>,
     step: Step,
@@ -212,6 +214,10 @@ impl<'a> Supervision<'a> {
         {
             return failed(ReasonCode::BackendUnsupported, why);
         }
+        let volumes = match RunVolume::all(&record) {
+            Ok(volumes) => volumes,
+            Err(reason) => return Ok(Err(reason)),
+        };
         let started_ms = clock::boot_ms();
         let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
@@ -245,6 +251,7 @@ impl<'a> Supervision<'a> {
             logs,
             output_ms: started_ms,
             scratch: Scratch::of(&folder, &record),
+            volumes,
             limits: limits::Limits::new(started_ms),
             saver: None,
             step: Step::Download,

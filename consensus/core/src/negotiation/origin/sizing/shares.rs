@@ -172,6 +172,8 @@ impl Negotiator {
         funds: &BTreeMap<String, u64>,
     ) -> Need {
         let (request, project) = (self.origin.sizing_request(need, wishes), self.origin.project_named(project));
+        let pin = crate::negotiation::volumes::pin_of(task).unwrap_or_default();
+        let request = RankingRequest { scores: &pin, ..request };
         let bases = need.variants.iter().enumerate().map(|(variant, way)| {
             let classes =
                 self.origin.suitable(&request, (way, task.features()), project, |(_, why)| why.code.is_retryable());
@@ -196,6 +198,8 @@ impl Negotiator {
             return ceiling.clone();
         };
         let (request, project) = (self.origin.sizing_request(ceiling, wishes), self.origin.project_named(project));
+        let pin = crate::negotiation::volumes::pin_of(&task).unwrap_or_default();
+        let request = RankingRequest { scores: &pin, ..request };
         self.origin.available(&sizing, &request, task.features(), project, task.deadline.map(|deadline| deadline.ms))
     }
 }
