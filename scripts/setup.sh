@@ -53,6 +53,7 @@ case ${1:-} in
            want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want openssh-client "a program of the sandbox's tests"  command -v ssh
+           want rsync      "copies files into runs in the tests"  command -v rsync
            want podman     "pulls the images of the tests"        command -v podman
            want runc       "podman needs a runtime"               command -v runc
            want busybox-static "the content of those images"      sh -c 'test -x /bin/busybox && ! ldd /bin/busybox'

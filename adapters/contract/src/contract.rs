@@ -3,7 +3,8 @@
 //! The node persists each run's intent and outcome. A backend must be able to recover all its state from its platform
 //! and Causeway's tags. Every call may be repeated: `submit` with the same [`RunKey`] returns the existing run.
 
-pub use crate::run_key::RunKey;
+pub use crate::attach::{AttachError, RunStream, Target};
+use crate::run_key::RunKey;
 
 use crate::host::{HostReport, HostRequest};
 use crate::job::{CheckpointFound, FolderHold, RunOptions};
@@ -335,6 +336,12 @@ pub trait Adapter: Send + Sync + 'static {
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
         let _ = (key, bytes_max);
         Ok(LogChunk { offset, bytes: Vec::new(), end: true })
+    }
+
+    /// Opens a stream into one rank of a running run.
+    async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
+        let _ = (key, rank, target);
+        Err(AttachError::unsupported())
     }
 
     /// Extends a run's lease to `ttl_ms` from now, and resumes the run if it is frozen.

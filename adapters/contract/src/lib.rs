@@ -1,6 +1,7 @@
 //! The contract between a node and its backends: the [`contract::Adapter`] trait, its request and resource types, and the vault
 //! that holds backends' credentials.
 
+pub mod attach;
 pub mod bootstrap;
 pub mod chips;
 pub mod contract;

@@ -7,6 +7,7 @@ use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
 use adapter_protocol::wire::proto::volumes_client::VolumesClient;
+use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -14,6 +15,7 @@ use tonic::{Code, Response, Status};
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) adapter: AdapterClient<Channel>,
+    pub(super) tunnel: TunnelClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
@@ -24,6 +26,7 @@ pub(super) struct Client {
 /// The plugin's client on a channel.
 pub(super) fn client_of(channel: Channel) -> Client {
     Client {
+        tunnel: TunnelClient::new(channel.clone()),
         adapter: AdapterClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),

@@ -4,6 +4,7 @@ use crate::by_runner;
 use crate::client::{Client, or_default, send, status_text};
 use crate::supervisor::runs_max;
 use crate::unit::Unit;
+use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus, on_one_server,
@@ -39,12 +40,13 @@ const INVENTORY_MAX: usize = 1_000_000;
 #[derive(Clone)]
 pub struct PluginAdapter {
     pub(super) unit: Arc<Unit>,
+    pub(super) carriers: Arc<adapter_stream::Carriers>,
     knows_chip: Arc<dyn Fn(&ChipModel) -> bool + Send + Sync>,
 }
 
 impl PluginAdapter {
     pub(super) fn new(unit: Arc<Unit>, knows_chip: Arc<dyn Fn(&ChipModel) -> bool + Send + Sync>) -> Self {
-        Self { unit, knows_chip }
+        Self { unit, carriers: Arc::default(), knows_chip }
     }
 
     fn machine(&self, verb: &str, tag: ResourceTag, response: proto::Resource) -> Result<Resource, AdapterError> {
@@ -283,6 +285,10 @@ impl Adapter for PluginAdapter {
         let stream = proto::LogStream::from(stream).into();
         let request = proto::ReadLogRequest { key: Some(key.into()), stream, offset, bytes_max };
         self.checked_chunk("read_log", self.call("read_log", request, send!(read_log)).await?, offset, bytes_max)
+    }
+
+    async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
+        self.open_stream(key, rank, target).await
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

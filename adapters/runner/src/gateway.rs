@@ -15,6 +15,7 @@ use crate::inner::Inner;
 use crate::logs::read_logs;
 use crate::record::{GatewayFolder, GatewayRecord};
 use crate::run::Run;
+use crate::tunnels::TunnelService;
 use crate::{MESSAGE_BYTES_MAX, proto, token};
 use adapter_contract::contract::{
     AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, without_program,
@@ -24,6 +25,7 @@ use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
 use adapter_files::log::{self, Part};
+use adapter_protocol::wire::proto::tunnel_server::TunnelServer;
 use cpi::reason::{Reason, ReasonCode};
 use futures::future::BoxFuture;
 use std::io;
@@ -106,6 +108,7 @@ impl RunnerGateway {
                 config,
                 secret,
                 runs: Mutex::new(runs),
+                tunnels: Mutex::default(),
                 events: broadcast::channel(EVENTS_KEPT).0,
                 moved: Notify::new(),
                 stop: CancellationToken::new(),
@@ -119,6 +122,7 @@ impl RunnerGateway {
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             let usage = crate::usage::UsageService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_usage_server::RunUsageServer::new(usage));
+            let routes = routes.add_service(TunnelServer::new(TunnelService(Arc::clone(&inner))));
             let routes = crate::routes::add_download(routes, Arc::clone(&inner));
             let router = server.add_routes(routes.add_service(service));
             let stop = inner.stop.clone();

@@ -21,6 +21,7 @@ pub(super) struct Inner {
     pub config: GatewayConfig,
     pub secret: Vec<u8>,
     pub runs: Mutex<BTreeMap<RunKey, Run>>,
+    pub tunnels: crate::tunnels::Tunnels,
     pub events: broadcast::Sender<(String, RunEvent)>,
     /// Notified when a runner connects or disconnects, or a run ends.
     pub moved: Notify,

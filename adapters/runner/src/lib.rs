@@ -26,6 +26,7 @@ pub mod program;
 mod record;
 mod routes;
 mod run;
+mod tunnels;
 mod usage;
 
 pub use adapter_contract::run_key::{key_of, name_of};

@@ -34,6 +34,7 @@ pub mod reports;
 pub mod scheduling;
 pub mod secrets;
 pub mod storage;
+pub mod streams;
 pub mod system;
 pub mod tasks;
 pub mod time;

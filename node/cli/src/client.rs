@@ -306,6 +306,28 @@ impl Client {
         Ok((length, response.bytes_stream().map(move |piece| piece.map_err(|error| client.network_error(&error)))))
     }
 
+    /// Makes the handshake of a WebSocket, and returns its connection.
+    pub(crate) async fn upgrade(
+        &self,
+        path: &str,
+        query: Vec<(&str, Option<String>)>,
+    ) -> Result<reqwest::Upgraded, CliError> {
+        let headers = vec![
+            ("connection", "upgrade".to_owned()),
+            ("upgrade", "websocket".to_owned()),
+            ("sec-websocket-version", "13".to_owned()),
+            ("sec-websocket-key", data_encoding::BASE64.encode(&rand::random::<[u8; 16]>())),
+        ];
+        let request = self.request(Method::GET, path, &Extra { query, headers, body: None });
+        let sent = tokio::time::timeout(self.timeout, request.version(reqwest::Version::HTTP_11).send()).await;
+        let sent = sent.map_err(|_| CliError::TimedOut { what: "the request".to_owned(), limit: self.timeout })?;
+        let response = sent.map_err(|error| self.network_error(&error))?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(problem_of(response).await);
+        }
+        response.upgrade().await.map_err(|error| self.network_error(&error))
+    }
+
     /// Opens a server-sent event stream, resuming after `last_id`. Errors after it has opened arrive as items.
     pub async fn events(
         &self,

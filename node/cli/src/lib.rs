@@ -18,6 +18,7 @@ pub mod debug;
 pub mod dict;
 pub mod doctor;
 pub mod drain;
+pub mod enter;
 pub mod exit;
 pub mod find;
 pub mod gpus;

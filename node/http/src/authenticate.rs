@@ -98,6 +98,24 @@ pub(crate) fn end_on_revocation(state: &AppState, caller: &Caller, response: Res
     })
 }
 
+/// Completes once the caller's token expires, is revoked or loses a permission.
+pub fn until_revoked(state: &AppState, caller: &Caller) -> futures::future::BoxFuture<'static, ()> {
+    match state.authority() {
+        Some(authority) => revoked(Arc::clone(authority), caller.clone()).boxed(),
+        None => std::future::pending::<()>().boxed(),
+    }
+}
+
+/// For a `GET` that acts, such as a WebSocket's: refuses a session cookie that comes without its CSRF token.
+pub fn require_csrf_token(state: &AppState, headers: &HeaderMap, sent: Option<&str>) -> Result<(), ApiError> {
+    let session = session_cookie(state, headers).filter(|_| !headers.contains_key(header::AUTHORIZATION));
+    if session.is_some_and(|session| Sha256::digest(sent.unwrap_or_default()) != Sha256::digest(csrf_token(session))) {
+        let error = ApiError::new(Code::Denied, "with a session cookie, this request needs the session's `csrf_token`");
+        return Err(error.hint("`GET /v1/whoami` returns it."));
+    }
+    Ok(())
+}
+
 async fn revoked(authority: Arc<dyn Authority>, caller: Caller) {
     let Some(credential) = caller.credential() else { return std::future::pending().await };
     let mut changes = authority.changes();

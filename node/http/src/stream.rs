@@ -64,6 +64,18 @@ where
     Ok(response)
 }
 
+/// Counts a stream of another kind towards the same limits, until it is dropped.
+#[derive(Debug)]
+pub struct StreamPermit {
+    _of_user: Option<OwnedSemaphorePermit>,
+    _of_node: OwnedSemaphorePermit,
+}
+
+/// Takes a [`StreamPermit`] for the caller of the current request.
+pub fn permit(state: &AppState) -> Result<StreamPermit, ApiError> {
+    Ok(StreamPermit { _of_user: crate::guard::stream_permit(state)?, _of_node: state.stream_permit()? })
+}
+
 /// Whether the caller asks for a stream.
 pub fn wants_stream(headers: &HeaderMap) -> bool {
     headers

@@ -37,6 +37,7 @@ mod roster;
 mod stats;
 mod swarm;
 mod topic;
+mod tunnel;
 
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ pub use peers::{PeerEvent, PeerView};
 pub use roster::{RosterEntry, peer_name};
 pub use stats::{ClassCounters, MeshStats};
 pub use topic::{GossipTopic, Topic};
+pub use tunnel::{Tunnel, TunnelIo};
 
 use arc_swap::ArcSwap;
 use core::Core;

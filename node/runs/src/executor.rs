@@ -207,6 +207,7 @@ impl RunExecutor {
         }
         let failure = match (self.backends.of_pool(&lease.pool), stage::read_document(&lease)) {
             (Some(adapter), Ok(spec)) => {
+                self.table.set_pool(key, &lease.pool);
                 self.table.set(key, RunSnapshot { readers: lease.readers(), adapter: Some(Arc::clone(&adapter)) });
                 let job = Job {
                     adapter,

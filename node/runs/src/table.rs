@@ -1,6 +1,7 @@
 //! Shared lookup table of this region's runs: who may read each, and which backend has it.
 
 use adapter_contract::contract::{Adapter, RunKey};
+use adapter_contract::sync::lock;
 use cpi::ids::MemberId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,6 +19,7 @@ pub struct RunSnapshot {
 #[derive(Clone, Default)]
 pub struct RunTable {
     runs: Arc<Mutex<BTreeMap<RunKey, RunSnapshot>>>,
+    pools: Arc<Mutex<BTreeMap<RunKey, String>>>,
     pub(crate) spared: Arc<[MemberId]>,
 }
 
@@ -36,6 +38,15 @@ impl RunTable {
         self.runs().get(key).cloned()
     }
 
+    /// The pool of a run.
+    pub fn pool_of(&self, key: &RunKey) -> Option<String> {
+        lock(&self.pools).get(key).cloned()
+    }
+
+    pub(crate) fn set_pool(&self, key: RunKey, pool: &str) {
+        lock(&self.pools).insert(key, pool.to_owned());
+    }
+
     /// Number of runs.
     pub fn len(&self) -> usize {
         self.runs().len()
@@ -52,5 +63,6 @@ impl RunTable {
 
     pub(super) fn remove(&self, key: &RunKey) {
         self.runs().remove(key);
+        lock(&self.pools).remove(key);
     }
 }

@@ -9,7 +9,8 @@ const DESCRIBED: [&str; 12] =
     ["run", "gpus", "ps", "logs", "status", "cancel", "task", "result", "secret", "volume", "login", "portal"];
 
 /// Commands that are in no group are listed under "Other".
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
+    ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward"]),
     ("Your account", &["whoami", "logout", "context", "auth", "token"]),
     ("Manage people", &["project", "user", "group", "role", "quota", "budget", "audit"]),
     ("Offer capacity", &["pool", "worker", "host", "adapter", "resource", "partner", "order", "vault"]),

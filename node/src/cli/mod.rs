@@ -57,6 +57,8 @@ enum Command {
     Gpus(node_cli::gpus::GpusArgs),
     #[command(flatten)]
     Shortcut(task::shortcuts::Shortcut),
+    #[command(flatten)]
+    Enter(node_cli::enter::EnterCommand),
     /// Sets up this machine as a region: writes its configuration, founds or joins a federation, and can start the node.
     Setup(Box<setup::SetupArgs>),
     /// Runs this region's node until SIGTERM or SIGINT.
@@ -274,6 +276,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
     match command {
         Command::Gpus(arguments) => block_on(node_cli::gpus::run(arguments, context)),
         Command::Shortcut(shortcut) => block_on(task::run(shortcut.into(), context)),
+        Command::Enter(command) => block_on(node_cli::enter::run(command, context)),
         Command::Setup(arguments) => setup::run(*arguments, context),
         Command::Node(arguments) => daemon::node(&arguments),
         Command::Init(arguments) => daemon::init(&arguments, context),

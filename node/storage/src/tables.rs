@@ -181,6 +181,10 @@ tables! {
     /// Limits on the volumes of projects and partner regions.
     VOLUME_QUOTAS = 0xf2;
 
+    // node-streams
+    /// The pools whose runs cannot be entered.
+    POOLS_REFUSING_EXEC = 0xfb;
+
     // node-supply
     /// Operations on machines.
     OPERATIONS = b'M';

@@ -12,6 +12,7 @@ use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
 use super::{Network, Warning, folder, mounts, secrets, shutdown, uids};
+use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
@@ -479,6 +480,13 @@ impl Adapter for LocalAdapter {
         let bytes_max = bytes_max.min(LOG_CHUNK_BYTES_MAX);
         self.read_log(key, move |folder, ended| log::read(&folder.join(log::name(stream)), offset, bytes_max, ended))
             .await
+    }
+
+    async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
+        if rank > 0 {
+            return Err(AttachError::no_rank(rank));
+        }
+        self.inner.attach(key, target).await
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

@@ -5,6 +5,7 @@
 //!   request.json       the request; written before anything runs
 //!   lock               held by the supervisor; contains its identity
 //!   control.sock       renewals and cancellations
+//!   entry.sock         streams into the run
 //!   cancel             a cancellation that arrived before the supervisor was listening
 //!   interrupted        the cancellation came from the machine's shutdown
 //!   stdout stderr      size-limited logs
@@ -31,6 +32,7 @@ use std::path::{Path, PathBuf};
 pub(crate) const REQUEST: &str = "request.json";
 pub(crate) const LOCK: &str = "lock";
 pub(crate) const CONTROL: &str = "control.sock";
+pub(crate) const ENTRY: &str = "entry.sock";
 pub(crate) const CANCEL: &str = "cancel";
 pub(crate) const INTERRUPTED: &str = "interrupted";
 pub(crate) const EXIT: &str = "exit.json";

@@ -15,6 +15,7 @@
 
 mod accelerators;
 mod adapter;
+mod attach;
 mod backend;
 mod clock;
 mod config;

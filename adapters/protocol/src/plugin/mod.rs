@@ -12,6 +12,7 @@ mod jobs;
 mod serve;
 mod server;
 mod service;
+mod tunnel;
 mod usage;
 mod volumes;
 

@@ -9,6 +9,7 @@ use crate::wire::proto::folders_server::FoldersServer;
 use crate::wire::proto::host_server::HostServer;
 use crate::wire::proto::jobs_server::JobsServer;
 use crate::wire::proto::volumes_server::VolumesServer;
+use crate::wire::proto::tunnel_server::TunnelServer;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,12 +67,14 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
     let volumes = VolumesServer::from_arc(Arc::clone(&service));
+    let tunnel = TunnelServer::from_arc(Arc::clone(&service));
     builder
         .add_service(bounded(service))
         .add_service(folders)
         .add_service(usage)
         .add_service(jobs)
         .add_service(volumes)
+        .add_service(tunnel)
         .add_service(host)
 }
 

@@ -51,7 +51,7 @@ impl Service {
     }
 
     /// Ends `stream` when the plugin stops.
-    fn until_stop<T: Send + 'static>(
+    pub(super) fn until_stop<T: Send + 'static>(
         &self,
         stream: impl futures::Stream<Item = Result<T, Status>> + Send + 'static,
     ) -> BoxStream<'static, Result<T, Status>> {

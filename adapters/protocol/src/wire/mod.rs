@@ -10,6 +10,7 @@ mod jobs;
 mod machines;
 mod tasks;
 mod tether;
+pub mod tunnel;
 mod usage;
 mod volumes;
 

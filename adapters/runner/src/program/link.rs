@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Uri};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Uri};
 use tonic::{Request, Status, Streaming};
 
 /// Timeout for connecting, and for the gateway's reply to Hello.
@@ -71,7 +71,7 @@ pub(super) async fn attend(
     let opening = open(setting, preparation.is_some() || job.is_some(), &sender, receiver);
     let opened = tokio::time::timeout(CONNECT_WITHIN, opening).await;
     let timed_out = |_| not_yet(format!("timed out connecting to the gateway at {}", setting.url));
-    let mut inbound = opened.map_err(timed_out)?.map_err(not_yet)?;
+    let (mut inbound, channel) = opened.map_err(timed_out)?.map_err(not_yet)?;
     let mut spoke = false;
     let welcome = loop {
         let not_yet = move |why: String| Lost { why, spoke };
@@ -83,6 +83,7 @@ pub(super) async fn attend(
             _ => return Err(not_yet("expected Welcome".to_owned())),
         }
     };
+    let _tunnel = tokio::time::timeout(CONNECT_WITHIN, super::tunnel::serve(setting, channel)).await;
     let sent = [welcome.stdout_kept, welcome.stderr_kept, welcome.index_kept.unwrap_or(u64::MAX)];
     let mut session = Session {
         setting,
@@ -104,7 +105,7 @@ async fn open(
     has_order: bool,
     sender: &mpsc::Sender<proto::RunnerSays>,
     receiver: mpsc::Receiver<proto::RunnerSays>,
-) -> Result<Streaming<proto::DeskSays>, String> {
+) -> Result<(Streaming<proto::DeskSays>, Channel), String> {
     let mut endpoint = Endpoint::from_shared(setting.url.clone())
         .map_err(|error| format!("{}: {error}", super::URL_VARIABLE))?
         .connect_timeout(CONNECT_WITHIN)
@@ -155,10 +156,10 @@ async fn open(
     request
         .metadata_mut()
         .insert("authorization", bearer.map_err(|_| "the token is not a valid header value".to_owned())?);
-    let mut client = proto::run_desk_client::RunDeskClient::new(channel)
+    let mut client = proto::run_desk_client::RunDeskClient::new(channel.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Ok(client.attend(request).await.map_err(text)?.into_inner())
+    Ok((client.attend(request).await.map_err(text)?.into_inner(), channel))
 }
 
 /// Returns the local address that routes to the proxy, or else to the gateway. Connecting a UDP socket sends no packet.

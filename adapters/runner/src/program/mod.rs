@@ -11,6 +11,7 @@ mod processes;
 mod proxy;
 mod spool;
 mod transfers;
+mod tunnel;
 mod volumes;
 
 use adapter_contract::ticket::{
@@ -62,6 +63,8 @@ struct Setting {
     has_chips: Cell<bool>,
     /// The latest connection to the gateway.
     channel: std::cell::RefCell<Option<tonic::transport::Channel>>,
+    /// Serves streams into the run, once the command has started.
+    entry: std::sync::Arc<std::sync::OnceLock<std::sync::Arc<adapter_entry::Entry>>>,
 }
 
 /// The runner's entry point.
@@ -131,6 +134,7 @@ fn setting() -> Result<Setting, String> {
         has_started: Cell::new(false),
         has_chips: Cell::new(false),
         channel: Default::default(),
+        entry: std::sync::Arc::default(),
         folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,
         instance,

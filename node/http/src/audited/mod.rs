@@ -7,7 +7,7 @@ mod notes;
 mod redact;
 
 pub(crate) use notes::note_body;
-pub use notes::{hidden, hidden_if, note, note_login, note_principal, note_project, omit};
+pub use notes::{hidden, hidden_if, note, note_access, note_login, note_principal, note_project, omit};
 
 use crate::address::client_address;
 use crate::audit::{AuditLog, FlushError};

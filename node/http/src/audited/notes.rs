@@ -73,6 +73,11 @@ pub fn note_principal(user: &str, token_id: Option<&str>) {
     edit(|draft| (draft.entry.principal, draft.entry.token_id) = (user.to_owned(), token_id.map(str::to_owned)));
 }
 
+/// Has the call recorded durably if it succeeds, even if its method is `GET`.
+pub fn note_access() {
+    edit(|draft| draft.is_login = true);
+}
+
 /// Marks the call as a login that begins this session. It is recorded durably, even if its method is `GET`.
 pub fn note_login(user: &str, session_id: &str, method: &str) {
     note_principal(user, Some(session_id));

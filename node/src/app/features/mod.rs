@@ -51,6 +51,7 @@ features! {
     operator::health_alerts,
     operator::guard,
     work::tickets,
+    work::streams => node_streams::routes::router,
     work::quotas,
     work::planned_stop,
     work::expelled_origins,

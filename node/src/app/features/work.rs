@@ -109,6 +109,18 @@ pub(super) async fn tickets(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
+    let placement = app.placement()?;
+    let (members, runs, audit) =
+        (placement.members.clone(), placement.logs.as_ref().clone(), app.services.audit.clone());
+    let provider = node_streams::Provider::start(&app.mesh, members.clone(), runs, app.records.clone(), audit);
+    let provider = app.provide(provider.context("reading the pools that refuse exec")?);
+    let tasks = Arc::clone(placement.negotiation.read_model());
+    let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
+    app.provide(streams);
+    Ok(())
+}
+
 pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (members, store) = (placement.members.clone(), placement.artifacts.store.clone());

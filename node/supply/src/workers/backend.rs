@@ -1,6 +1,7 @@
 //! The adapter of the worker pools. A run goes to the worker that its lease names, and so do all later calls.
 
 use super::{Worker, Workers, key_of};
+use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
@@ -192,6 +193,12 @@ impl Adapter for Workers {
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
         self.required_worker_of(key).await?.adapter.logs(key, stream, offset, bytes_max).await
+    }
+
+    async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
+        let worker = self.required_worker_of(key).await?;
+        self.reachable(&worker, key)?;
+        worker.adapter.attach(key, rank, target).await
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

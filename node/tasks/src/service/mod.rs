@@ -147,7 +147,7 @@ fn new_id(me: MemberId) -> [u8; 16] {
 }
 
 /// Extracts the origin from a task id. Only a hint: ids from earlier releases have random bytes there.
-fn origin_of_id(id: TaskId) -> MemberId {
+pub fn origin_of_id(id: TaskId) -> MemberId {
     let [.., a, b, c, d, _, _, _, _, _, _] = id.0;
     MemberId(u64::from(u32::from_be_bytes([a, b, c, d])))
 }

@@ -5,6 +5,7 @@
 //! input, a socket to the node, and exits when the node does. Supervisors keep running: see `run`.
 
 mod child;
+mod entry;
 mod environment;
 mod etc;
 mod idmap;

@@ -54,6 +54,16 @@ pub(super) fn close_all_but(kept: RawFd) -> io::Result<()> {
     Ok(())
 }
 
+/// Like [`close_all_but`], also in a sandbox that hides `/proc`. `kept` is not a standard stream.
+pub(super) fn close_others(kept: RawFd) -> io::Result<()> {
+    let close = |first: RawFd, last: RawFd| {
+        // SAFETY: the owners of these descriptors are in stack frames that the child never returns to.
+        first > last || unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0
+    };
+    // The call needs Linux 5.9.
+    if close(3, kept - 1) && close(kept + 1, RawFd::MAX) { Ok(()) } else { close_all_but(kept) }
+}
+
 /// Brings up the loopback interface of this network namespace.
 pub(super) fn raise_loopback() -> io::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;

@@ -13,6 +13,7 @@ use adapter_contract::ticket::{
 };
 use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
+use adapter_entry::{Entry, Listeners};
 use adapter_files::log::LogWriter;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
@@ -78,6 +79,8 @@ pub(super) fn launch(
         .spawn()?;
     let pipes = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| io::Error::other("no pipe"))?;
     let (logs, pump) = Spool::start(&setting.folder, writer, pipes, Arc::clone(changes));
+    let listeners = Listeners::OwnedBy(|| crate::program::processes::pids().list());
+    let _ = setting.entry.set(Entry::new(variables, setting.folder.join("work"), listeners));
     for name in ignored {
         logs.note(&format!("the task's {name} is ignored, because the platform assigns the devices"));
     }

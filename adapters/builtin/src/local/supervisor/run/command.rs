@@ -4,7 +4,7 @@ use super::{Step, Supervision, notify_node};
 use crate::command::port::Port;
 use crate::local::container::Start;
 use crate::local::folder::NoticeState;
-use crate::local::supervisor::{child, environment, loader, sys};
+use crate::local::supervisor::{child, entry, environment, loader, sys};
 use crate::local::{clock, folder};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::wait::waitpid;
@@ -50,6 +50,7 @@ impl Supervision<'_> {
     fn start_process(&self, output: [OwnedFd; 2], port: &Port) -> io::Result<Result<Pid, Reason>> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let sandbox = self.sandbox();
+        let listener = entry::listen(self.name);
         let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
                 let image = self.image.as_ref();
@@ -64,6 +65,9 @@ impl Supervision<'_> {
                 let mut variables = environment::variables(&self.record, image, &self.secrets, &inside, port);
                 if let Some(folder) = &start.workdir {
                     variables.insert("PWD".to_owned(), folder.as_os_str().as_encoded_bytes().to_vec());
+                }
+                if let Some(listener) = &listener {
+                    entry::start(listener, &variables, sandbox.network);
                 }
                 child::exec(&start.command, &variables)
             });

@@ -1,0 +1,33 @@
+//! Connects to the entry server of a run.
+
+use super::folder;
+use super::known::Runs;
+use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
+use adapter_contract::contract::{RunKey, RunState};
+use std::io::ErrorKind;
+use std::os::fd::AsRawFd as _;
+use tokio::net::UnixStream;
+
+impl Runs {
+    pub(super) async fn attach(&self, key: RunKey, target: Target) -> Result<RunStream, AttachError> {
+        let name = folder::name_of(&key);
+        let state = match self.state_of(&name) {
+            Some(RunState::Running) => None,
+            Some(RunState::Starting) => Some("has not started yet"),
+            Some(RunState::Frozen) => Some("is frozen, because its lease has lapsed"),
+            Some(RunState::Ended(_)) | None => Some("has ended"),
+        };
+        if let Some(state) = state {
+            return Err(Refusal::NotRunning.because(format!("the run {state}")));
+        }
+        let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::ENTRY);
+        let socket = UnixStream::connect(path).await.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
+            ErrorKind::ConnectionRefused => {
+                Refusal::NotRunning.because("the run is ending, or its process causeway-entry was killed")
+            }
+            _ => AttachError::from(error),
+        })?;
+        adapter_stream::handshake::request(Box::new(socket), &target).await
+    }
+}

@@ -1,0 +1,167 @@
+//! One command of a client, from its start to its exit code. Both `exec` and SSH drive it with frames.
+
+use crate::Entry;
+use crate::process::{self, Process, Reader, Writer};
+use adapter_stream::exec::{Frame, FrameCodec, Start};
+use bytes::{Bytes, BytesMut};
+use futures::{SinkExt as _, StreamExt as _};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio_util::codec::Framed;
+use tokio_util::sync::CancellationToken;
+
+/// The frames that may wait in each direction.
+pub(crate) const QUEUE: usize = 4;
+const READ_BYTES: usize = 32 << 10;
+/// After the command has exited, background processes that hold its output may continue until they are silent this long.
+const LINGER: Duration = Duration::from_millis(200);
+
+/// What happens to a command without a terminal if its client disconnects. One with a terminal always gets SIGHUP.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDisconnect {
+    HangUp,
+    /// Only its pipes are closed, as under OpenSSH. Editors leave their servers running this way.
+    Continue,
+}
+
+/// Serves a stream of the target `Exec`.
+pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream) {
+    let (mut to_client, mut from_client) = Framed::new(stream, FrameCodec::default()).split::<Frame>();
+    let Some(Ok(Frame::Start(start))) = from_client.next().await else { return };
+    let ((input, input_rx), (output, mut output_rx)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+    let receive = async {
+        while let Some(Ok(frame)) = from_client.next().await {
+            let _ = input.send(frame).await;
+        }
+    };
+    let send = async move {
+        while let Some(frame) = output_rx.recv().await {
+            if to_client.send(frame).await.is_err() {
+                break;
+            }
+        }
+    };
+    let command = run(entry, start, OnDisconnect::HangUp, input_rx, output);
+    tokio::select! {
+        () = receive => {}
+        _ = futures::future::join(command, send) => {}
+    }
+}
+
+/// Runs a command. The last frame of `output` is its exit code. Drop the future if the client disconnects.
+pub(crate) async fn run(
+    entry: Arc<Entry>,
+    start: Start,
+    on_disconnect: OnDisconnect,
+    input: Receiver<Frame>,
+    output: Sender<Frame>,
+) {
+    let Process { mut child, stdin, stdout, stderr, terminal } = match process::start(&entry, &start) {
+        Ok(process) => process,
+        Err(error) => {
+            let program = start.command.first().map_or(process::shell(), String::as_str);
+            let newline = if start.terminal.is_some() { "\r\n" } else { "\n" };
+            let message = format!("causeway: cannot start {program} in the run: {error}{newline}");
+            let _ = output.send(Frame::Stderr(message.into())).await;
+            let _ = output.send(Frame::Exit(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })).await;
+            return;
+        }
+    };
+    let group = child.id().map(|id| Pid::from_raw(id.cast_signed()));
+    let mut hang_up = HangUp(group.filter(|_| on_disconnect == OnDisconnect::HangUp));
+    let exited = CancellationToken::new();
+    let wait = async {
+        let status = tokio::select! {
+            status = child.wait() => status.ok(),
+            () = feed(input, stdin, terminal.as_ref(), group) => None,
+        };
+        hang_up.disarm();
+        exited.cancel();
+        status.and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)))
+    };
+    let (code, (), ()) = tokio::join!(
+        wait,
+        forward(stdout, Frame::Stdout, &output, &exited),
+        forward(stderr, Frame::Stderr, &output, &exited)
+    );
+    let _ = output.send(Frame::Exit(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(255))).await;
+}
+
+/// Sends SIGHUP to a process group when it is dropped.
+struct HangUp(Option<Pid>);
+
+impl HangUp {
+    fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for HangUp {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            let _ = killpg(group, Signal::SIGHUP);
+        }
+    }
+}
+
+/// Applies the client's frames. Never completes.
+pub(crate) async fn feed(mut input: Receiver<Frame>, stdin: Writer, terminal: Option<&OwnedFd>, group: Option<Pid>) {
+    let mut stdin = Some(stdin);
+    while let Some(frame) = input.recv().await {
+        match frame {
+            Frame::Stdin(bytes) if bytes.is_empty() => {
+                if let Some(mut writer) = stdin.take_if(|_| terminal.is_none()) {
+                    let _ = writer.shutdown().await;
+                }
+            }
+            Frame::Stdin(bytes) => {
+                if let Some(writer) = &mut stdin {
+                    let _ = writer.write_all(&bytes).await;
+                }
+            }
+            Frame::Resize(columns, rows) => {
+                if let Some(master) = terminal {
+                    process::resize(master, columns, rows);
+                }
+            }
+            Frame::Signal(number) => {
+                if let (Some(group), Ok(signal)) = (group, Signal::try_from(i32::from(number))) {
+                    let _ = killpg(group, signal);
+                }
+            }
+            _ => {}
+        }
+    }
+    std::future::pending().await
+}
+
+/// Sends what `reader` yields. A terminal reports its end as an error.
+pub(crate) async fn forward(
+    mut reader: Reader,
+    frame: fn(Bytes) -> Frame,
+    output: &Sender<Frame>,
+    exited: &CancellationToken,
+) {
+    loop {
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        let silence = async {
+            exited.cancelled().await;
+            tokio::time::sleep(LINGER).await;
+        };
+        let count = tokio::select! {
+            biased;
+            read = reader.read_buf(&mut buffer) => read.unwrap_or(0),
+            () = silence => 0,
+        };
+        if count == 0 || output.send(frame(buffer.freeze())).await.is_err() {
+            return;
+        }
+    }
+}

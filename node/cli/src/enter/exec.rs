@@ -1,0 +1,139 @@
+//! `exec`: runs a command inside a running task.
+
+use super::socket::{Socket, Until, lost, standard};
+use crate::Context;
+use crate::exit::{CliError, Exit};
+use adapter_stream::exec::{Frame, FrameCodec, Start};
+use bytes::BytesMut;
+use clap::Args;
+use crossterm::terminal;
+use futures::{SinkExt as _, StreamExt as _};
+use std::io::{self, IsTerminal as _, Write as _};
+use tokio::io::{AsyncReadExt as _, DuplexStream, ReadHalf, WriteHalf};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::codec::{Encoder as _, FramedRead, FramedWrite};
+
+const READ_BYTES: usize = 64 << 10;
+const SIGINT: u8 = 2;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  causeway exec train -- nvidia-smi\n  causeway exec train --rank 1\n  \
+    causeway exec train -- sh -c 'tail -n 20 *.log'")]
+pub struct ExecArgs {
+    /// The task's id, short id or name.
+    task: String,
+    /// The rank of a task on several servers.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    rank: u32,
+    /// Give the command a terminal, even if this program has none.
+    #[arg(short = 't', long)]
+    tty: bool,
+    /// Give it none, even if this program has one.
+    #[arg(short = 'T', long, conflicts_with = "tty")]
+    no_tty: bool,
+    /// The program and its arguments. Default: a shell.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Keeps the terminal in raw mode until it is dropped.
+struct RawMode;
+
+impl RawMode {
+    fn enter() -> io::Result<Self> {
+        terminal::enable_raw_mode().map(|()| Self)
+    }
+}
+
+impl Drop for RawMode {
+    fn drop(&mut self) {
+        let _ = terminal::disable_raw_mode();
+    }
+}
+
+fn size() -> (u16, u16) {
+    terminal::window_size().ok().map(|size| (size.columns, size.rows)).filter(|size| size.0 > 0).unwrap_or((80, 24))
+}
+
+pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, CliError> {
+    let socket = Socket::open(&context.client()?, &arguments.task, arguments.rank, "exec").await?;
+    let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal() && !arguments.no_tty;
+    let mut start = Start::default();
+    start.command = arguments.command;
+    FrameCodec::default().encode(Frame::Start(start.clone()), &mut BytesMut::new())?;
+    if is_interactive || arguments.tty {
+        start.terminal = Some(std::env::var("TERM").unwrap_or_else(|_| "xterm".to_owned()));
+        (start.columns, start.rows) = size();
+    }
+    let raw_mode = is_interactive.then(RawMode::enter).transpose()?;
+    let (near, far) = tokio::io::duplex(READ_BYTES);
+    let ((from_run, to_run), (input, output)) = (tokio::io::split(near), tokio::io::split(far));
+    let relayed = async {
+        socket.relay(input, output, Until::OutputEnds).await?;
+        // The exit code may still be in the buffer.
+        std::future::pending::<Result<u8, CliError>>().await
+    };
+    let code = tokio::select! {
+        biased;
+        code = print_output(from_run) => code,
+        code = relayed => code,
+        code = send_input(start, to_run) => code,
+    };
+    drop(raw_mode);
+    // The command's exit code need not be one of this program's.
+    std::process::exit(i32::from(code?))
+}
+
+/// Returns the exit code.
+async fn print_output(from_run: ReadHalf<DuplexStream>) -> Result<u8, CliError> {
+    let mut frames = FramedRead::new(from_run, FrameCodec::default());
+    while let Some(frame) = frames.next().await {
+        match frame? {
+            Frame::Stdout(bytes) => {
+                io::stdout().write_all(&bytes)?;
+                io::stdout().flush()?;
+            }
+            Frame::Stderr(bytes) => io::stderr().write_all(&bytes)?,
+            Frame::Exit(code) => return Ok(code),
+            _ => {}
+        }
+    }
+    Err(lost("the run has ended"))
+}
+
+/// Sends the command, then this program's input and signals. Completes only if the user gives up.
+async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>) -> Result<u8, CliError> {
+    let mut frames = FramedWrite::new(to_run, FrameCodec::default());
+    let (mut resized, mut interrupted) = (signal(SignalKind::window_change())?, signal(SignalKind::interrupt())?);
+    let mut terminated = signal(SignalKind::terminate())?;
+    let (mut stdin, mut has_input, mut was_interrupted) = (standard(io::stdin())?, true, false);
+    let mut frame = Frame::Start(start);
+    loop {
+        // A command that reads no input blocks this, and a signal could not reach it.
+        tokio::select! {
+            biased;
+            sent = frames.send(frame) => has_input &= sent.is_ok(),
+            _ = interrupted.recv() => return Ok(128 + SIGINT),
+            _ = terminated.recv() => return Ok(143),
+        }
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        let signalled = tokio::select! {
+            read = stdin.read_buf(&mut buffer), if has_input => {
+                has_input = read.is_ok_and(|count| count > 0);
+                None
+            }
+            _ = resized.recv() => {
+                let (columns, rows) = size();
+                Some(Frame::Resize(columns, rows))
+            }
+            _ = interrupted.recv() => {
+                if std::mem::replace(&mut was_interrupted, true) {
+                    return Ok(128 + SIGINT);
+                }
+                Some(Frame::Signal(SIGINT))
+            }
+            _ = terminated.recv() => return Ok(143),
+        };
+        frame = signalled.unwrap_or_else(|| Frame::Stdin(buffer.freeze()));
+    }
+}

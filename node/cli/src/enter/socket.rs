@@ -1,0 +1,94 @@
+//! The WebSocket of a stream into a run.
+
+use crate::client::{Client, encode};
+use crate::exit::{CliError, Exit};
+use bytes::BytesMut;
+use futures::{SinkExt as _, StreamExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+const READ_BYTES: usize = 64 << 10;
+
+/// An open stream.
+pub(crate) struct Socket(WebSocketStream<reqwest::Upgraded>);
+
+/// When [`Socket::relay`] is done.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Until {
+    OutputEnds,
+    BothEnd,
+}
+
+pub(super) fn lost(why: impl std::fmt::Display) -> CliError {
+    CliError::Failed { message: format!("the stream was closed: {why}"), exit: Exit::Unavailable }
+}
+
+/// A standard stream of this program, unbuffered and asynchronous.
+pub(super) fn standard(stream: impl std::os::fd::AsFd) -> std::io::Result<tokio::fs::File> {
+    Ok(tokio::fs::File::from_std(stream.as_fd().try_clone_to_owned()?.into()))
+}
+
+impl Socket {
+    /// `target` is `exec`, `ssh` or a port.
+    pub async fn open(client: &Client, task: &str, rank: u32, target: &str) -> Result<Self, CliError> {
+        let query = vec![("target", Some(target.to_owned())), ("rank", Some(rank.to_string()))];
+        let upgraded = client.upgrade(&format!("/v1/tasks/{}/stream", encode(task)), query).await?;
+        let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
+        Ok(Self(WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await))
+    }
+
+    /// Copies `input` to the run, and the run's bytes to `output`.
+    pub async fn relay(
+        self,
+        mut input: impl AsyncRead + Unpin,
+        mut output: impl AsyncWrite + Unpin,
+        until: Until,
+    ) -> Result<(), CliError> {
+        let (mut to_run, mut from_run) = self.0.split();
+        let send = async {
+            loop {
+                let mut buffer = BytesMut::with_capacity(READ_BYTES);
+                let count = input.read_buf(&mut buffer).await.unwrap_or(0);
+                // The other direction reports a broken connection, with its reason.
+                if to_run.send(Message::Binary(buffer.freeze())).await.is_err() || count == 0 {
+                    break;
+                }
+            }
+            if until == Until::OutputEnds {
+                std::future::pending::<()>().await;
+            }
+            Ok::<(), CliError>(())
+        };
+        let receive = async {
+            loop {
+                match from_run.next().await {
+                    Some(Ok(Message::Binary(bytes))) if bytes.is_empty() => break,
+                    Some(Ok(Message::Binary(bytes))) => {
+                        output.write_all(&bytes).await?;
+                        output.flush().await?;
+                    }
+                    Some(Ok(Message::Close(Some(close)))) => return Err(lost(close.reason)),
+                    Some(Ok(Message::Close(None))) | None => return Err(lost("the node has disconnected")),
+                    Some(Ok(_)) => {}
+                    Some(Err(error)) => return Err(lost(error)),
+                }
+            }
+            let _ = output.shutdown().await;
+            Ok::<(), CliError>(())
+        };
+        match until {
+            Until::BothEnd => tokio::try_join!(send, receive).map(drop)?,
+            Until::OutputEnds => tokio::select! {
+                sent = send => sent?,
+                received = receive => received?,
+            },
+        }
+        // The node closes once it has passed everything on.
+        if until == Until::BothEnd && to_run.send(Message::Close(None)).await.is_ok() {
+            while let Some(Ok(_)) = from_run.next().await {}
+        }
+        Ok(())
+    }
+}

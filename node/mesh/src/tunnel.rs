@@ -1,0 +1,103 @@
+//! Tunnels: long-lived byte streams between members, on which streams into runs are multiplexed.
+//!
+//! They share the connection's window with Raft and leases, so a user of a tunnel must read it continually.
+
+use crate::core::Core;
+use crate::frame::{Hello, Welcome, send_welcome};
+use crate::lane::{OPEN_TIMEOUT, send_hello};
+use crate::link::Link;
+use crate::{CallError, MeshError, MeshHandle, StreamClass};
+use cpi::ids::MemberId;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::io::AsyncReadExt as _;
+use libp2p::{Stream, StreamProtocol};
+use libp2p_stream::OpenStreamError;
+use node_telemetry::background::supervise;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::compat::FuturesAsyncReadCompatExt as _;
+
+const PROTOCOL: StreamProtocol = StreamProtocol::new("/causeway/tunnel/1.0.0");
+/// The tunnels that one member may have open to this node, including those of a connection that is being replaced.
+const TUNNELS_MAX: usize = 12;
+
+/// The traits of a [`Tunnel`].
+pub trait TunnelIo: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> TunnelIo for T {}
+
+/// A two-way byte stream to another member.
+pub type Tunnel = Box<dyn TunnelIo>;
+
+type Handler = Arc<dyn Fn(MemberId, Tunnel) -> BoxFuture<'static, ()> + Send + Sync>;
+
+impl MeshHandle {
+    /// Opens a tunnel to another member.
+    ///
+    /// # Errors
+    /// [`CallError::Unsupported`] if its release has no tunnels.
+    pub async fn open_tunnel(&self, member: MemberId) -> Result<Tunnel, CallError> {
+        let link = self.core.reach(member, OPEN_TIMEOUT).await.map_err(CallError::Mesh)?;
+        let unreachable = || CallError::Mesh(MeshError::Unreachable { member });
+        if !self.is_connected(member) {
+            return Err(unreachable());
+        }
+        let mut control = self.core.control.clone();
+        let stream = match tokio::time::timeout(OPEN_TIMEOUT, control.open_stream(link.peer, PROTOCOL)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(OpenStreamError::UnsupportedProtocol(_))) => {
+                return Err(CallError::Unsupported { member, endpoint: "tunnels" });
+            }
+            _ => return Err(unreachable()),
+        };
+        let greeting =
+            tokio::time::timeout(OPEN_TIMEOUT, send_hello(&self.core, member, StreamClass::Bulk, stream, &[]));
+        let stream = greeting.await.map_err(|_| unreachable())?.map_err(CallError::Mesh)?;
+        Ok(Box::new(stream.compat()))
+    }
+
+    /// Passes other members' tunnels to `handler` until the mesh stops. Its future is dropped if the member leaves the
+    /// roster. Later calls have no effect.
+    pub fn serve_tunnels(&self, handler: impl Fn(MemberId, Tunnel) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        let Ok(mut incoming) = self.core.control.clone().accept(PROTOCOL) else { return };
+        let handler: Handler = Arc::new(handler);
+        let core = Arc::clone(&self.core);
+        let accept = async move {
+            let mut permits: BTreeMap<MemberId, Arc<Semaphore>> = BTreeMap::new();
+            while let Some(Some((peer, stream))) = core.stop.run_until_cancelled(incoming.next()).await {
+                let Some(link) = core.link_of_peer(&peer) else { continue };
+                let permits = permits.entry(link.member).or_insert_with(|| Arc::new(Semaphore::new(TUNNELS_MAX)));
+                let permit = Arc::clone(permits).try_acquire_owned().ok();
+                core.tasks.spawn(greet(Arc::clone(&core), link, stream, permit, Arc::clone(&handler)));
+            }
+        };
+        self.core.tasks.spawn(supervise("mesh_tunnels", accept));
+    }
+}
+
+async fn greet(
+    core: Arc<Core>,
+    link: Arc<Link>,
+    mut stream: Stream,
+    permit: Option<OwnedSemaphorePermit>,
+    handler: Handler,
+) {
+    let mut hello = [0; Hello::BYTES];
+    if !matches!(tokio::time::timeout(OPEN_TIMEOUT, stream.read_exact(&mut hello)).await, Ok(Ok(()))) {
+        return;
+    }
+    let welcome = match Hello::from_bytes(&hello).filter(|hello| hello.federation.id == core.federation.id) {
+        None => Welcome::OtherFederation,
+        Some(hello) if hello.federation.epoch < core.federation.epoch => Welcome::OlderEpoch,
+        Some(_) if permit.is_none() => Welcome::Busy,
+        Some(_) => Welcome::Yes,
+    };
+    let sent = tokio::time::timeout(OPEN_TIMEOUT, send_welcome(&mut stream, welcome)).await;
+    if welcome == Welcome::Yes && matches!(sent, Ok(Ok(()))) {
+        let served = handler(link.member, Box::new(stream.compat()));
+        link.cancel.run_until_cancelled(served).await;
+    }
+}

@@ -1,0 +1,150 @@
+//! The provider's side: admits an origin's stream, records it, and connects it to the run.
+
+use crate::watched::Watched;
+use crate::{Request, describe};
+use adapter_contract::attach::{AttachError, Refusal, RunStream};
+use adapter_contract::sync::lock;
+use consensus_store::{Records, StoreError};
+use cpi::ids::MemberId;
+use futures::FutureExt as _;
+use node_api::audit::{AuditEntry, AuditOutcome};
+use node_http::audit::AuditLog;
+use node_membership::known::KnownMembers;
+use node_mesh::MeshHandle;
+use node_runs::logs::LogService;
+use node_storage::{Table, tables};
+use node_tasks::service::origin_of_id;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// The pools that refuse streams.
+const CLOSED_POOLS: Table<(), BTreeSet<String>> = Table::versioned::<1>(tables::POOLS_REFUSING_EXEC);
+/// Equal streams within this time get one audit record, because a web page opens dozens.
+const AUDIT_WINDOW: Duration = Duration::from_secs(60);
+/// The most streams that are remembered for that.
+const AUDITED_MAX: usize = 10_000;
+const USER_CHARS_MAX: usize = 128;
+
+/// Serves streams into the runs of this region. Clones share their state.
+#[derive(Clone)]
+pub struct Provider(Arc<Inner>);
+
+struct Inner {
+    me: MemberId,
+    members: KnownMembers,
+    runs: LogService,
+    records: Records,
+    audit: Option<AuditLog>,
+    /// When the current window began, and what has been recorded in it.
+    audited: Mutex<(Instant, BTreeSet<String>)>,
+    closed_pools: watch::Sender<BTreeSet<String>>,
+    writing: tokio::sync::Mutex<()>,
+}
+
+impl Provider {
+    /// Begins to serve other members' streams into the runs that `runs` knows.
+    pub fn start(
+        mesh: &MeshHandle,
+        members: KnownMembers,
+        runs: LogService,
+        records: Records,
+        audit: Option<AuditLog>,
+    ) -> Result<Self, StoreError> {
+        let closed_pools = watch::Sender::new(CLOSED_POOLS.get(&records, &())?.unwrap_or_default());
+        let (audited, writing) = (Mutex::new((Instant::now(), BTreeSet::new())), tokio::sync::Mutex::new(()));
+        let provider =
+            Self(Arc::new(Inner { me: mesh.me(), members, runs, records, audit, audited, closed_pools, writing }));
+        let served = provider.clone();
+        mesh.serve_tunnels(move |from, tunnel| {
+            let provider = served.clone();
+            adapter_stream::serve(Box::new(tunnel), move |request: Request| provider.clone().open(from, request))
+        });
+        Ok(provider)
+    }
+
+    pub(crate) fn allows(&self, pool: &str) -> bool {
+        !self.0.closed_pools.borrow().contains(pool)
+    }
+
+    /// Allows or refuses streams into a pool's runs. Refusing closes the open ones.
+    pub(crate) async fn set_allowed(&self, pool: &str, allowed: bool) -> Result<(), StoreError> {
+        let _writing = self.0.writing.lock().await;
+        let mut closed = self.0.closed_pools.borrow().clone();
+        closed.retain(|name| name != pool);
+        closed.extend((!allowed).then(|| pool.to_owned()));
+        CLOSED_POOLS.store(&self.0.records, &(), &closed).await?;
+        self.0.closed_pools.send_replace(closed);
+        Ok(())
+    }
+
+    pub(crate) async fn open(self, from: MemberId, request: Request) -> Result<RunStream, AttachError> {
+        let opened = self.attach(from, &request).await;
+        let outcome = match &opened {
+            Ok(_) => Some(AuditOutcome::Ok),
+            Err(error) => (error.refusal == Refusal::Denied).then_some(AuditOutcome::Denied),
+        };
+        // This region's own streams are recorded with their requests.
+        if let Some(outcome) = outcome.filter(|_| from != self.0.me) {
+            self.audit(from, &request, outcome);
+        }
+        opened
+    }
+
+    async fn attach(&self, from: MemberId, request: &Request) -> Result<RunStream, AttachError> {
+        let (key, table) = (request.run, self.0.runs.table());
+        // Custodians may read a run's logs, and may have placed it, but do not know the task's users.
+        if from != origin_of_id(key.task) {
+            return Err(Refusal::Denied.because("only a task's origin may enter its run"));
+        }
+        let adapter = table.get(&key).and_then(|run| run.adapter);
+        let (Some(adapter), Some(pool)) = (adapter, table.pool_of(&key)) else {
+            return Err(Refusal::NotRunning.because("the run has not started, or has ended"));
+        };
+        let refused =
+            format!("pool {pool} of {} does not allow its runs to be entered", self.0.members.region(self.0.me));
+        if !self.allows(&pool) {
+            return Err(Refusal::Denied.because(refused));
+        }
+        let stream = adapter.attach(key, request.rank, request.target.clone()).await?;
+        let mut pools = self.0.closed_pools.subscribe();
+        let closed = async move {
+            let _ = pools.wait_for(|closed| closed.contains(&pool)).await;
+            refused
+        };
+        let runs = (from != self.0.me).then(|| self.0.runs.clone());
+        let sent = move |bytes: u64| runs.iter().for_each(|runs| runs.note_egress(key, bytes));
+        Ok(Box::new(Watched::new(stream, closed.boxed(), Box::new(sent))))
+    }
+
+    fn audit(&self, from: MemberId, request: &Request, outcome: AuditOutcome) {
+        let Some(log) = &self.0.audit else { return };
+        let user: String = request.user.chars().filter(|c| !c.is_control()).take(USER_CHARS_MAX).collect();
+        let principal = format!("{user}@{}", self.0.members.region(from));
+        let (path, target) = (format!("/v1/tasks/{}/stream", request.run.task), describe(&request.target));
+        let mut audited = lock(&self.0.audited);
+        if audited.0.elapsed() > AUDIT_WINDOW || audited.1.len() >= AUDITED_MAX {
+            *audited = (Instant::now(), BTreeSet::new());
+        }
+        if !audited.1.insert(format!("{principal} {path} {} {target} {outcome:?}", request.rank)) {
+            return;
+        }
+        let mut entry = AuditEntry {
+            time: jiff::Timestamp::now(),
+            principal,
+            method: "GET".to_owned(),
+            route: "/v1/tasks/{id}/stream".to_owned(),
+            path,
+            status: Some(if outcome == AuditOutcome::Ok { 101 } else { 403 }),
+            outcome: Some(outcome),
+            ..AuditEntry::default()
+        };
+        entry.detail.insert("target".to_owned(), target.into());
+        entry.detail.insert("rank".to_owned(), request.rank.into());
+        log.push(entry);
+    }
+}
+
+#[cfg(test)]
+golden::tables!(json: CLOSED_POOLS);

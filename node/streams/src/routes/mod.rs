@@ -1,0 +1,61 @@
+//! The routes that enter a run, and the one with which a pool refuses that.
+
+mod files;
+mod pools;
+mod socket;
+
+use crate::{Streams, describe};
+use adapter_contract::attach::{Refusal, RunStream, Target};
+use cpi::ids::TaskId;
+use cpi::reason::ReasonCode;
+use node_api::problem::{ApiError, Code};
+use node_http::audited;
+use node_http::caller::Caller;
+use node_http::state::AppState;
+use utoipa_axum::router::OpenApiRouter;
+
+/// The routes of this feature.
+pub fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        socket::stream => Task(View),
+        files::folder => Task(View),
+        files::file => Task(View),
+        pools::get_exec => Region(Inspect),
+        pools::set_exec => Region(Pools),
+    ]
+}
+
+/// Opens a stream for `caller`, who may view the task, and has the call recorded.
+async fn enter(
+    state: &AppState,
+    streams: &Streams,
+    caller: &Caller,
+    id: &str,
+    rank: Option<u32>,
+    target: Target,
+) -> Result<RunStream, ApiError> {
+    let id: TaskId =
+        id.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))?;
+    let rank = rank.unwrap_or(0);
+    audited::note("target", describe(&target));
+    audited::note("rank", rank);
+    if caller.ticket().is_some() {
+        let error = ApiError::new(Code::Denied, "a ticket cannot be used to enter a run");
+        return Err(error.hint("Use a token at the task's origin."));
+    }
+    let project = state.services().tasks()?.get(id).await?.project.clone();
+    audited::note_project(&project);
+    caller.require(node_api::access::Permission::Submit, Some(&project))?;
+    let stream = streams.open(id, rank, target, caller.user()).await.map_err(|error| {
+        let problem = |code| ApiError::new(code, error.message.clone());
+        match error.refusal {
+            Refusal::Unsupported => problem(Code::Refused).reason(ReasonCode::BackendUnsupported),
+            Refusal::Denied => problem(Code::Denied).hint("`causeway task status` shows where the task runs."),
+            Refusal::NotRunning => problem(Code::Conflict).hint("`causeway task status` shows the task's state."),
+            Refusal::NotFound => problem(Code::NotFound).hint("Look around with `causeway exec TASK`."),
+            _ => problem(Code::Unavailable),
+        }
+    })?;
+    audited::note_access();
+    Ok(stream)
+}
