@@ -29,6 +29,8 @@ impl Supervision<'_> {
             Ok(main) => self.child = Some(main),
             Err(reason) => {
                 self.cause = Some(reason);
+                // The entry server may have started.
+                self.kill_all();
                 return Ok(());
             }
         }
