@@ -23,6 +23,7 @@ const FETCH_TIME: Duration = Duration::from_secs(120);
 struct Driver {
     checks: BTreeMap<String, AbortOnDropHandle<()>>,
     unreachable: BTreeSet<Attempt>,
+    workers: BTreeMap<String, (String, String, u32)>,
     had_faults: bool,
     /// When the node's machine last had a run that had not ended, during a fault.
     busy_at: Option<Instant>,
@@ -44,6 +45,7 @@ impl Driver {
     async fn poll(&mut self, hosts: &Hosts) -> Result<(), ApiError> {
         let machines = hosts.machines();
         machines.iter().for_each(|machine| note_connection(hosts, machine));
+        self.announce_workers(hosts, &machines).await?;
         let has_faults = !hosts.table.faults().is_empty();
         if has_faults || self.had_faults {
             hosts.announce().await?;
@@ -85,6 +87,20 @@ impl Driver {
         if unreachable != self.unreachable {
             hosts.send(HostInput::Unreachable(unreachable.clone())).await?;
             self.unreachable = unreachable;
+        }
+        Ok(())
+    }
+
+    /// Tells the provider which server each worker is, so that it can keep tasks with their volumes.
+    async fn announce_workers(&mut self, hosts: &Hosts, machines: &[Machine]) -> Result<(), ApiError> {
+        let server_of = |machine: &Machine| {
+            let (class, server) = machine.server.clone()?;
+            Some((machine.name.clone(), (machine.pools.first()?.clone(), class, server)))
+        };
+        let workers: BTreeMap<_, _> = machines.iter().filter_map(server_of).collect();
+        if workers != self.workers {
+            hosts.send(HostInput::Workers(workers.clone())).await?;
+            self.workers = workers;
         }
         Ok(())
     }

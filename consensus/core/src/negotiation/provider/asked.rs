@@ -19,6 +19,7 @@ use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::volumes::{HostKey, host_of};
 use crate::time::Now;
 use bytes::Bytes;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId};
@@ -71,7 +72,8 @@ impl Provider {
         if ask.mode != AskMode::Quote {
             self.suspend_call(from, ask.task);
         }
-        self.answer(now, from, ask, (needs, terms), rng, out);
+        let host = extensions.get(tags::VOLUME_HOST).or_else(|| ask.document.as_deref().and_then(host_of));
+        self.answer(now, from, ask, (needs, terms, host), rng, out);
         self.resume_call(attempt);
     }
 
@@ -106,7 +108,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        (needs, terms): (JobNeeds, Option<QueueTerms>),
+        (needs, terms, host): (JobNeeds, Option<QueueTerms>, Option<HostKey>),
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -132,7 +134,7 @@ impl Provider {
             round: ask.round,
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
-            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()),
+            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()).on_host(host),
         };
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
         let is_admitted = checked.is_ok();
@@ -297,7 +299,7 @@ impl Provider {
             round: ROUNDS_MAX,
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
-            claim: self.claim(now, from, award.task, &award.need, None),
+            claim: self.claim(now, from, award.task, &award.need, None).on_host(host_of(&award.document)),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {

@@ -8,6 +8,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::volumes::{HostKey, host_key};
 use crate::time::{Monotonic, Now};
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
@@ -18,6 +19,9 @@ const LEGACY_WAIT_MS: u64 = 15 * 60_000;
 
 /// The number of chips that are out of service on each server, by pool and class.
 pub type WithheldChips = BTreeMap<(String, String), BTreeMap<u32, u32>>;
+
+/// The pool, the class and the server number of each worker, by its name.
+pub type WorkerServers = BTreeMap<String, (String, String, u32)>;
 
 /// A change on the machines that run this region's leases.
 #[derive(Debug, Clone)]
@@ -34,6 +38,8 @@ pub enum HostInput {
     /// Replaces the runs whose machine cannot be reached. Their leases are not renewed, so their origins decide how
     /// long to wait.
     Unreachable(BTreeSet<Attempt>),
+    /// Replaces the pool, class and server number of each worker, by its name.
+    Workers(WorkerServers),
     /// The files of a run are being fetched.
     Fetching {
         /// The run.
@@ -50,6 +56,7 @@ pub enum HostInput {
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     withheld: WithheldChips,
+    workers: BTreeMap<HostKey, (String, String, u32)>,
     faulty_in_use: BTreeMap<Attempt, u32>,
     unreachable_since: BTreeMap<Attempt, Monotonic>,
 }
@@ -64,6 +71,15 @@ impl Hosts {
 }
 
 impl Provider {
+    /// Whether a server of a pool and class is the worker `host`.
+    pub(super) fn is_worker(&self, host: HostKey, (pool, class): (u16, u16), server: u32) -> bool {
+        let pool = self.capacity.pool(pool);
+        let is_here = |it: &(String, String, u32)| {
+            it.2 == server && it.0 == pool.name && it.1 == pool.classes[usize::from(class)].name
+        };
+        self.hosts.workers.get(&host).is_some_and(is_here)
+    }
+
     /// Takes the faulty chips that no run holds out of the free capacity.
     pub(super) fn withhold_chips(&mut self) {
         let mut withheld = self.hosts.withheld.clone();
@@ -104,6 +120,10 @@ impl Provider {
                 self.note_fetching(now, attempt, left_ms, is_waiting, out);
             }
             HostInput::Fetched(attempt) => self.note_fetched(attempt, out),
+            HostInput::Workers(workers) => {
+                self.hosts.workers = workers.into_iter().map(|(name, server)| (host_key(&name), server)).collect();
+                self.changes += 1;
+            }
             HostInput::Withhold(withheld) => {
                 self.hosts.withheld = withheld;
                 self.withhold_chips();

@@ -63,7 +63,7 @@ use shared::ExternalUsage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use hosts::{HostInput, WithheldChips};
+pub use hosts::{HostInput, WithheldChips, WorkerServers};
 pub use platform::PlatformLimits;
 pub use pricing::{PriceSchedule, QuoteRequest};
 pub use restrictions::{ClosedServers, Restrictions};

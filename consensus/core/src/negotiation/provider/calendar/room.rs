@@ -7,6 +7,7 @@ use crate::negotiation::cause::Cause;
 use crate::negotiation::need::Need;
 use crate::negotiation::provider::{Provider, Refusal};
 use crate::negotiation::queueing::QueueTerms;
+use crate::negotiation::volumes::HostKey;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -21,6 +22,8 @@ pub(in crate::negotiation::provider) struct Claim {
     pub span: Span,
     /// Whether its run can be stopped for another. It then ignores reservations, makes none, and is called last.
     pub is_preemptible: bool,
+    /// The only worker on which it can run, because its volumes are there.
+    pub host: Option<HostKey>,
     pub(super) project: u32,
     pub(super) load: u64,
     pub(super) priority: u8,
@@ -31,6 +34,11 @@ pub(in crate::negotiation::provider) struct Claim {
 }
 
 impl Claim {
+    /// The same claim, limited to one worker if `host` names one.
+    pub fn on_host(self, host: Option<HostKey>) -> Self {
+        Self { host, ..self }
+    }
+
     /// The latest end of a run that is granted now.
     pub(super) fn end(&self) -> Monotonic {
         self.now.mono.plus_ms(self.span.lead_ms).plus_ms(self.span.limit_ms)
@@ -76,6 +84,7 @@ impl Provider {
             task,
             span: Span::of(need, terms, origin == self.me),
             is_preemptible: false,
+            host: None,
             project: terms.map_or(u32::MAX, |terms| terms.project),
             load: known.load,
             priority: need.priority,
@@ -144,8 +153,8 @@ impl Provider {
     }
 
     /// Whether a server is closed to this task whatever it has free.
-    pub(super) fn is_shut(&self, _place: Place, _server: u32, _claim: &Claim) -> bool {
-        false
+    pub(super) fn is_shut(&self, place: Place, server: u32, claim: &Claim) -> bool {
+        claim.host.is_some_and(|host| !self.is_worker(host, place, server))
     }
 
     /// Counts a new allocation of `each` on each of its servers against the reservations there.
@@ -205,6 +214,8 @@ impl Provider {
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };
             detail += &format!("; {servers} reserved for this task, and will be free within {within}");
             cause = Cause::Promised;
+        } else if claim.host.is_some() {
+            detail = format!("the worker of {name} that has the task's volumes has no room for it now");
         } else if is_free {
             detail += ", but that is reserved for another task";
             let start =
