@@ -77,6 +77,19 @@ pub fn narrowed(areas: &[String], member: MemberId, country: &str, city: &str) -
     Some(format!("{area}@{member}"))
 }
 
+/// The areas that lie in both lists, where an empty list stands for anywhere. `None` if there is no such area.
+pub fn common_areas(one: &[String], other: &[String]) -> Option<Vec<String>> {
+    if one.is_empty() || other.is_empty() {
+        return Some([one, other].concat());
+    }
+    let is_in = |area: &str, list: &[String]| {
+        list.iter().any(|outer| outer == area || area.split('-').next() == Some(outer.as_str()))
+    };
+    let both = one.iter().chain(other).filter(|area| is_in(area, one) && is_in(area, other));
+    let both: std::collections::BTreeSet<String> = both.cloned().collect();
+    (!both.is_empty()).then(|| both.into_iter().collect())
+}
+
 /// The members that a residency is narrowed to; none for a task without a classification.
 pub fn cleared(residency: &[String]) -> impl Iterator<Item = MemberId> {
     residency.iter().filter_map(|entry| entry.split_once('@')?.1.parse().ok())
@@ -108,6 +121,19 @@ mod tests {
             assert!(!dalian(entry), "{entry}");
         }
         assert_eq!((province("DE", "G210200"), province("CN", "UCNDAL")), (None, None));
+    }
+
+    #[test]
+    fn common_areas_are_the_narrower_ones() {
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (one, other, both) in [
+            ("", "", Some("")),
+            ("", "CN", Some("CN")),
+            ("CN DE", "CN-LN FR DE", Some("CN-LN DE")),
+            ("CN-BJ", "CN-LN DE", None),
+        ] {
+            assert_eq!(common_areas(&list(one), &list(other)), both.map(list), "{one} and {other}");
+        }
     }
 
     #[test]

@@ -273,6 +273,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("kind", "task".to_owned()),
         ("secret", "HF_TOKEN".to_owned()),
         ("volume", "pip-cache".to_owned()),
+        ("dataset", "corpus".to_owned()),
         ("tariff", "standard".to_owned()),
         ("currency", "CNY".to_owned()),
         ("span", "month".to_owned()),

@@ -6,8 +6,8 @@ use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
-use adapter_protocol::wire::proto::volumes_client::VolumesClient;
 use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
+use adapter_protocol::wire::proto::volumes_client::VolumesClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 

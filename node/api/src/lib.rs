@@ -12,6 +12,7 @@ pub mod billing;
 pub mod codec;
 pub mod collection;
 pub mod credit;
+pub mod datasets;
 pub mod dictionary;
 pub mod disputes;
 pub mod error;

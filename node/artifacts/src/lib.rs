@@ -29,6 +29,7 @@ mod folders;
 mod holders;
 mod inputs;
 mod intake;
+mod lasting;
 mod limits;
 pub mod metrics;
 mod pins;

@@ -14,6 +14,7 @@ pub mod billing;
 pub mod client;
 pub mod config;
 pub mod credit;
+pub mod data;
 pub mod debug;
 pub mod dict;
 pub mod doctor;

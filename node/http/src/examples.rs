@@ -105,6 +105,8 @@ pub fn request(operation: &str) -> Option<Value> {
         "volumes_resize" => json!({ "size_bytes": 53_687_091_200_u64 }),
         "volumes_set_project_quota" | "volumes_set_partner_quota" => json!({ "limit_bytes": 1_099_511_627_776_u64 }),
         "secrets_set" => json!({ "value": "hf_example" }),
+        "datasets_put" => json!({ "digest": DIGEST, "size_bytes": 1_048_576, "residency": ["CN"] }),
+        "datasets_set_cache" => json!({ "size_bytes": 2_199_023_255_552_u64 }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
         "tariffs_set" => json!({
             "text": "name = 'standard'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2027-01-01\n\

@@ -23,6 +23,7 @@ use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
 use node_config::{AwardMode, NegotiationSection, NodeConfig};
 use node_credit::EvidenceQueue;
+use node_datasets::{DatasetParts, Datasets};
 use node_intake::RestoreError;
 use node_membership::known::{KnownMember, KnownMembers};
 use node_mesh::MeshHandle;
@@ -151,6 +152,8 @@ pub struct Placement {
     pub evidence: Arc<EvidenceQueue>,
     /// The current members.
     pub members: KnownMembers,
+    /// The datasets, and the backends whose pools they name.
+    pub(super) datasets: (Arc<Datasets>, Backends),
     /// Secrets and checkpoints.
     pub(super) run_services: RunServices,
     /// The executor's limit on a run's inputs.
@@ -280,6 +283,23 @@ impl Placement {
         frames.report_held(Arc::new(move |_: MemberId, digest: &ContentDigest| cached.contains(digest)));
         let prune = |models: Arc<Models>| async move { models.prune().await };
         background::every("model_snapshots", Duration::from_secs(86_400), stop, Arc::clone(&models), prune);
+        let datasets = Datasets::open(DatasetParts {
+            records: parts.records.clone(),
+            mesh: mesh.clone(),
+            members: members.clone(),
+            negotiation: negotiation.clone(),
+            fetcher: fetcher.clone(),
+            cache: cache.clone(),
+            runs: table.clone(),
+            data_dir: config.data.dir.clone(),
+            stop: stop.clone(),
+        });
+        backends.add_folder_source(datasets.clone());
+        let held = Arc::downgrade(&datasets);
+        frames.report_held(Arc::new(move |origin: MemberId, digest: &ContentDigest| {
+            held.upgrade().is_some_and(|datasets| datasets.holds(origin, digest))
+        }));
+        let datasets = (datasets, backends.clone());
         let executor = ExecutorParts {
             backends,
             fetcher: fetcher.clone(),
@@ -397,6 +417,7 @@ impl Placement {
             negotiation,
             evidence,
             members,
+            datasets,
             run_services,
             input_bytes_max,
         })

@@ -111,6 +111,9 @@ enum Command {
     /// Credit scores of regions and partners: list, show, history, formula, appeal, probe, probes.
     #[command(subcommand)]
     Credit(node_cli::credit::CreditCommand),
+    /// Datasets that tasks read with `from: data:NAME`: put, get, list, show, copy, delete, register, cache.
+    #[command(subcommand)]
+    Data(node_cli::data::DataCommand),
     /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(node_cli::project_secret::SecretCommand),
@@ -305,6 +308,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
+        Command::Data(command) => block_on(node_cli::data::run(command, context)),
         Command::Secret(command) => block_on(node_cli::project_secret::run(command, context)),
         Command::Volume(command) => block_on(node_cli::volume::run(command, context)),
         Command::Quota(command) => block_on(node_cli::quota::run(command, context)),

@@ -185,6 +185,16 @@ tables! {
     /// The pools whose runs cannot be entered.
     POOLS_REFUSING_EXEC = 0xfb;
 
+    // node-datasets
+    /// The versions of projects' datasets.
+    DATASETS = 0xec;
+    /// The last version number of each dataset, deleted or not.
+    DATASET_NUMBERS = 0xed;
+    /// The copies of datasets that this node stores, for any region.
+    DATASET_COPIES = 0xee;
+    /// Tasks whose outputs become datasets, deletions to send, and the settings of the cache.
+    DATASET_STATE = 0xef;
+
     // node-supply
     /// Operations on machines.
     OPERATIONS = b'M';

@@ -3,11 +3,13 @@
 
 mod baseline;
 mod chunks;
+mod dataset;
 mod download;
 mod inputs;
 mod planned;
 mod upload;
 
+pub(crate) use dataset::{download_folder, upload_folder};
 pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
 pub(crate) use inputs::{LinkArgs, read_inputs};
 
@@ -26,7 +28,7 @@ pub(crate) const ARTIFACTS: &[Column] = &[
 const NAMES_SHOWN: usize = 5;
 
 /// A progress bar on a terminal, or only a count of bytes if there is no `total`. Dropping it clears it.
-fn progress(output: &Output, total: Option<u64>, what: &'static str) -> ProgressBar {
+pub(crate) fn progress(output: &Output, total: Option<u64>, what: &'static str) -> ProgressBar {
     if !output.draws() || total == Some(0) {
         return ProgressBar::hidden();
     }

@@ -39,6 +39,7 @@ features! {
     supply::hosts,
     work::secrets_and_checkpoints => node_secrets::routes::router,
     work::artifacts => node_artifacts::routes::router,
+    work::datasets => node_datasets::routes::router,
     work::scheduling => node_scheduling::routes::router,
     work::traces,
     supply::pools => node_supply::routes::router,

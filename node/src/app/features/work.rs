@@ -89,6 +89,14 @@ pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn datasets(app: &mut App) -> anyhow::Result<()> {
+    let placement = app.placement()?;
+    let (datasets, backends) = placement.datasets.clone();
+    app.provide(backends);
+    app.provide(datasets).start(&placement.tasks.service());
+    Ok(())
+}
+
 pub(super) async fn scheduling(app: &mut App) -> anyhow::Result<()> {
     app.provide(app.placement()?.scheduling(app.get()?));
     Ok(())

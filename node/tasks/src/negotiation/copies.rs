@@ -32,7 +32,7 @@ pub struct Copies {
 /// Returns the inputs listed in the task document, or `None` if their total size is too large or one has no digest.
 pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
     let spec = read_document(&record.document).ok()?;
-    if record.need.input_bytes > COPIED_BYTES_MAX {
+    if record.need.input_bytes > COPIED_BYTES_MAX || !spec.job.datasets.is_empty() {
         return None;
     }
     let file = |input: &cpi::task::InputFile| {

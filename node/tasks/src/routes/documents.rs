@@ -187,6 +187,7 @@ pub async fn document(
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
     document.restore_task_variable(id);
+    document.job.datasets.iter_mut().for_each(|input| input.pinned = None);
     document.job.notify = service.notification(id);
     document.job.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);
     let document = crate::checkpoints::ResumeSource::removed_from(&document).into_owned();

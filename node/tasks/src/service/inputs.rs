@@ -80,6 +80,7 @@ impl TaskService {
             pinned.await.map_err(std::io::Error::other)??;
         }
         self.keep_checkpoint(task, spec).await?;
+        self.expect_dataset_outputs(task, spec).await?;
         Ok(digests)
     }
 

@@ -9,6 +9,7 @@ pub mod audit;
 mod carbon;
 mod classification;
 pub mod data;
+pub mod datasets;
 pub(crate) mod deferred;
 mod error;
 pub(crate) mod explain;
@@ -41,7 +42,6 @@ use crate::negotiation::{HandleError, NegotiationHandle, SubmitError, TaskEntry,
 use crate::records::idempotency_row;
 use arrivals::Arrivals;
 use bytes::Bytes;
-use classification::residency_of;
 use consensus_core::envelope::Federation;
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{
@@ -122,6 +122,7 @@ pub struct TaskService {
     plan_owners: PlanOwners,
     places: Arc<Semaphore>,
     checkpoints: Option<TaskCheckpoints>,
+    datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
     retry_lock: Mutex<()>,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
     /// Tasks that the notifier has yet to follow.
@@ -175,6 +176,7 @@ impl TaskService {
             plan_owners: PlanOwners::default(),
             places,
             checkpoints: None,
+            datasets: Default::default(),
             retry_lock: Mutex::default(),
             resolvers: Default::default(),
             subscribed: Default::default(),
@@ -269,7 +271,7 @@ impl TaskService {
         &self,
         principal: &str,
         idempotency_key: Option<String>,
-        spec: TaskDocument,
+        mut spec: TaskDocument,
         plan: Option<PlanId>,
         scores: Scores,
         slot: Option<Slot>,
@@ -301,6 +303,7 @@ impl TaskService {
         self.parts.store.check_space()?;
         let project = Owner::parse(principal).project;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
+        self.pin_datasets(project, &mut spec).await?;
         let (document, need, wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         if deferred::is_deferred(&spec) {
@@ -393,8 +396,7 @@ impl TaskService {
             self.find_inputs(spec)?;
         }
         let mut need = Need::of(spec, &dictionary);
-        need.residency = residency_of(&spec.placement, &self.parts.classifications, &self.parts.members)
-            .map_err(|error| TaskError::Invalid(vec![error]))?;
+        need.residency = self.task_residency(spec).map_err(|error| TaskError::Invalid(vec![error]))?;
         let sized = |input: &cpi::task::InputFile| {
             let digest = input.digest?;
             let stored = if hidden.contains(&digest) { None } else { self.parts.store.size(&digest) };
@@ -402,6 +404,7 @@ impl TaskService {
         };
         let folders = spec.job.folders.iter().map(|folder| (folder.digest, folder.size_bytes));
         let folders = folders.chain(spec.job.pinned_models());
+        let folders = folders.chain(spec.job.pinned_datasets().filter_map(|it| Some((it.digest?, it.size_bytes))));
         let inputs: Vec<(ContentDigest, u64)> = spec.inputs.iter().filter_map(sized).chain(folders).collect();
         need.input_bytes = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         if !need.is_bounded() {
@@ -410,7 +413,7 @@ impl TaskService {
             return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
         }
         let inputs = inputs.into_iter().filter(|(digest, _)| !hidden.contains(digest));
-        let wishes = Preferences { inputs: long_contents(inputs), ..Preferences::of(spec)? };
+        let wishes = Preferences { inputs: long_contents(inputs), ..datasets::preferences_of(spec)? };
         Ok((document_of(spec)?, need, wishes))
     }
 

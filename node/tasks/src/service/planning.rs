@@ -24,9 +24,10 @@ impl TaskService {
     pub(crate) async fn plan_in(
         &self,
         project: &str,
-        spec: TaskDocument,
+        mut spec: TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<PricedPlanView, TaskError> {
+        self.pin_datasets(project, &mut spec).await?;
         let mut request = self.plan_request(&spec, hidden)?;
         let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;

@@ -16,8 +16,9 @@ use node_membership::known::KnownMembers;
 pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> TaskView {
     let (record, custody, summary) = (&task.record, &task.custody, &task.summary);
     let document = read_document(&record.document);
-    let (name, declared, uploads) =
-        document.map(|it| (it.spec.name, it.spec.outputs, it.job.uploads)).unwrap_or_default();
+    let (name, declared, job) = document.map(|it| (it.spec.name, it.spec.outputs, it.job)).unwrap_or_default();
+    let returned = declared.iter().enumerate().filter(|(index, _)| !job.is_dataset_output(*index));
+    let returned: Vec<_> = returned.map(|(_, output)| output.clone()).collect();
     let place = custody.binding.as_ref().map(|binding| PlaceView {
         region: members.region(binding.provider),
         member: binding.provider.to_string(),
@@ -79,8 +80,8 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
             memory_peak_bytes: o.memory_peak_bytes,
         }),
         carbon: None,
-        artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, &uploads, o)),
-        missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(&declared, &o.outputs)),
+        artifacts: outcome.map_or_else(Vec::new, |o| outputs_view(&declared, &job.uploads, o)),
+        missing_outputs: outcome.filter(|o| o.is_success()).map_or_else(Vec::new, |o| missing(&returned, &o.outputs)),
         array: None,
         element: None,
         checkpoint: None,

@@ -289,6 +289,11 @@ impl Provider {
         self.draining
     }
 
+    /// Whether the policy lets `region` use this one.
+    pub fn serves_region(&self, region: &cpi::ids::RegionName) -> bool {
+        self.config.provider.serves(Some(region))
+    }
+
     /// Its counters.
     pub fn stats(&self) -> &ProviderStats {
         &self.stats

@@ -63,6 +63,11 @@ impl TaskService {
         let (id, field) = (source_of(input)?, format!("inputs.{}", input.path));
         self.check_not_deleted(id).map_err(|error| invalid(&field, error.to_string()))?;
         let mut other = stored_document(&self.document(id)?)?;
+        let mut datasets = other.job.dataset_outputs.iter();
+        if let Some(dataset) = datasets.find(|it| is_same(&other.outputs[it.index].path, &input.output)) {
+            let why = format!("task {:?} writes it to a dataset: use `from: {}`, and `after`", other.name, dataset.to);
+            return Err(invalid(&field, why));
+        }
         let written: Vec<String> = other.outputs.iter().map(|output| output.path.clone()).collect();
         if paired_array(&input.task).is_some() {
             let lacks = |array: &DeferredTask| indices.iter().find(|index| array.indices.position(**index).is_none());
@@ -102,7 +107,10 @@ impl TaskService {
     /// `None` if it takes no outputs. The inputs that differ by element stay for [`Self::take_element_inputs`].
     pub(super) async fn take_inputs(&self, row: &Row) -> Result<Option<Bytes>, TaskError> {
         let mut spec = stored_document(&row.document)?;
-        if spec.job.task_inputs.is_empty() {
+        if spec.job.datasets.iter().any(|input| input.pinned.is_none()) {
+            // The dependencies have ended, and some of them wrote these datasets.
+            self.pin_datasets(Owner::parse(&row.principal).project, &mut spec).await?;
+        } else if spec.job.task_inputs.is_empty() {
             return Ok(None);
         }
         for input in std::mem::take(&mut spec.job.task_inputs) {

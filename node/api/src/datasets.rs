@@ -1,0 +1,147 @@
+//! Request and response types of `/v1/datasets` and `/v1/dataset-cache`. Build them from `default()`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// One version of a dataset.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DatasetView {
+    /// `NAME@VERSION`.
+    pub reference: String,
+    /// Its name in the project.
+    pub name: String,
+    /// Counts from 1. A number is never used again.
+    pub version: u32,
+    /// The project that owns it.
+    pub project: String,
+    /// The artifact that lists its parts. Absent for a folder of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The size of that artifact and of its parts. Absent for a folder of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
+    /// The number of files, if its uploader stated it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<u64>,
+    /// The areas that it and the tasks that read it must stay in, such as `CN`. Empty: anywhere.
+    pub residency: Vec<String>,
+    /// The classifications that a region must be cleared for, such as `internal`.
+    pub classifications: Vec<String>,
+    /// The folder on the site's shared file system that it stands for, such as `/shared/imagenet`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_folder: Option<String>,
+    /// The pools that see that folder, such as `h800`.
+    pub pools: Vec<String>,
+    /// The regions that store it until it is deleted, such as `beijing`.
+    pub stored_in: Vec<String>,
+    /// The connected regions that have it in their caches, such as `dalian`. Empty in lists.
+    pub cached_in: Vec<String>,
+    /// The copies that are in progress or have failed.
+    pub copying: Vec<DatasetCopyView>,
+    /// The task whose output it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// When it was created, RFC 3339 UTC.
+    pub created_at: String,
+    /// The user who created it.
+    pub created_by: String,
+}
+
+/// A copy of a dataset that is not complete.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DatasetCopyView {
+    /// The region that receives it.
+    pub region: String,
+    /// The bytes that it has.
+    pub done_bytes: u64,
+    /// Whether the copy was given up.
+    pub failed: bool,
+    /// Why it failed or waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+/// The next version of a dataset: either `digest` and `size_bytes`, or `site_folder`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewDataset {
+    /// The uploaded manifest of a folder, as for a folder input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The size of the manifest and of its parts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
+    /// The number of files, for display.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<u64>,
+    /// The absolute path of a folder that stays where it is. Needs the permission `adapters`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site_folder: Option<String>,
+    /// The pools that see `site_folder`. Default: those of the `local` backend.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<String>,
+    /// Countries or provinces. Default: those of the latest version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub residency: Option<Vec<String>>,
+    /// Names from `negotiation.classifications`. Default: those of the latest version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub classifications: Option<Vec<String>>,
+}
+
+/// The operator's settings for datasets in this region.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DatasetCacheSettings {
+    /// The size of the cache on the node's disk. Default: half of the disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
+    /// The folder of a second cache, on a file system that the node and `shared_pools` see at the same path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_dir: Option<String>,
+    /// The pools whose runs read that cache in place.
+    pub shared_pools: Vec<String>,
+    /// The size of that cache. Default: half of its file system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_size_bytes: Option<u64>,
+    /// The most that the stored datasets of other regions may take together. Default: a quarter of the disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guest_bytes_max: Option<u64>,
+}
+
+/// What this region caches and stores for others.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DatasetCacheView {
+    /// The settings, as they were set.
+    pub settings: DatasetCacheSettings,
+    /// The space that the cache on the node's disk takes.
+    pub used_bytes: u64,
+    /// The size above which it evicts.
+    pub limit_bytes: u64,
+    /// The size of the stored datasets of other regions.
+    pub guest_bytes: u64,
+    /// Their limit.
+    pub guest_limit_bytes: u64,
+    /// The 1,000 largest folders and copies.
+    pub items: Vec<HeldDatasetView>,
+}
+
+/// A cached folder, or a dataset that is stored for another region.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct HeldDatasetView {
+    /// What it is, such as `data:corpus@3 of beijing`.
+    pub label: String,
+    /// `cache`, `shared` or `stored`.
+    pub place: String,
+    /// The space that it takes.
+    pub size_bytes: u64,
+    /// The number of runs that use it.
+    pub runs: u64,
+    /// When it was last used or, if it is stored, when it arrived. RFC 3339 UTC.
+    pub used_at: String,
+}

@@ -1,0 +1,94 @@
+//! Pins that never expire, for datasets. Each has the id of no task, which must stay secret from other members.
+
+use crate::pins::{Pin, PinOwner};
+use crate::projects::ProjectArtifacts;
+use crate::store::ArtifactStore;
+use bytes::{Buf as _, Bytes};
+use cpi::ids::{ContentDigest, TaskId};
+use node_api::problem::{ApiError, Code};
+use node_storage::encrypted::content::Source;
+use std::io::{self, Read};
+
+/// The time of a lasting pin. No release finds it old enough to remove.
+const NEVER_MS: u64 = u64::MAX;
+
+impl ArtifactStore {
+    /// Adds `digests` to the lasting pin `id`. Durable on return. Blocking.
+    pub fn pin_lasting(&self, id: TaskId, digests: impl IntoIterator<Item = ContentDigest>) -> io::Result<()> {
+        let (owner, mut pins) = (PinOwner::Task(id), self.pins());
+        let mut pin = pins.get(&owner).cloned().unwrap_or_else(|| Pin { made_ms: NEVER_MS, ..Pin::empty(owner) });
+        for digest in digests {
+            pins.cached.remove(&digest);
+            pins.claimed.remove(&digest);
+            pin.digests.insert(digest);
+        }
+        if pins.get(&owner) != Some(&pin) {
+            self.write_pin(owner, &pin)?;
+            pins.insert(owner, pin);
+        }
+        Ok(())
+    }
+
+    /// The ids of the lasting pins.
+    pub fn lasting_pins(&self) -> Vec<TaskId> {
+        let pins = self.pins();
+        let lasting = pins.owners().filter(|owner| pins.get(owner).is_some_and(|pin| pin.made_ms == NEVER_MS));
+        lasting.map(PinOwner::task).collect()
+    }
+
+    /// Removes a lasting pin. Its artifacts stay as cached copies, which are evicted if their space is needed. Blocking.
+    pub fn unpin_lasting(&self, id: TaskId) -> io::Result<()> {
+        let digests = self.artifacts_of(id);
+        self.unpin(PinOwner::Task(id))?;
+        let mut pins = self.pins();
+        for digest in digests {
+            pins.claimed.remove(&digest);
+            if !pins.is_pinned(&digest) {
+                pins.cached.insert(digest);
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens an artifact for blocking reads.
+    pub fn reader(&self, digest: &ContentDigest) -> io::Result<impl Read + Send + use<>> {
+        let source = self.source(digest).inspect_err(|error| self.note_failure(digest, error))?;
+        let source = source.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Reader { store: self.clone(), digest: *digest, source, at: 0, piece: Bytes::new() })
+    }
+}
+
+struct Reader {
+    store: ArtifactStore,
+    digest: ContentDigest,
+    source: Source,
+    at: u64,
+    piece: Bytes,
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.piece.is_empty() {
+            self.piece = self.source.read(self.at).inspect_err(|error| self.store.note_failure(&self.digest, error))?;
+            self.at += self.piece.len() as u64;
+        }
+        let count = buffer.len().min(self.piece.len());
+        self.piece.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+impl ProjectArtifacts {
+    /// Forgets that `project` uploaded `digests`, and deletes those that no pin and no other project has. Blocking.
+    pub fn forget(&self, project: Option<&str>, digests: &[ContentDigest]) -> Result<(), ApiError> {
+        project.map(|project| self.remove(project, digests)).transpose()?;
+        for digest in digests {
+            if self.uploaders(digest)?.is_empty() {
+                let removed = self.store.remove_unused(self.store.pins(), digest);
+                removed
+                    .map_err(|error| ApiError::new(Code::Internal, format!("failed to delete {digest}: {error}")))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,299 @@
+//! `data`: a project's datasets.
+
+mod cache;
+
+use crate::client::{Client, Extra, encode};
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
+use crate::task::files::{download_folder, progress, upload_folder};
+use crate::{Context, ListArgs, Reply, confirm};
+use clap::{Args, Subcommand};
+use cpi::task::job::DatasetRef;
+use node_api::datasets::{DatasetView, NewDataset};
+use reqwest::Method;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+const COLUMNS: &[Column] = &[
+    column("NAME", "name", Kind::Text),
+    column("VERSION", "version", Kind::Text),
+    column("SIZE", "size_bytes", Kind::Bytes),
+    column("FILES", "files", Kind::Text),
+    column("STORED IN", "stored_in", Kind::Text),
+    column("RESIDENCY", "residency", Kind::Text),
+    column("CLASSIFICATION", "classifications", Kind::Text),
+    wide("PROJECT", "project", Kind::Text),
+    wide("SITE FOLDER", "site_folder", Kind::Text),
+    wide("BY", "created_by", Kind::Text),
+    column("AGE", "created_at", Kind::Age),
+];
+
+const DETAILS: &[Column] = &[
+    column("DATASET", "reference", Kind::Text),
+    column("PROJECT", "project", Kind::Text),
+    column("SIZE", "size_bytes", Kind::Bytes),
+    column("FILES", "files", Kind::Text),
+    column("STORED IN", "stored_in", Kind::Text),
+    column("CACHED IN", "cached_in", Kind::Text),
+    column("RESIDENCY", "residency", Kind::Text),
+    column("CLASSIFICATION", "classifications", Kind::Text),
+    column("SITE FOLDER", "site_folder", Kind::Text),
+    column("POOLS", "pools", Kind::Text),
+    column("OUTPUT OF", "task", Kind::Text),
+    column("DIGEST", "digest", Kind::Text),
+    column("BY", "created_by", Kind::Text),
+    column("CREATED", "created_at", Kind::Text),
+];
+
+/// The `data` subcommands.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum DataCommand {
+    /// Uploads a folder or a file as the next version of a dataset. Only what the node lacks is sent.
+    #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  \
+        causeway data put records ./export --residency CN-LN --classification internal")]
+    Put(PutArgs),
+    /// Downloads a dataset.
+    #[command(after_help = "Example:\n  causeway data get corpus@3 ./corpus")]
+    #[non_exhaustive]
+    Get {
+        /// NAME or NAME@VERSION.
+        dataset: DatasetRef,
+        /// The folder to write to. Files of the same names are replaced. Default: a new folder with the dataset's name.
+        folder: Option<PathBuf>,
+    },
+    /// Lists the project's datasets, or the versions of one.
+    #[command(after_help = "Examples:\n  causeway data list\n  causeway data list corpus")]
+    #[non_exhaustive]
+    List {
+        /// List the versions of this dataset.
+        name: Option<DatasetRef>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Shows a version, and the regions that store or cache it.
+    #[command(after_help = "Example:\n  causeway data show corpus@3")]
+    #[non_exhaustive]
+    Show {
+        /// NAME or NAME@VERSION.
+        dataset: DatasetRef,
+    },
+    /// Stores a copy in another region, as a backup or ahead of the tasks. It stays until it is deleted.
+    #[command(after_help = "Example:\n  causeway data copy corpus --to dalian")]
+    #[non_exhaustive]
+    Copy {
+        /// NAME or NAME@VERSION.
+        dataset: DatasetRef,
+        /// The region that receives it.
+        #[arg(long, value_name = "REGION")]
+        to: String,
+        /// Return at once. The copy continues in any case.
+        #[arg(short, long)]
+        detach: bool,
+    },
+    /// Deletes a dataset, one version, or one region's copy.
+    #[command(after_help = "Examples:\n  causeway data delete corpus@2\n  causeway data delete corpus@3 --from dalian")]
+    Delete(DeleteArgs),
+    /// For operators: makes a folder of the site's shared file system a dataset that is read in place and never leaves.
+    #[command(
+        after_help = "Example:\n  causeway data register imagenet /shared/imagenet --pools h800 --project vision"
+    )]
+    Register(RegisterArgs),
+    /// For operators: shows what this region caches and stores for others, and changes the limits.
+    #[command(after_help = "Examples:\n  causeway data cache --size 2TiB\n  \
+        causeway data cache --shared-dir /shared/causeway --shared-pools h800,a100")]
+    Cache(cache::CacheArgs),
+}
+
+/// Where a dataset, and every task that reads it, may be.
+#[derive(Debug, Args)]
+struct Restrictions {
+    /// Countries or provinces that it must stay in, such as CN or CN-LN. Default: as the previous version.
+    #[arg(long, value_name = "AREAS", value_delimiter = ',')]
+    residency: Vec<String>,
+    /// Only regions that are cleared for this may have it. Default: as the previous version.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    classification: Vec<String>,
+    /// Do not keep the previous version's residency and classification.
+    #[arg(long)]
+    unrestricted: bool,
+}
+
+impl Restrictions {
+    fn request(self) -> NewDataset {
+        let (mut new, is_stated) = (NewDataset::default(), |list: &Vec<String>| self.unrestricted || !list.is_empty());
+        new.residency = Some(self.residency.iter().map(|area| area.to_uppercase()).collect()).filter(is_stated);
+        new.classifications = Some(self.classification.clone()).filter(is_stated);
+        new
+    }
+}
+
+/// Arguments of `data put`.
+#[derive(Debug, Args)]
+pub struct PutArgs {
+    /// The dataset's name.
+    name: DatasetRef,
+    /// The folder or file.
+    source: PathBuf,
+    #[command(flatten)]
+    restrictions: Restrictions,
+    /// Send the targets of links that leave the folder.
+    #[arg(long)]
+    follow_links: bool,
+}
+
+/// Arguments of `data register`.
+#[derive(Debug, Args)]
+pub struct RegisterArgs {
+    /// The dataset's name.
+    name: DatasetRef,
+    /// The folder's absolute path on the pools' machines. All users must be able to read its files.
+    folder: String,
+    /// The pools that see it. Default: those on the node's own machine.
+    #[arg(long, value_name = "POOLS", value_delimiter = ',')]
+    pools: Vec<String>,
+    #[command(flatten)]
+    restrictions: Restrictions,
+}
+
+/// Arguments of `data delete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// NAME@VERSION, or NAME for all versions.
+    dataset: String,
+    /// Delete only this region's copy, of the named version or the latest.
+    #[arg(long, value_name = "REGION")]
+    from: Option<String>,
+    /// Delete it even if a task that has not ended reads it.
+    #[arg(long, conflicts_with = "from")]
+    force: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+fn path(dataset: &impl ToString) -> String {
+    format!("/v1/datasets/{}", encode(&dataset.to_string()))
+}
+
+/// Runs a subcommand.
+pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliError> {
+    let (client, output) = (context.client()?, &context.output);
+    match command {
+        DataCommand::Put(PutArgs { name, source, restrictions, follow_links }) => {
+            let mut new = restrictions.request();
+            let dry_run = Extra { query: vec![("dry_run", Some("true".to_owned()))], ..Extra::json(&new) };
+            client.call(Method::PUT, &path(&name), dry_run).await?;
+            upload_folder(&client, output, &source, follow_links, &mut new).await?;
+            add(&client, output, &name, &new).await?;
+        }
+        DataCommand::Register(RegisterArgs { name, folder, pools, restrictions }) => {
+            let mut new = restrictions.request();
+            (new.site_folder, new.pools) = (Some(folder), pools);
+            add(&client, output, &name, &new).await?;
+        }
+        DataCommand::Get { dataset, folder } => get(&client, output, &dataset, folder).await?,
+        DataCommand::List { name, list } => {
+            let mut query = list.query();
+            query.push(("name", name.map(|name| name.name)));
+            output.list(&client.list("/v1/datasets", query, list.all).await?, COLUMNS, "reference")?;
+        }
+        DataCommand::Show { dataset } => {
+            let view = client.get_as::<DatasetView>(&path(&dataset), Vec::new()).await?;
+            output.one(&view.json, DETAILS, "reference")?;
+            for copy in view.copying.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
+                let state =
+                    if copy.failed { "failed".to_owned() } else { format!("{} so far", bytes(copy.done_bytes)) };
+                let detail = copy.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+                output.say(format!("the copy to {}: {state}{detail}", copy.region));
+            }
+        }
+        DataCommand::Copy { dataset, to, detach } => {
+            let target = format!("{}/copies/{}", path(&dataset), encode(&to));
+            let mut view = client.call_as::<DatasetView>(Method::PUT, &target, Extra::default()).await?;
+            if !detach {
+                view = await_copy(&client, output, &view.reference, &to).await?;
+            }
+            output.list(&view.json, COLUMNS, "reference")?;
+        }
+        DataCommand::Delete(DeleteArgs { dataset, from, force, yes }) => {
+            let version = dataset.parse::<DatasetRef>().map_err(CliError::usage)?.version;
+            let (what, target) = match (&from, version) {
+                (Some(region), _) => {
+                    (format!("the copy of {dataset} in {region}"), format!("/copies/{}", encode(region)))
+                }
+                (None, Some(_)) => (dataset.clone(), String::new()),
+                (None, None) => (format!("all versions of {dataset}"), String::new()),
+            };
+            confirm(&format!("delete {what}"), yes)?;
+            let extra = Extra { query: vec![("force", force.then(|| "true".to_owned()))], ..Extra::default() };
+            client.call(Method::DELETE, &format!("{}{target}", path(&dataset)), extra).await?;
+            output.say(format!("deleted {what}"));
+        }
+        DataCommand::Cache(arguments) => arguments.run(&client, output).await?,
+    }
+    Ok(Exit::Ok)
+}
+
+async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDataset) -> Result<(), CliError> {
+    let before = client.get_as::<DatasetView>(&path(name), Vec::new()).await.ok().map(|latest| latest.version);
+    let view = client.call_as::<DatasetView>(Method::PUT, &path(name), Extra::json(new)).await?;
+    output.refreshed().list(&view.json, COLUMNS, "reference")?;
+    if before == Some(view.version) {
+        output.say(format!("nothing has changed since {}", view.reference));
+    }
+    output.say(format!("a task reads it with `inputs: [data:{}]`", view.name));
+    Ok(())
+}
+
+async fn get(client: &Client, output: &Output, dataset: &DatasetRef, folder: Option<PathBuf>) -> Result<(), CliError> {
+    let default = PathBuf::from(&dataset.name);
+    if folder.is_none() && default.exists() {
+        let hint = Some(format!("name a folder; to write into this one: causeway data get {dataset} {}", dataset.name));
+        return Err(CliError::Usage { message: format!("{} exists already", default.display()), hint });
+    }
+    let (folder, fetch) = (folder.unwrap_or(default), format!("{}/fetch", path(dataset)));
+    let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;
+    if let Some(copy) = view.copying.first() {
+        output.say(format!("copying {} from {} to {} first", view.reference, view.stored_in.join(", "), copy.region));
+        await_copy(client, output, &view.reference, &copy.region).await?;
+    }
+    let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
+    let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
+    download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), &folder).await?;
+    output.say(format!("saved {} in {}", view.reference, folder.display()));
+    Ok(())
+}
+
+/// Follows a copy to `region` until it is complete.
+async fn await_copy(
+    client: &Client,
+    output: &Output,
+    reference: &str,
+    region: &str,
+) -> Result<Reply<DatasetView>, CliError> {
+    let (mut bar, mut last_detail) = (None, None);
+    loop {
+        // A list does not ask other regions about their caches.
+        let page = client.get("/v1/datasets", vec![("name", Some(reference.to_owned()))]).await?;
+        let deleted = || CliError::NotFound(format!("{reference} was deleted"));
+        let view = Reply::<DatasetView>::parse(crate::output::items(&page).first().ok_or_else(deleted)?.clone())?;
+        let failed = |why: &str| anyhow::anyhow!("failed to copy {reference} to {region}: {why}");
+        match view.copying.iter().find(|copy| copy.region == region) {
+            None if view.stored_in.iter().any(|stored| stored == region) => return Ok(view),
+            None => return Err(failed("the copy was withdrawn").into()),
+            Some(copy) if copy.failed => return Err(failed(copy.detail.as_deref().unwrap_or_default()).into()),
+            Some(copy) => {
+                let bar = bar.get_or_insert_with(|| progress(output, view.size_bytes, "copying"));
+                bar.set_position(copy.done_bytes);
+                if copy.detail.is_some() && copy.detail != last_detail {
+                    last_detail.clone_from(&copy.detail);
+                    bar.suspend(|| output.say(format!("waiting: {}", copy.detail.as_deref().unwrap_or_default())));
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,134 @@
+//! Uploads and downloads the folder of a dataset. Unlike a folder input, it has no file index.
+
+use super::download::receive_digest;
+use super::upload::Inputs;
+use super::{progress, some_of};
+use crate::client::Client;
+use crate::exit::CliError;
+use crate::output::Output;
+use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, place_file, unpack};
+use adapter_files::folder::{
+    Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile, digest_of,
+    list_up_to, split,
+};
+use anyhow::anyhow;
+use cpi::ids::ContentDigest;
+use indicatif::ProgressBar;
+use node_api::datasets::NewDataset;
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// The most files, folders and links in a dataset. Listing them takes about 1 KiB of memory each.
+const ENTRIES_MAX: u64 = 20_000_000;
+
+fn refused(error: ArchiveError) -> CliError {
+    let hint = match error {
+        ArchiveError::Unsafe { .. } => Some(format!("list the link in {IGNORE_FILE}, or pass --follow-links")),
+        ArchiveError::TooManyEntries(_) => Some("pack small files into archives, or split the dataset".to_owned()),
+        _ => None,
+    };
+    CliError::Usage { message: error.to_string(), hint }
+}
+
+/// The entries of a folder, or the one entry of a file.
+fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec<Entry>, CliError> {
+    let meta = source.metadata().map_err(|error| CliError::usage(format!("{}: {error}", source.display())))?;
+    if meta.is_file() {
+        let (path, kind) = (source.file_name().unwrap_or_default(), SourceFile::new(source.to_owned(), &meta));
+        return Ok(vec![Entry { path: path.into(), mode: meta.mode() & 0o777, kind: EntryKind::File(kind) }]);
+    }
+    if !meta.is_dir() {
+        return Err(CliError::usage(format!("{}: not a folder or a file", source.display())));
+    }
+    let selection = Selection { folder: source, pattern: None, base: source, replaced: &[], is_named: true };
+    let listing = list_up_to(&selection, follows_links, ENTRIES_MAX).map_err(refused)?;
+    let notes = [
+        ("ignored, and not sent", &listing.scan.ignored),
+        ("links are sent with their targets' contents", &listing.followed),
+        ("sockets, pipes and devices are not sent", &listing.scan.special),
+    ];
+    for (note, paths) in notes.into_iter().filter(|(_, paths)| !paths.is_empty()) {
+        output.say(format!("{note}: {}", some_of(paths)));
+    }
+    Ok(listing.scan.entries)
+}
+
+/// Uploads the parts of `source` that the node lacks, and describes them in `new`.
+pub(crate) async fn upload_folder(
+    client: &Client,
+    output: &Output,
+    source: &Path,
+    follows_links: bool,
+    new: &mut NewDataset,
+) -> Result<(), CliError> {
+    let entries = entries_of(source, follows_links, output)?;
+    let files = entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File(_))).count();
+    if files == 0 {
+        return Err(CliError::usage(format!("{} has no files", source.display())));
+    }
+    let bar = progress(output, None, "reading");
+    let (manifest, parts) = split(&entries, &|count| bar.inc(count)).map_err(refused)?;
+    bar.finish_and_clear();
+    drop(entries);
+    new.size_bytes = Some(parts.iter().map(|part| part.size_bytes).sum::<u64>() + manifest.size_bytes);
+    (new.digest, new.files) = (Some(manifest.digest.to_string()), Some(files as u64));
+    let mut inputs = Inputs::default();
+    inputs.parts = parts;
+    inputs.parts.push(manifest);
+    inputs.upload(client, output).await
+}
+
+/// Downloads the folder with the manifest `digest` into `target`. Large files that are there already are not fetched.
+pub(crate) async fn download_folder(
+    client: &Client,
+    output: &Output,
+    (digest, size_bytes): (ContentDigest, u64),
+    target: &Path,
+) -> Result<(), CliError> {
+    let head = receive_digest(client, digest, &ProgressBar::hidden(), |content| {
+        let mut bytes = Vec::new();
+        content.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    })
+    .await?;
+    let manifest = if Manifest::is_manifest(&head[..head.len().min(512)]) {
+        Manifest::parse(&head).map_err(anyhow::Error::new)?
+    } else {
+        Manifest::new(vec![adapter_files::folder::ArchivePart { digest, size_bytes }], Vec::new())
+    };
+    std::fs::create_dir_all(target).map_err(|error| CliError::usage(format!("{}: {error}", target.display())))?;
+    let bar = progress(output, Some(manifest.parts_bytes()), "downloading");
+    let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
+    let failed = |error: ArchiveError| CliError::from(anyhow!("failed to save the dataset: {error}"));
+    for file in manifest.files {
+        if is_there(target, &file) {
+            bar.inc(file.size_bytes);
+            continue;
+        }
+        let (folder, mode) = (target.to_owned(), if file.executable { 0o777 } else { 0o666 });
+        receive_digest(client, file.digest, &bar, move |content| {
+            place_file(content, &folder, &file.path, mode, &options).map_err(failed)
+        })
+        .await?;
+    }
+    for part in manifest.archives {
+        let (folder, options) =
+            (target.to_owned(), UnpackOptions { limits: Limits::bytes(part.size_bytes), ..options });
+        receive_digest(client, part.digest, &bar, move |content| {
+            // Nothing is unpacked before the whole archive is verified.
+            let mut archive = tempfile::tempfile_in(&folder)?;
+            io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive)?;
+            archive.rewind()?;
+            unpack(archive, &folder, ".", &options).map_err(failed)
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+fn is_there(folder: &Path, file: &FilePart) -> bool {
+    let path = folder.join(&file.path);
+    path.symlink_metadata().is_ok_and(|meta| meta.is_file() && meta.len() == file.size_bytes)
+        && std::fs::File::open(path).and_then(digest_of).is_ok_and(|(digest, _)| digest == file.digest)
+}

@@ -1,0 +1,330 @@
+//! The datasets of this region's projects: their versions, who may read them, and where they are stored.
+
+use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
+use crate::rows::{Content, DROPS, NUMBERS, ORDERS, Order, StoredCopy, VERSIONS, Version, VersionKey, version_key};
+use crate::{Datasets, failed};
+use adapter_contract::sync::lock;
+use async_trait::async_trait;
+use consensus_core::time::Timestamp;
+use consensus_store::RecordBatch;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::residency::admits;
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset};
+use futures::future::join_all;
+use node_api::access::Owner;
+use node_api::datasets::{DatasetCopyView, DatasetView};
+use node_api::problem::{ApiError, Code};
+use node_api::time::rfc3339;
+use node_tasks::service::datasets::DatasetCatalogue;
+
+/// Maximum number of versions in a project, over all its datasets.
+const VERSIONS_MAX: usize = 10_000;
+
+/// A row of the catalogue.
+pub(crate) type Entry = (VersionKey, Version);
+
+pub(crate) fn reference((_, (name, number)): &VersionKey) -> String {
+    format!("{name}@{number}")
+}
+
+fn conflict(detail: String) -> ApiError {
+    ApiError::new(Code::Conflict, detail)
+}
+
+impl Datasets {
+    /// The versions that `dataset` names, oldest first: one, or all of them.
+    pub(crate) fn versions(&self, project: &str, dataset: &DatasetRef) -> Result<Vec<Entry>, Reason> {
+        let (first, last) = (dataset.version.unwrap_or(0), dataset.version.unwrap_or(u32::MAX));
+        let rows = VERSIONS.rows(self.records()).from(&version_key(project, &dataset.name, first));
+        rows.through(&version_key(project, &dataset.name, last)).collect::<Result<_, _>>().map_err(failed)
+    }
+
+    /// The version that `dataset` names, or the latest.
+    pub(crate) async fn find(&self, project: &str, dataset: &DatasetRef) -> Result<Option<Entry>, Reason> {
+        let found = self.versions(project, dataset)?.pop();
+        match dataset.version {
+            Some(_) if found.is_some() => return Ok(found),
+            Some(_) => drop(self.settle().await?),
+            None => self.settle_latest(project, &dataset.name).await?,
+        }
+        Ok(self.versions(project, dataset)?.pop())
+    }
+
+    /// Adds the next version to `batch`, and returns its key. The caller holds the lock.
+    pub(crate) fn append(
+        &self,
+        batch: &mut RecordBatch,
+        project: &str,
+        name: &str,
+        version: &Version,
+    ) -> Result<VersionKey, Reason> {
+        let names = (project.to_owned(), name.to_owned());
+        let number = NUMBERS.get(self.records(), &names).map_err(failed)?.unwrap_or(0) + 1;
+        let key = version_key(project, name, number);
+        NUMBERS.put(batch, &names, &number);
+        VERSIONS.put(batch, &key, version);
+        Ok(key)
+    }
+
+    /// Changes a version, unless it has been deleted. `change` may add to the same write.
+    pub(crate) async fn update(
+        &self,
+        key: &VersionKey,
+        change: impl FnOnce(&mut Version, &mut RecordBatch),
+    ) -> Result<bool, Reason> {
+        let (mut batch, _lock) = (RecordBatch::default(), self.catalogue_lock.lock().await);
+        let Some(mut version) = VERSIONS.get(self.records(), key).map_err(failed)? else { return Ok(false) };
+        change(&mut version, &mut batch);
+        VERSIONS.put(&mut batch, key, &version);
+        self.records().commit(batch).await.map(|()| true).map_err(failed)
+    }
+
+    /// Refuses a region that is outside a version's residency, or not cleared for it.
+    pub(crate) fn check_admits(&self, name: &str, version: &Version, member: MemberId) -> Result<(), ApiError> {
+        let refused = |why: String| ApiError::new(Code::Refused, why);
+        let residency = self.tasks()?.residency_for(&version.residency, &version.classifications);
+        let residency = residency.map_err(|error| refused(format!("{name}: {}", error.message)))?;
+        let members = self.parts.members.load();
+        if members.get(&member).is_some_and(|it| admits(&residency, member, &it.place.country, &it.place.city)) {
+            return Ok(());
+        }
+        let areas = (!version.residency.is_empty()).then(|| format!("must stay in {}", version.residency.join(", ")));
+        let classes = version.classifications.iter().map(|class| format!("is classified as {class}"));
+        let rules: Vec<String> = areas.into_iter().chain(classes).collect();
+        Err(refused(format!("{name} {}, so it cannot be in {}", rules.join(" and "), self.region(member))))
+    }
+
+    /// Adds a version whose content is in the store. If it equals the latest, returns that and false.
+    pub(crate) async fn add(
+        &self,
+        project: &str,
+        dataset: &DatasetRef,
+        mut new: Version,
+    ) -> Result<(Entry, bool), ApiError> {
+        let _lock = self.catalogue_lock.lock().await;
+        let facts = |it: &Version| {
+            (it.content, it.site_folder.clone(), it.pools.clone(), it.residency.clone(), it.classifications.clone())
+        };
+        let same = self.versions(project, dataset)?.pop().filter(|(_, latest)| facts(latest) == facts(&new));
+        if same.is_none() && VERSIONS.rows(self.records()).within(project).count() >= VERSIONS_MAX {
+            let detail =
+                format!("project {project} already has {VERSIONS_MAX} versions of datasets, which is the limit");
+            return Err(conflict(detail).hint("Remove some with `causeway data delete`."));
+        }
+        let known = same.map(|(key, latest)| {
+            new = latest;
+            key
+        });
+        if let Some(content) = new.content {
+            let copy = StoredCopy::new(content, format!("{DATASET_SCHEME}{dataset}"), Some(project.to_owned()));
+            if !self.add_copy(self.me, new.id, copy).await? {
+                return Err(conflict(format!("a part of {} is not here: upload it first", content.digest)));
+            }
+        }
+        if !new.stored_in.contains(&self.me) {
+            new.stored_in.push(self.me);
+        }
+        let (mut batch, is_new) = (RecordBatch::default(), known.is_none());
+        let key = known.map_or_else(|| self.append(&mut batch, project, &dataset.name, &new), Ok)?;
+        VERSIONS.put(&mut batch, &key, &new);
+        DROPS.delete(&mut batch, &(self.me, new.id));
+        self.records().commit(batch).await.map_err(failed)?;
+        Ok(((key, new), is_new))
+    }
+
+    /// Deletes versions, and their copies everywhere.
+    pub(crate) async fn delete(&self, project: &str, dataset: &DatasetRef, force: bool) -> Result<bool, ApiError> {
+        self.settle().await?;
+        let (tasks, of) = (self.tasks()?, project.to_owned());
+        let readers = tokio::task::spawn_blocking(move || tasks.dataset_readers(&of)).await.map_err(failed)??;
+        let guard = self.catalogue_lock.lock().await;
+        let (versions, mut batch) = (self.versions(project, dataset)?, RecordBatch::default());
+        for (key, version) in &versions {
+            let from = format!("{DATASET_SCHEME}{}", reference(key));
+            if let Some((task, _)) = readers.iter().find(|(_, read)| !force && *read == from) {
+                let hint = "Wait for the task or cancel it. With --force, it fails if it has to fetch the dataset.";
+                return Err(conflict(format!("task {task} reads {} and has not ended", reference(key))).hint(hint));
+            }
+            VERSIONS.delete(&mut batch, key);
+            ORDERS.delete_within(&mut batch, &version.id);
+            if let Some(content) = &version.content {
+                for member in version.stored_in.iter().chain(&version.readers).chain([&self.me]) {
+                    DROPS.put(&mut batch, &(*member, version.id), content);
+                }
+            }
+        }
+        self.records().commit(batch).await.map_err(failed)?;
+        drop(guard);
+        self.send_drops(Some(self.me)).await?;
+        Ok(!versions.is_empty())
+    }
+
+    /// Orders a copy in a region. A copy that is there already is checked, and repaired.
+    pub(crate) async fn order_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
+        let (project, (name, number)) = key.clone();
+        let never = || conflict(format!("{} is a folder of the site, and never leaves it", reference(key)));
+        version.content.ok_or_else(never)?;
+        self.check_admits(&reference(key), version, member)?;
+        if member == self.me {
+            self.store().project_bytes().check(&project)?;
+        }
+        let order = Order { project, name, version: number, failure: None };
+        self.update(key, |version, batch| {
+            ORDERS.put(batch, &(version.id, member), &order);
+            DROPS.delete(batch, &(member, version.id));
+            // So that a deletion reaches an incomplete copy.
+            if !version.readers.contains(&member) {
+                version.readers.push(member);
+            }
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Deletes the copy in one region, if another region confirms that it has one.
+    pub(crate) async fn remove_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
+        let content = version.content.ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
+        let (others, _) = self.grant_all(version, self.me, member).await;
+        let mut is_last = false;
+        self.update(key, |version, batch| {
+            is_last = version.stored_in.contains(&member) && !others.iter().any(|it| version.stored_in.contains(it));
+            if !is_last {
+                version.stored_in.retain(|stored| *stored != member);
+                ORDERS.delete(batch, &(version.id, member));
+                DROPS.put(batch, &(member, version.id), &content);
+            }
+        })
+        .await?;
+        if is_last {
+            let detail = format!("no region but {} confirms a copy of {}", self.region(member), reference(key));
+            return Err(conflict(detail).hint("Copy it to another region first, or delete the version itself."));
+        }
+        Ok(self.send_drops(Some(self.me)).await?)
+    }
+
+    /// Asks the regions with a copy, other than `except`, to let `reader` fetch it. Returns those that did, and whether
+    /// another may do so later.
+    async fn grant_all(&self, version: &Version, reader: MemberId, except: MemberId) -> (Vec<MemberId>, bool) {
+        let (grant, mut asked) = (Grant { id: version.id, reader }, version.stored_in.clone());
+        asked.retain(|member| *member != except && self.parts.members.load().contains_key(member));
+        let count = asked.len();
+        asked.retain(|member| self.is_reachable(*member));
+        let calls: Vec<_> = asked.iter().map(|member| self.parts.mesh.call(GRANT, *member, &grant)).collect();
+        let replies = join_all(calls).await;
+        let may_recover = count > asked.len() || replies.iter().any(Result::is_err);
+        let granted = asked.iter().zip(&replies).filter(|(_, reply)| matches!(reply, Ok(true)));
+        (granted.map(|(member, _)| *member).collect(), may_recover)
+    }
+
+    /// Lets `reader` fetch a version. There are no sources if no other copy is left.
+    pub(crate) async fn access(&self, version: &Version, content: Content, reader: MemberId) -> Result<Access, Reason> {
+        let (sources, may_recover) = self.grant_all(version, reader, reader).await;
+        if sources.is_empty() && may_recover {
+            let regions: Vec<String> = version.stored_in.iter().map(|member| self.region(*member)).collect();
+            let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
+            return Err(Reason::new(ReasonCode::PeerUnreachable, why));
+        }
+        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources })
+    }
+
+    /// Lets a region that takes part in a task read one of the task's datasets.
+    pub(crate) async fn open_for(&self, from: MemberId, open: Open) -> Result<Opened, Reason> {
+        let refused = |why: &str| Ok(Opened::Refused(why.to_owned()));
+        let read_model = self.parts.negotiation.read_model();
+        let takes_part = read_model.takes_part(from, open.task) && read_model.takes_part(open.origin, open.task);
+        let found = self.tasks()?.task_with_document(open.task).map_err(failed)?;
+        let Some((task, spec)) = found.filter(|(task, _)| takes_part && task.custody.origin == self.me) else {
+            // This node's record may be behind.
+            return Err(Reason::new(ReasonCode::Busy, "the region is not known to take part in the task"));
+        };
+        let is_named = spec.job.datasets.iter().any(|input| input.from == open.dataset);
+        let Some(dataset) = open.dataset.parse::<DatasetRef>().ok().filter(|_| is_named) else {
+            return refused("the task does not read it");
+        };
+        let project = Owner::parse(&task.record.principal).project;
+        let Some((key, version)) = self.versions(project, &dataset)?.pop() else { return refused("it was deleted") };
+        if let Err(error) = self.check_admits("it", &version, from) {
+            return refused(&error.detail);
+        }
+        let Some(content) = version.content else {
+            return match version.site_folder.filter(|_| from == self.me) {
+                Some(folder) => Ok(Opened::Site(folder, version.pools)),
+                None => refused("it never leaves its region"),
+            };
+        };
+        if !version.readers.contains(&from) {
+            self.update(&key, |version, _| version.readers.push(from)).await?;
+        }
+        let access = self.access(&version, content, from).await?;
+        // After an adoption, a region that stores the only copy asks too.
+        let is_own_copy = version.stored_in.contains(&from) && open.origin != self.me;
+        if access.sources.is_empty() && !is_own_copy {
+            return refused("no region has a whole copy any more; upload it again with `causeway data put`");
+        }
+        Ok(Opened::Granted(access))
+    }
+
+    pub(crate) fn view(&self, (key, version): &Entry) -> Result<DatasetView, Reason> {
+        let mut view = DatasetView::default();
+        (view.project, (view.name, view.version)) = key.clone();
+        view.reference = reference(key);
+        view.digest = version.content.map(|content| content.digest.to_string());
+        (view.size_bytes, view.files) = (version.content.map(|content| content.size_bytes), version.files);
+        (view.residency, view.classifications) = (version.residency.clone(), version.classifications.clone());
+        (view.site_folder, view.pools) = (version.site_folder.clone(), version.pools.clone());
+        view.stored_in = version.stored_in.iter().map(|member| self.region(*member)).collect();
+        view.task = version.task.map(|task| task.to_string());
+        (view.created_at, view.created_by) = (rfc3339(Timestamp(version.created_ms)), version.created_by.clone());
+        for row in ORDERS.rows(self.records()).within(&version.id) {
+            let ((id, member), order) = row.map_err(failed)?;
+            let mut copy = DatasetCopyView::default();
+            (copy.region, copy.failed, copy.detail) = (self.region(member), order.failure.is_some(), order.failure);
+            match lock(&self.ordered).get(&(id, member)).filter(|_| !copy.failed) {
+                Some(CopyStatus::Fetching(done)) => copy.done_bytes = *done,
+                Some(CopyStatus::Waiting(why)) => copy.detail = Some(why.clone()),
+                _ => {}
+            }
+            view.copying.push(copy);
+        }
+        Ok(view)
+    }
+
+    /// Like [`Self::view`], and asks the regions that have read the version whether they still cache it.
+    pub(crate) async fn full_view(&self, entry: &Entry) -> Result<DatasetView, Reason> {
+        let (mut view, version) = (self.view(entry)?, &entry.1);
+        let Some(Content { digest, .. }) = version.content else { return Ok(view) };
+        let mut asked = [&version.stored_in[..], &version.readers[..]].concat();
+        asked.retain(|member| self.is_reachable(*member));
+        asked.sort_unstable();
+        asked.dedup();
+        let calls: Vec<_> = asked.iter().map(|member| self.parts.mesh.call(CACHED, *member, &digest)).collect();
+        let replies = join_all(calls).await;
+        let cached = asked.iter().zip(&replies).filter(|(_, reply)| matches!(reply, Ok(true)));
+        view.cached_in = cached.map(|(member, _)| self.region(*member)).collect();
+        Ok(view)
+    }
+}
+
+#[async_trait]
+impl DatasetCatalogue for Datasets {
+    async fn resolve(&self, project: &str, dataset: &DatasetRef) -> Result<Option<(u32, PinnedDataset)>, Reason> {
+        let Some(((_, (_, number)), version)) = self.find(project, dataset).await? else { return Ok(None) };
+        let (me, content) = (self.me, version.content);
+        if let Some(Content { digest, .. }) = content {
+            let is_remote = !version.stored_in.contains(&me) && !self.holds(me, &digest);
+            let noted =
+                self.parts.negotiation.update(move |machine, _| machine.set_remote_input(me, digest, is_remote));
+            // Without this hint the task is still placed.
+            let _ = noted.await;
+        }
+        let mut pinned = PinnedDataset::new(me, content.map(|it| it.digest), content.map_or(0, |it| it.size_bytes));
+        (pinned.residency, pinned.classifications) = (version.residency, version.classifications);
+        pinned.pools = version.pools;
+        Ok(Some((number, pinned)))
+    }
+
+    async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason> {
+        self.expect(task).await
+    }
+}

@@ -1,0 +1,253 @@
+//! The copies that this region stores, for itself or for other homes. They are never evicted.
+
+use crate::protocol::{CopyStatus, Grant, Keep, cache_key, ticket};
+use crate::rows::{COPIES, Content, StoredCopy};
+use crate::transfer::stored_artifacts;
+use crate::{Datasets, failed};
+use adapter_contract::sync::lock;
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::units::ByteSize;
+use node_artifacts::{ArtifactStore, PinOwner};
+use node_telemetry::background;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio_util::sync::CancellationToken;
+
+/// Maximum number of copies that one other region may have here.
+const GUEST_COPIES_MAX: usize = 10_000;
+const LABEL_CHARS_MAX: usize = 100;
+
+/// A copy on its way here.
+pub(crate) struct Fetching {
+    done: AtomicU64,
+    result: OnceLock<Result<(), Reason>>,
+    cancel: CancellationToken,
+}
+
+impl Datasets {
+    /// Gives each stored copy its pin, and removes the lasting pins that a crash has left. Blocking.
+    pub(crate) fn restore_pins(&self) -> Result<(), Reason> {
+        let mut unclaimed: BTreeSet<TaskId> = self.store().lasting_pins().into_iter().collect();
+        for copy in COPIES.rows(self.records()).values() {
+            let copy = copy.map_err(failed)?;
+            if !unclaimed.remove(&copy.pin)
+                && let Some(digests) = stored_artifacts(self.store(), copy.content)
+            {
+                self.store().pin_lasting(copy.pin, digests).map_err(failed)?;
+            }
+        }
+        unclaimed.into_iter().try_for_each(|pin| self.store().unpin_lasting(pin)).map_err(failed)
+    }
+
+    fn copy(&self, home: MemberId, id: TaskId) -> Result<Option<StoredCopy>, Reason> {
+        COPIES.get(self.records(), &(home, id)).map_err(failed)
+    }
+
+    /// Whether this region has a complete copy of a dataset of `home` with this manifest.
+    pub(crate) fn stores(&self, home: MemberId, digest: &ContentDigest) -> bool {
+        let mut copies = COPIES.rows(self.records()).within(&home).values().flatten();
+        copies.any(|copy| copy.is_complete && copy.content.digest == *digest)
+    }
+
+    /// Whether this region stores or caches a dataset of `home` with this manifest.
+    pub fn holds(&self, home: MemberId, digest: &ContentDigest) -> bool {
+        self.parts.cache.contains(&cache_key(home, digest)) || (self.store().has(digest) && self.stores(home, digest))
+    }
+
+    /// Records a complete copy. Returns false, and changes nothing, if one of its artifacts is not in the store.
+    pub(crate) async fn add_copy(&self, home: MemberId, id: TaskId, new: StoredCopy) -> Result<bool, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        let copy = self.copy(home, id)?.unwrap_or(new);
+        self.complete(home, id, copy).await
+    }
+
+    /// The caller holds the lock.
+    async fn complete(&self, home: MemberId, id: TaskId, copy: StoredCopy) -> Result<bool, Reason> {
+        let (content, pin) = (copy.content, copy.pin);
+        let pin_all = move |store: &ArtifactStore| -> Result<Option<Vec<ContentDigest>>, Reason> {
+            let Some(digests) = stored_artifacts(store, content) else { return Ok(None) };
+            store.pin_lasting(pin, digests).map_err(failed)?;
+            // The collector may have removed one before it was pinned.
+            Ok(stored_artifacts(store, content))
+        };
+        let Some(digests) = self.with_store(pin_all).await? else { return Ok(false) };
+        if let Some(project) = &copy.project {
+            let (uploads, mut added) = (self.uploads(), Vec::new());
+            for digest in &digests {
+                self.store().count_for(project, *digest);
+                added.push(uploads.add(project, digest, self.store().size(digest).unwrap_or(0)));
+            }
+            futures::future::try_join_all(added).await.map_err(|error| failed(error.detail))?;
+        }
+        COPIES.store(self.records(), &(home, id), &StoredCopy { is_complete: true, ..copy }).await.map_err(failed)?;
+        Ok(true)
+    }
+
+    /// Whether a copy is whole. If this is its home, its project can then download the artifacts.
+    pub(crate) async fn verify(&self, home: MemberId, id: TaskId) -> Result<bool, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        match self.copy(home, id)?.filter(|copy| copy.is_complete) {
+            Some(copy) => self.complete(home, id, copy).await,
+            None => Ok(false),
+        }
+    }
+
+    /// The size of the copies of other homes, and its limit.
+    pub(crate) fn guest_bytes(&self) -> Result<(u64, u64), Reason> {
+        let mut used = 0_u64;
+        for row in COPIES.rows(self.records()) {
+            let ((home, _), copy) = row.map_err(failed)?;
+            used = used.saturating_add(if home == self.me { 0 } else { copy.content.size_bytes });
+        }
+        let (_, disk_bytes) = self.parts.cache.own().disk().map_err(failed)?;
+        Ok((used, self.settings()?.guest_bytes_max.unwrap_or(disk_bytes / 4)))
+    }
+
+    /// Refuses `bytes` more of another home's datasets if they exceed the operator's limit.
+    pub(crate) fn check_guest_room(&self, home: MemberId, bytes: u64) -> Result<(), Reason> {
+        if home == self.me {
+            return Ok(());
+        }
+        let (used, limit) = self.guest_bytes()?;
+        let why = if used.saturating_add(bytes) > limit {
+            format!("stores at most {} of other regions' datasets, and has {}", ByteSize(limit), ByteSize(used))
+        } else if COPIES.rows(self.records()).within(&home).count() >= GUEST_COPIES_MAX {
+            format!("stores at most {GUEST_COPIES_MAX} versions of one region's datasets")
+        } else {
+            return Ok(());
+        };
+        Err(Reason::new(ReasonCode::StagingFull, format!("{} {why}", self.region(self.me))))
+    }
+
+    async fn serves(&self, home: MemberId) -> Result<bool, Reason> {
+        let known = self.parts.members.load().get(&home).filter(|it| it.active).map(|it| it.place.region.clone());
+        let Some(region) = known.filter(|_| home != self.me) else { return Ok(home == self.me) };
+        self.parts.negotiation.inspect(move |machine| machine.provider().serves_region(&region)).await.map_err(failed)
+    }
+
+    /// Starts fetching a copy, or returns how far that is.
+    pub(crate) async fn keep(self: &Arc<Self>, home: MemberId, keep: Keep) -> Result<CopyStatus, Reason> {
+        let Keep { id, label, project, access } = keep;
+        let _lock = self.copies_lock.lock().await;
+        let stored = self.copy(home, id)?;
+        let running = lock(&self.fetching).get(&(home, id)).cloned();
+        if let Some(running) = running {
+            let Some(result) = running.result.get().cloned() else {
+                return Ok(CopyStatus::Fetching(running.done.load(Ordering::Relaxed)));
+            };
+            lock(&self.fetching).remove(&(home, id));
+            match (result, stored) {
+                (Err(reason), _) if reason.code == ReasonCode::PeerUnreachable => {
+                    return Ok(CopyStatus::Waiting(reason.detail));
+                }
+                (Err(reason), _) => return Ok(CopyStatus::Failed(reason.detail)),
+                (Ok(()), Some(copy)) => {
+                    if !self.complete(home, id, copy).await? {
+                        return Ok(CopyStatus::Failed("a part does not match the dataset's manifest".into()));
+                    }
+                }
+                (Ok(()), None) => {}
+            }
+        }
+        let copy = match self.copy(home, id)? {
+            Some(copy) if copy.content != access.content => {
+                return Ok(CopyStatus::Failed("its content differs".into()));
+            }
+            Some(copy) => {
+                if copy.is_complete && self.complete(home, id, copy.clone()).await? {
+                    return Ok(CopyStatus::Complete);
+                }
+                copy
+            }
+            None => {
+                if !self.serves(home).await? {
+                    let (here, there) = (self.region(self.me), self.region(home));
+                    return Ok(CopyStatus::Failed(format!("{here} does not serve {there}")));
+                }
+                if let Err(reason) = self.check_guest_room(home, access.content.size_bytes) {
+                    return Ok(CopyStatus::Failed(reason.detail));
+                }
+                let label = label.chars().filter(|c| !c.is_control()).take(LABEL_CHARS_MAX).collect();
+                let copy = StoredCopy::new(access.content, label, project.filter(|_| home == self.me));
+                COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
+                copy
+            }
+        };
+        let cancel = self.parts.stop.child_token();
+        let fetching = Arc::new(Fetching { done: AtomicU64::new(0), result: OnceLock::new(), cancel: cancel.clone() });
+        lock(&self.fetching).insert((home, id), Arc::clone(&fetching));
+        let (this, pin) = (Arc::clone(self), copy.pin);
+        let fetch = async move {
+            let result = this.fetch(home, &access, pin, &fetching.done).await;
+            let _ = fetching.result.set(result);
+        };
+        background::spawn_finite("dataset_copy", cancel.run_until_cancelled_owned(fetch));
+        Ok(CopyStatus::Fetching(0))
+    }
+
+    /// Pins a copy under the reader's ticket. The pin expires like that of an ended task.
+    pub(crate) async fn grant(&self, home: MemberId, Grant { id, reader }: Grant) -> Result<bool, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        let Some(mut copy) = self.copy(home, id)?.filter(|copy| copy.is_complete) else { return Ok(false) };
+        if !copy.readers.contains(&reader) {
+            if !self.parts.members.load().contains_key(&reader) {
+                return Err(Reason::new(ReasonCode::NotPermitted, format!("{reader} is no member")));
+            }
+            copy.readers.push(reader);
+            COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
+        }
+        let (content, owner) = (copy.content, PinOwner::Task(ticket(home, id, reader)));
+        self.with_store(move |store| {
+            let Some(digests) = stored_artifacts(store, content) else { return Ok(false) };
+            store.pin(owner, digests, [reader, home]).map(|()| true).map_err(failed)
+        })
+        .await
+    }
+
+    pub(crate) async fn claim(&self, home: MemberId, id: TaskId) -> Result<Option<Content>, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        let Some(copy) = self.copy(home, id)? else { return Ok(None) };
+        let content = copy.content;
+        COPIES.store(self.records(), &(home, id), &StoredCopy { unclaimed: None, ..copy }).await.map_err(failed)?;
+        Ok(Some(content))
+    }
+
+    /// Deletes a copy, if there is one, and evicts the dataset from the cache once no run uses it.
+    pub(crate) async fn drop_copy(&self, home: MemberId, id: TaskId, content: Content) -> Result<(), Reason> {
+        let guard = self.copies_lock.lock().await;
+        let running = lock(&self.fetching).remove(&(home, id));
+        if let Some(running) = running {
+            running.cancel.cancel();
+        }
+        if let Some(copy) = self.copy(home, id)? {
+            let mut siblings = Vec::new();
+            for row in COPIES.rows(self.records()).within(&home) {
+                let ((_, other_id), other) = row.map_err(failed)?;
+                siblings.extend((other_id != id && other.project == copy.project).then_some(other.pin));
+            }
+            let uploads = self.uploads();
+            self.with_store(move |store| {
+                let mut own = store.artifacts_of(copy.pin);
+                siblings.into_iter().flat_map(|pin| store.artifacts_of(pin)).for_each(|digest| {
+                    own.remove(&digest);
+                });
+                for reader in &copy.readers {
+                    store.unpin(PinOwner::Task(ticket(home, id, *reader))).map_err(failed)?;
+                }
+                store.unpin(PinOwner::Task(copy.pin)).map_err(failed)?;
+                uploads.forget(copy.project.as_deref(), &Vec::from_iter(own)).map_err(|error| failed(error.detail))
+            })
+            .await?;
+            COPIES.remove(self.records(), &(home, id)).await.map_err(failed)?;
+        }
+        drop(guard);
+        // Another version may have the same content.
+        if self.stores(home, &content.digest) {
+            return Ok(());
+        }
+        let cache = self.parts.cache.clone();
+        self.with_store(move |_| cache.remove(&cache_key(home, &content.digest)).map_err(failed)).await
+    }
+}

@@ -1,0 +1,159 @@
+//! Datasets: named, versioned, read-only folders of a project.
+//!
+//! The project's region is a dataset's *home*. It has the `catalogue`, and decides who may read a version and who
+//! stores it. Any region, the home included, may store `copies`, as artifacts under a pin that never expires. A region
+//! that runs a task fetches the parts and unpacks them into its cache (`staging`), from which `node-runs` mounts them.
+//!
+//! ```text
+//! provider --open--> home --grant--> each region with a copy      provider <--artifacts, under the ticket--'
+//! home --keep--> a region that is to store a copy                  home --claim--> the provider that kept an output
+//! home --drop--> each region that stores or has cached a version
+//! ```
+//!
+//! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
+
+mod catalogue;
+mod copies;
+mod outputs;
+mod protocol;
+pub mod routes;
+mod rows;
+mod settings;
+mod staging;
+mod transfer;
+mod upkeep;
+
+use consensus_store::Records;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use node_artifacts::projects::ProjectArtifacts;
+use node_artifacts::{ArtifactFetcher, ArtifactStore};
+use node_membership::known::KnownMembers;
+use node_mesh::MeshHandle;
+use node_runs::RunTable;
+use node_runs::cache::RegionCache;
+use node_tasks::negotiation::NegotiationHandle;
+use node_tasks::service::TaskService;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use tokio_util::sync::CancellationToken;
+
+/// The dependencies of [`Datasets`].
+pub struct DatasetParts {
+    /// The node's records.
+    pub records: Records,
+    /// The mesh.
+    pub mesh: MeshHandle,
+    /// The current members.
+    pub members: KnownMembers,
+    /// Has the tasks, and the policy for guests.
+    pub negotiation: NegotiationHandle,
+    /// Fetches into the artifact store.
+    pub fetcher: ArtifactFetcher,
+    /// The region's cache.
+    pub cache: RegionCache,
+    /// The runs of this region.
+    pub runs: RunTable,
+    /// The node's data folder, which no dataset may expose.
+    pub data_dir: PathBuf,
+    /// Stops the background work.
+    pub stop: CancellationToken,
+}
+
+/// The service. Share it in an `Arc`.
+pub struct Datasets {
+    parts: DatasetParts,
+    me: MemberId,
+    tasks: OnceLock<Weak<TaskService>>,
+    /// Held while the catalogue changes.
+    catalogue_lock: tokio::sync::Mutex<()>,
+    /// Held while the stored copies change.
+    copies_lock: tokio::sync::Mutex<()>,
+    /// Held while outputs are added to the catalogue.
+    outputs_lock: tokio::sync::Mutex<()>,
+    /// The copies that this region is fetching, by home and version id.
+    fetching: Mutex<BTreeMap<(MemberId, TaskId), Arc<copies::Fetching>>>,
+    /// The last status of the copies that this home has ordered, by version id and region.
+    ordered: Mutex<BTreeMap<(TaskId, MemberId), protocol::CopyStatus>>,
+}
+
+impl Datasets {
+    /// Opens the service and applies the stored settings. Runs can be staged at once; [`Self::start`] follows. Blocking.
+    pub fn open(parts: DatasetParts) -> Arc<Self> {
+        let datasets = Self {
+            me: parts.mesh.me(),
+            parts,
+            tasks: OnceLock::new(),
+            catalogue_lock: Default::default(),
+            copies_lock: Default::default(),
+            outputs_lock: Default::default(),
+            fetching: Mutex::default(),
+            ordered: Mutex::default(),
+        };
+        if let Err(error) = datasets.settings().and_then(|settings| datasets.apply(&settings)) {
+            tracing::error!(%error, "failed to apply the settings of the dataset cache; will retry");
+        }
+        if let Err(error) = datasets.restore_pins() {
+            tracing::error!(%error, "failed to check the pins of the stored datasets");
+        }
+        Arc::new(datasets)
+    }
+
+    /// Connects the service to the tasks, serves peers, and starts the background work.
+    pub fn start(self: &Arc<Self>, tasks: &Arc<TaskService>) {
+        let _ = self.tasks.set(Arc::downgrade(tasks));
+        tasks.use_datasets(self.clone());
+        self.serve_peers();
+        self.start_upkeep();
+    }
+
+    fn tasks(&self) -> Result<Arc<TaskService>, Reason> {
+        let tasks = self.tasks.get().and_then(Weak::upgrade);
+        tasks.ok_or_else(|| Reason::new(ReasonCode::Busy, "the node is starting or stopping"))
+    }
+
+    fn records(&self) -> &Records {
+        &self.parts.records
+    }
+
+    fn store(&self) -> &ArtifactStore {
+        self.parts.fetcher.store()
+    }
+
+    fn uploads(&self) -> ProjectArtifacts {
+        ProjectArtifacts::new(self.store().clone(), self.records().clone())
+    }
+
+    fn region(&self, member: MemberId) -> String {
+        self.parts.members.region(member)
+    }
+
+    fn is_reachable(&self, member: MemberId) -> bool {
+        member == self.me || self.parts.mesh.is_connected(member)
+    }
+
+    /// Runs `step` with the artifact store, on a blocking thread.
+    async fn with_store<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&ArtifactStore) -> Result<T, Reason> + Send + 'static,
+    ) -> Result<T, Reason> {
+        let store = self.store().clone();
+        tokio::task::spawn_blocking(move || step(&store)).await.map_err(failed)?
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> Reason {
+    Reason::new(ReasonCode::Internal, format!("failed to access the stored datasets: {error}"))
+}
+
+/// An id that follows from `text`.
+fn id_of(text: &str) -> TaskId {
+    let mut id = [0; 16];
+    id[1..].copy_from_slice(&cpi::ids::ContentDigest::of(text.as_bytes()).0[..15]);
+    TaskId(id)
+}
+
+fn random_id() -> TaskId {
+    TaskId((rand::random::<u128>() >> 8).to_be_bytes())
+}

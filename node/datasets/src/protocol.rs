@@ -1,0 +1,116 @@
+//! The calls between a dataset's home and other regions. A region acts only on the versions of the caller, so a version's
+//! id needs no secrecy.
+
+use crate::Datasets;
+use crate::rows::Content;
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::reason::Reason;
+use node_mesh::Endpoint;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// For calls that write to disk.
+const SLOW: Duration = Duration::from_secs(30);
+
+/// At the home: lets the caller read a dataset of a task.
+pub(crate) const OPEN: Endpoint<Open, Opened> = Endpoint::new("datasets.open").timeout(Duration::from_secs(60));
+/// At the home: whether it may still claim the outputs of a task.
+pub(crate) const AWAITED: Endpoint<TaskId, bool> = Endpoint::new("datasets.awaited");
+/// Lets a region fetch a stored copy. The response is false if the copy is gone.
+pub(crate) const GRANT: Endpoint<Grant, bool> = Endpoint::new("datasets.grant").timeout(SLOW);
+/// Starts storing a copy, or returns how far that is.
+pub(crate) const KEEP: Endpoint<Keep, CopyStatus> = Endpoint::new("datasets.keep").timeout(SLOW);
+/// Makes a kept output a lasting copy. The response is `None` if the run left no such output.
+pub(crate) const CLAIM: Endpoint<TaskId, Option<Content>> = Endpoint::new("datasets.claim").timeout(SLOW);
+/// Deletes a stored copy and evicts the cached one.
+pub(crate) const DROP: Endpoint<(TaskId, Content), ()> = Endpoint::new("datasets.drop").timeout(SLOW);
+/// Whether a dataset with this manifest is in the region's cache.
+pub(crate) const CACHED: Endpoint<ContentDigest, bool> =
+    Endpoint::new("datasets.cached").timeout(Duration::from_secs(2));
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Open {
+    pub task: TaskId,
+    /// The region that holds the run's lease. It is not the home after an adoption.
+    pub origin: MemberId,
+    /// The input's `from`.
+    pub dataset: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Opened {
+    Granted(Access),
+    /// A folder of the site, and the pools that see it.
+    Site(String, Vec<String>),
+    /// Final. An error of the call is not.
+    Refused(String),
+}
+
+/// Where a region can fetch a version.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Access {
+    pub content: Content,
+    /// The id under which the sources have pinned it for that region.
+    pub ticket: TaskId,
+    pub sources: Vec<MemberId>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    pub id: TaskId,
+    pub reader: MemberId,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Keep {
+    pub id: TaskId,
+    pub label: String,
+    /// Only in a home's call to itself.
+    pub project: Option<String>,
+    pub access: Access,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CopyStatus {
+    Complete,
+    /// The bytes so far.
+    Fetching(u64),
+    /// It is tried again.
+    Waiting(String),
+    Failed(String),
+}
+
+/// The id under which a region that stores version `id` pins it for `reader`. That region computes it, so that a home
+/// cannot name the pin of a task.
+pub(crate) fn ticket(home: MemberId, id: TaskId, reader: MemberId) -> TaskId {
+    crate::id_of(&format!("dataset ticket {home} {id} {reader}"))
+}
+
+/// The key of a dataset in a region's cache. With the home in it, a digest gives no access to another's dataset.
+pub(crate) fn cache_key(home: MemberId, digest: &ContentDigest) -> ContentDigest {
+    ContentDigest::of(format!("dataset {home} {digest}").as_bytes())
+}
+
+fn text(reason: Reason) -> String {
+    reason.detail
+}
+
+impl Datasets {
+    pub(crate) fn serve_peers(self: &Arc<Self>) {
+        let mesh = &self.parts.mesh;
+        mesh.serve(OPEN, self.clone(), |this, from, open| async move { this.open_for(from, open).await.map_err(text) });
+        mesh.serve(AWAITED, self.clone(), |this, _, task| async move { this.awaits(task).map_err(text) });
+        mesh.serve(GRANT, self.clone(), |this, from, grant| async move { this.grant(from, grant).await.map_err(text) });
+        mesh.serve(KEEP, self.clone(), |this, from, keep| async move { this.keep(from, keep).await.map_err(text) });
+        mesh.serve(CLAIM, self.clone(), |this, from, id| async move { this.claim(from, id).await.map_err(text) });
+        mesh.serve(DROP, self.clone(), |this, from, (id, content): (TaskId, Content)| async move {
+            this.drop_copy(from, id, content).await.map_err(text)
+        });
+        mesh.serve(CACHED, self.clone(), |this, from, digest| async move {
+            Ok(this.parts.cache.contains(&cache_key(from, &digest)))
+        });
+    }
+}

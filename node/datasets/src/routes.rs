@@ -1,0 +1,384 @@
+//! `/v1/datasets`, for the project that `X-Project` names, and `/v1/dataset-cache`, for the operator.
+
+use crate::catalogue::{Entry, reference};
+use crate::rows::{Content, VERSIONS, Version};
+use crate::transfer::manifest_of;
+use crate::{Datasets, failed, random_id};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use cpi::ids::{ContentDigest, MemberId};
+use cpi::residency::{CLASSIFICATION_SHAPE, is_area, is_classification};
+use cpi::task::job::DatasetRef;
+use node_api::access::Permission;
+use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, NewDataset};
+use node_api::page::{Page, PageRequest};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_artifacts::projects::may_read;
+use node_http::caller::{Caller, Creator};
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use node_runs::backends::Backends;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+
+/// The most entries in a list of areas, classifications or pools.
+const LIST_MAX: usize = 64;
+
+type Served = Result<Service<Arc<Datasets>>, ApiError>;
+
+/// The routes of this feature.
+pub fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        list => AnyProject(View),
+        get => AnyProject(View),
+        put => AnyProject(Submit),
+        delete => AnyProject(Cancel),
+        fetch => AnyProject(Outputs),
+        copy => AnyProject(Submit),
+        delete_copy => AnyProject(Cancel),
+        cache => Region(Inspect),
+        set_cache => Region(Adapters),
+        drop_guest => Region(Adapters),
+    ]
+}
+
+fn parse(text: &str) -> Result<DatasetRef, ApiError> {
+    text.parse().map_err(|why: String| ApiError::parameter("dataset", why))
+}
+
+fn wrong(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::field(FieldError::new(field, message))
+}
+
+fn missing(project: &str, dataset: &DatasetRef) -> ApiError {
+    ApiError::not_found(format!("dataset {dataset} in project {project}")).hint("`causeway data list` shows the names.")
+}
+
+fn check_pools(backends: &Backends, field: &str, pools: &[String]) -> Result<(), ApiError> {
+    let known = backends.pools();
+    match pools.iter().find(|name| known.iter().all(|pool| pool.name != **name)) {
+        Some(name) => Err(wrong(field, format!("this region has no pool {name:?}"))),
+        None => Ok(()),
+    }
+}
+
+impl Datasets {
+    async fn entry(&self, project: &str, text: &str) -> Result<Entry, ApiError> {
+        let dataset = parse(text)?;
+        self.find(project, &dataset).await?.ok_or_else(|| missing(project, &dataset))
+    }
+
+    fn member(&self, region: &str) -> Result<MemberId, ApiError> {
+        let named = self.parts.members.load().keys().copied().find(|member| self.region(*member) == region);
+        named.or_else(|| region.parse().ok()).ok_or_else(|| ApiError::not_found(format!("region {region:?}")))
+    }
+
+    /// Checks that the caller may read a folder's manifest and parts.
+    async fn uploaded(&self, state: &AppState, caller: &Caller, content: Content) -> Result<(), ApiError> {
+        let absent =
+            |digest: ContentDigest| ApiError::new(Code::Conflict, format!("{digest} is not here: upload it first"));
+        if !may_read(state, caller, &content.digest).await? || !self.store().has(&content.digest) {
+            return Err(absent(content.digest));
+        }
+        let manifest = self.with_store(move |store| manifest_of(store, content, "dataset")).await;
+        let manifest = manifest.map_err(|reason| wrong("digest", reason.detail))?;
+        let parts: Vec<ContentDigest> = manifest.parts().map(|(digest, _)| digest).collect();
+        for digest in parts {
+            if !may_read(state, caller, &digest).await? {
+                return Err(absent(digest));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a folder of the site, and returns it with the pools that see it.
+    fn site(&self, backends: &Backends, text: &str, mut pools: Vec<String>) -> Result<(String, Vec<String>), ApiError> {
+        let folder = self.outside_data_dir("site_folder", text)?;
+        check_pools(backends, "pools", &pools)?;
+        let local = backends.pools_of("local");
+        if pools.is_empty() {
+            pools.clone_from(&local);
+        }
+        if pools.is_empty() || pools.len() > LIST_MAX {
+            return Err(wrong("pools", format!("name 1 to {LIST_MAX} pools whose machines see the folder")));
+        }
+        if pools.iter().any(|pool| local.contains(pool)) && !folder.is_dir() {
+            return Err(wrong("site_folder", "is not a folder on the node's machine"));
+        }
+        // Other machines may not have the same links.
+        Ok((
+            if pools.iter().all(|pool| local.contains(pool)) { folder.display().to_string() } else { text.into() },
+            pools,
+        ))
+    }
+}
+
+/// Selects datasets.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ListQuery {
+    /// Lists all versions of this dataset, instead of the latest version of each.
+    name: Option<String>,
+    /// The page size.
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    limit: Option<usize>,
+    /// The previous page's `next_page_token`.
+    page_token: Option<String>,
+}
+
+/// Lists a project's datasets by name, or the versions of one.
+#[utoipa::path(get, path = "/v1/datasets", tag = "datasets", params(ListQuery),
+    responses((status = 200, description = "A page", body = Page<DatasetView>)))]
+async fn list(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Page<DatasetView>>, ApiError> {
+    let (project, datasets) = (creator.owner(&state, Permission::View)?.project, datasets?.0);
+    let page =
+        PageRequest::new(query.limit, query.page_token.as_deref(), &format!("datasets\n{project}\n{:?}", query.name))?;
+    datasets.settle().await?;
+    let mut entries: Vec<Entry> = match &query.name {
+        Some(name) => datasets.versions(project, &parse(name)?)?,
+        None => VERSIONS.rows(datasets.records()).within(project).collect::<Result<_, _>>().map_err(failed)?,
+    };
+    if query.name.is_none() {
+        entries.reverse();
+        entries.dedup_by(|one, other| one.0.1.0 == other.0.1.0);
+        entries.reverse();
+    }
+    let is_latest = query.name.is_none();
+    let key = |((_, (name, number)), _): &Entry| if is_latest { name.clone() } else { format!("{number:010}") };
+    let Page { items, next_page_token, total } = page.cut(entries, key);
+    let items = items.iter().map(|entry| datasets.view(entry)).collect::<Result<_, _>>()?;
+    Ok(Json(Page { items, next_page_token, total }))
+}
+
+/// Returns a version of a dataset, with the regions that store or cache it.
+#[utoipa::path(get, path = "/v1/datasets/{dataset}", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    responses((status = 200, description = "The version", body = DatasetView)))]
+async fn get(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(dataset): Path<String>,
+) -> Result<Json<DatasetView>, ApiError> {
+    let (project, datasets) = (creator.owner(&state, Permission::View)?.project, datasets?.0);
+    Ok(Json(datasets.full_view(&datasets.entry(project, &dataset).await?).await?))
+}
+
+/// Options of a new version.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct PutQuery {
+    /// Only check the name, the restrictions and the quota, as before an upload. The content may be left out.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Adds the next version of a dataset, from an uploaded folder or a folder of the site. If it equals the latest version,
+/// that is returned instead.
+#[utoipa::path(put, path = "/v1/datasets/{dataset}", tag = "datasets", request_body = NewDataset,
+    params(("dataset" = String, Path, description = "The dataset's name, such as `corpus`"), PutQuery),
+    responses(
+        (status = 201, description = "Added", body = DatasetView),
+        (status = 200, description = "The latest version, which is the same", body = DatasetView),
+        (status = 204, description = "The dry run found nothing wrong")))]
+async fn put(
+    State(state): State<AppState>,
+    datasets: Served,
+    backends: Result<Service<Backends>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Query(query): Query<PutQuery>,
+    Json(new): Json<NewDataset>,
+) -> Result<Response, ApiError> {
+    let (owner, dataset) = (creator.owner(&state, Permission::Submit)?, parse(&name)?);
+    let (project, datasets) = (owner.project, datasets?.0);
+    if dataset.version.is_some() {
+        return Err(ApiError::parameter(
+            "dataset",
+            "give only the name: a version never changes, and the next is added",
+        ));
+    }
+    let latest = datasets.find(project, &dataset).await?.map(|(_, latest)| (latest.residency, latest.classifications));
+    let (residency, classifications) = latest.unwrap_or_default();
+    let mut version = Version::new(random_id(), None, owner.user);
+    version.files = new.files;
+    version.residency = new.residency.unwrap_or(residency);
+    version.classifications = new.classifications.unwrap_or(classifications);
+    if version.residency.len() > LIST_MAX || !version.residency.iter().all(|area| is_area(area)) {
+        return Err(wrong(
+            "residency",
+            format!("expected at most {LIST_MAX} countries or provinces, such as CN or CN-LN"),
+        ));
+    }
+    if version.classifications.len() > LIST_MAX || !version.classifications.iter().all(|name| is_classification(name)) {
+        return Err(wrong("classifications", format!("expected at most {LIST_MAX} names of {CLASSIFICATION_SHAPE}")));
+    }
+    datasets.check_admits(&dataset.name, &version, datasets.me)?;
+    match (new.site_folder, new.digest, new.size_bytes) {
+        (Some(folder), None, None) => {
+            creator.caller.require(Permission::Adapters, None)?;
+            let (folder, pools) = datasets.site(&backends?.0, &folder, new.pools)?;
+            (version.site_folder, version.pools) = (Some(folder), pools);
+        }
+        _ if !new.pools.is_empty() => return Err(wrong("pools", "is only for a `site_folder`")),
+        (None, None, _) if query.dry_run => datasets.store().project_bytes().check(project)?,
+        (None, Some(digest), Some(size_bytes)) => {
+            let digest = digest.parse().map_err(|error: cpi::ids::ParseIdError| wrong("digest", error.to_string()))?;
+            datasets.store().project_bytes().check(project)?;
+            datasets.uploaded(&state, &creator.caller, Content { digest, size_bytes }).await?;
+            version.content = Some(Content { digest, size_bytes });
+        }
+        _ => return Err(wrong("digest", "give `digest` and `size_bytes`, or else `site_folder`")),
+    }
+    if query.dry_run {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let (entry, is_new) = datasets.add(project, &dataset, version).await?;
+    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(datasets.view(&entry)?)).into_response())
+}
+
+/// Options of a deletion.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DeleteQuery {
+    /// Delete it even if an open task reads it. A run that has started keeps its files.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Deletes a dataset or one version, with its copies in all regions.
+#[utoipa::path(delete, path = "/v1/datasets/{dataset}", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for all versions"), DeleteQuery),
+    responses((status = 204, description = "Done")))]
+async fn delete(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(text): Path<String>,
+    Query(query): Query<DeleteQuery>,
+) -> Result<StatusCode, ApiError> {
+    let (project, dataset) = (creator.owner(&state, Permission::Cancel)?.project, parse(&text)?);
+    if text.ends_with("@latest") {
+        return Err(ApiError::parameter(
+            "dataset",
+            "give the version's number, or only the name to delete all versions",
+        ));
+    }
+    let is_deleted = datasets?.0.delete(project, &dataset, query.force).await?;
+    if is_deleted { Ok(StatusCode::NO_CONTENT) } else { Err(missing(project, &dataset)) }
+}
+
+/// Makes a version's manifest and parts downloadable from `/v1/artifacts`. If only other regions store it, it is copied
+/// here first.
+#[utoipa::path(post, path = "/v1/datasets/{dataset}/fetch", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    responses(
+        (status = 200, description = "It can be downloaded", body = DatasetView),
+        (status = 202, description = "It is being copied here, as `copying` shows", body = DatasetView)))]
+async fn fetch(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(dataset): Path<String>,
+) -> Result<(StatusCode, Json<DatasetView>), ApiError> {
+    let (project, datasets) = (creator.owner(&state, Permission::Outputs)?.project, datasets?.0);
+    let entry = datasets.entry(project, &dataset).await?;
+    if entry.1.stored_in.contains(&datasets.me) && datasets.verify(datasets.me, entry.1.id).await? {
+        let mut view = datasets.view(&entry)?;
+        view.copying.clear();
+        return Ok((StatusCode::OK, Json(view)));
+    }
+    datasets.order_copy(&entry, datasets.me).await?;
+    let (mut view, here) = (datasets.view(&entry)?, datasets.region(datasets.me));
+    view.copying.retain(|copy| copy.region == here);
+    Ok((StatusCode::ACCEPTED, Json(view)))
+}
+
+/// Stores a copy of a version in a region, until it is deleted. The version's `copying` shows the progress.
+#[utoipa::path(put, path = "/v1/datasets/{dataset}/copies/{region}", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"),
+        ("region" = String, Path, description = "The region's name, such as `dalian`")),
+    responses((status = 202, description = "Ordered", body = DatasetView)))]
+async fn copy(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path((dataset, region)): Path<(String, String)>,
+) -> Result<(StatusCode, Json<DatasetView>), ApiError> {
+    let (project, datasets) = (creator.owner(&state, Permission::Submit)?.project, datasets?.0);
+    let (entry, member) = (datasets.entry(project, &dataset).await?, datasets.member(&region)?);
+    if !datasets.parts.members.load().contains_key(&member) {
+        return Err(ApiError::not_found(format!("region {region:?}")));
+    }
+    datasets.order_copy(&entry, member).await?;
+    Ok((StatusCode::ACCEPTED, Json(datasets.view(&entry)?)))
+}
+
+/// Deletes a version's copy in one region, or stops making it. The last copy cannot be deleted.
+#[utoipa::path(delete, path = "/v1/datasets/{dataset}/copies/{region}", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"),
+        ("region" = String, Path, description = "The region's name, such as `dalian`")),
+    responses((status = 204, description = "Done")))]
+async fn delete_copy(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path((dataset, region)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    let (project, datasets) = (creator.owner(&state, Permission::Cancel)?.project, datasets?.0);
+    let (entry, member) = (datasets.entry(project, &dataset).await?, datasets.member(&region)?);
+    if !entry.1.stored_in.contains(&member) && !entry.1.readers.contains(&member) {
+        return Err(ApiError::not_found(format!("copy of {} in {region}", reference(&entry.0))));
+    }
+    datasets.remove_copy(&entry, member).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns what this region caches, what it stores for other regions, and the settings for both.
+#[utoipa::path(get, path = "/v1/dataset-cache", tag = "datasets",
+    responses((status = 200, description = "The cache", body = DatasetCacheView)))]
+async fn cache(datasets: Served) -> Result<Json<DatasetCacheView>, ApiError> {
+    Ok(Json(datasets?.0.cache_view()?))
+}
+
+/// Replaces the settings of the cache. What exceeds a smaller size is evicted, unless a run uses it.
+#[utoipa::path(put, path = "/v1/dataset-cache", tag = "datasets", request_body = DatasetCacheSettings,
+    responses((status = 200, description = "The cache", body = DatasetCacheView)))]
+async fn set_cache(
+    datasets: Served,
+    backends: Result<Service<Backends>, ApiError>,
+    Json(settings): Json<DatasetCacheSettings>,
+) -> Result<Json<DatasetCacheView>, ApiError> {
+    if settings.shared_dir.is_some() == settings.shared_pools.is_empty() {
+        return Err(wrong("shared_pools", "give both the shared folder and the pools that see it, or neither"));
+    }
+    check_pools(&backends?.0, "shared_pools", &settings.shared_pools)?;
+    let datasets = datasets?.0;
+    Arc::clone(&datasets).set_settings(settings).await?;
+    Ok(Json(datasets.cache_view()?))
+}
+
+/// Deletes all datasets that this region stores for another. They may be the only copies.
+#[utoipa::path(delete, path = "/v1/dataset-cache/guests/{region}", tag = "datasets",
+    params(("region" = String, Path, description = "The region's name or member id, such as `dalian`")),
+    responses((status = 204, description = "Done")))]
+async fn drop_guest(datasets: Served, Path(region): Path<String>) -> Result<StatusCode, ApiError> {
+    let datasets = datasets?.0;
+    let member = datasets.member(&region)?;
+    if member == datasets.me {
+        return Err(ApiError::new(Code::Conflict, "this region's own datasets are deleted by their projects"));
+    }
+    datasets.drop_guest(member).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

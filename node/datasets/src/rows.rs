@@ -1,0 +1,140 @@
+//! The tables of datasets. An id has the type of a task's, because pins and transfers are named by one.
+
+use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
+use cpi::task::job::FolderInput;
+use node_api::datasets::DatasetCacheSettings;
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+
+/// Project, name and version.
+pub(crate) type VersionKey = (String, (String, u32));
+
+pub(crate) const VERSIONS: Table<VersionKey, Version> = Table::versioned::<1>(tables::DATASETS);
+/// By project and name.
+pub(crate) const NUMBERS: Table<(String, String), u32> = Table::plain(tables::DATASET_NUMBERS);
+/// By home and version id.
+pub(crate) const COPIES: Table<(MemberId, TaskId), StoredCopy> = Table::versioned::<1>(tables::DATASET_COPIES);
+/// The copies that this home has ordered, by version id and region.
+pub(crate) const ORDERS: Table<(TaskId, MemberId), Order> = Table::versioned::<1>(tables::DATASET_STATE).under(b"c");
+/// The deletions that a region has yet to confirm, by region and version id.
+pub(crate) const DROPS: Table<(MemberId, TaskId), Content> = Table::versioned::<1>(tables::DATASET_STATE).under(b"d");
+/// The tasks of this origin whose outputs become datasets.
+pub(crate) const WRITERS: Table<TaskId, Writer> = Table::versioned::<1>(tables::DATASET_STATE).under(b"o");
+pub(crate) const SETTINGS: Table<(), DatasetCacheSettings> = Table::versioned::<1>(tables::DATASET_STATE).under(b"s");
+
+pub(crate) fn version_key(project: &str, name: &str, version: u32) -> VersionKey {
+    (project.to_owned(), (name.to_owned(), version))
+}
+
+/// The manifest of a folder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Content {
+    pub digest: ContentDigest,
+    /// With its parts.
+    pub size_bytes: u64,
+}
+
+impl Content {
+    pub fn as_folder(self, label: &str) -> FolderInput {
+        FolderInput { path: label.to_owned(), digest: self.digest, size_bytes: self.size_bytes }
+    }
+}
+
+/// A version in its home's catalogue.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Version {
+    pub id: TaskId,
+    /// `None` for a folder of the site.
+    pub content: Option<Content>,
+    pub files: Option<u64>,
+    pub site_folder: Option<String>,
+    pub pools: Vec<String>,
+    pub residency: Vec<String>,
+    pub classifications: Vec<String>,
+    /// The regions with a complete copy.
+    pub stored_in: Vec<MemberId>,
+    /// The regions that were allowed to fetch it, and so may have cached it.
+    pub readers: Vec<MemberId>,
+    pub task: Option<TaskId>,
+    pub created_ms: u64,
+    pub created_by: String,
+}
+
+impl Version {
+    /// A version without restrictions that is stored nowhere.
+    pub fn new(id: TaskId, content: Option<Content>, user: &str) -> Self {
+        Self {
+            id,
+            content,
+            files: None,
+            site_folder: None,
+            pools: Vec::new(),
+            residency: Vec::new(),
+            classifications: Vec::new(),
+            stored_in: Vec::new(),
+            readers: Vec::new(),
+            task: None,
+            created_ms: node_api::time::now_ms(),
+            created_by: user.to_owned(),
+        }
+    }
+}
+
+/// A version that this region stores.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredCopy {
+    pub content: Content,
+    pub label: String,
+    /// Its lasting pin. No other member learns this id.
+    pub pin: TaskId,
+    /// The project whose quota it counts towards, if this region is its home.
+    pub project: Option<String>,
+    pub is_complete: bool,
+    /// For an output that its home has not claimed yet: the task.
+    pub unclaimed: Option<TaskId>,
+    /// The regions that have a ticket for it.
+    pub readers: Vec<MemberId>,
+    pub made_ms: u64,
+}
+
+impl StoredCopy {
+    /// An incomplete copy.
+    pub fn new(content: Content, label: String, project: Option<String>) -> Self {
+        let (pin, made_ms) = (crate::random_id(), node_api::time::now_ms());
+        Self { content, label, pin, project, is_complete: false, unclaimed: None, readers: Vec::new(), made_ms }
+    }
+}
+
+/// A copy that a user has asked for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Order {
+    pub project: String,
+    pub name: String,
+    pub version: u32,
+    /// Why it was given up.
+    pub failure: Option<String>,
+}
+
+/// A task whose outputs become datasets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Writer {
+    pub submitted_ms: u64,
+    /// Set once it has succeeded, because its provider may stay away for longer than the task is kept.
+    pub result: Option<Written>,
+}
+
+/// What a task that has succeeded left at its provider.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Written {
+    pub provider: MemberId,
+    pub fence: Fence,
+    pub project: String,
+    pub user: String,
+    /// The position and dataset of each output that is not in the catalogue yet.
+    pub outputs: Vec<(u32, String)>,
+    pub residency: Vec<String>,
+    pub classifications: Vec<String>,
+}
+
+#[cfg(test)]
+golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, SETTINGS; binary: NUMBERS);

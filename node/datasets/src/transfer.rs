@@ -1,0 +1,141 @@
+//! Fetches the parts of a dataset into the artifact store, and unpacks them into a folder.
+
+use crate::protocol::Access;
+use crate::rows::Content;
+use crate::{Datasets, failed};
+use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
+use adapter_files::folder::Manifest;
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use futures::{StreamExt as _, TryStreamExt as _};
+use node_artifacts::{ArtifactStore, FetchError};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio_util::sync::CancellationToken;
+
+const PARTS_AT_ONCE: usize = 4;
+
+/// Reads a stored manifest. Blocking.
+pub(crate) fn manifest_of(store: &ArtifactStore, content: Content, label: &str) -> Result<Manifest, Reason> {
+    let folder = content.as_folder(label);
+    store.folder_parts(&folder).map_err(|error| error.reason(&folder))
+}
+
+/// The manifest and the parts of a dataset, if all are stored. Blocking.
+pub(crate) fn stored_artifacts(store: &ArtifactStore, content: Content) -> Option<Vec<ContentDigest>> {
+    let manifest = manifest_of(store, content, "").ok()?;
+    let is_whole = manifest.parts().all(|(digest, size)| store.has(&digest) && store.size(&digest) == Some(size));
+    is_whole.then(|| manifest.parts().map(|(digest, _)| digest).chain([content.digest]).collect())
+}
+
+impl Datasets {
+    /// Fetches a dataset of `home` under the lasting pin `pin`, and counts its bytes in `done`. A call after a failure
+    /// resumes. The reason is `peer_unreachable` if a new [`Access`] may help.
+    pub(crate) async fn fetch(
+        &self,
+        home: MemberId,
+        access: &Access,
+        pin: TaskId,
+        done: &AtomicU64,
+    ) -> Result<(), Reason> {
+        let content = access.content;
+        self.with_store(move |store| store.pin_lasting(pin, [content.digest]).map_err(failed)).await?;
+        self.fetch_part(home, access, content.digest, content.size_bytes).await?;
+        let cache = self.parts.cache.own().clone();
+        let prepare = move |store: &ArtifactStore| -> Result<Vec<(ContentDigest, u64)>, Reason> {
+            let parts: Vec<_> = manifest_of(store, content, "dataset")?.parts().collect();
+            store.pin_lasting(pin, parts.iter().map(|(digest, _)| *digest)).map_err(failed)?;
+            let missing = parts.iter().filter(|(digest, _)| !store.has(digest)).map(|(_, size)| *size);
+            // The store shares its disk with the cache, which this evicts from if necessary.
+            cache.reserve(missing.fold(0, u64::saturating_add)).map_err(|error| error.reason("the dataset"))?;
+            Ok(parts)
+        };
+        let parts = self.with_store(prepare).await?;
+        done.store(0, Ordering::Relaxed);
+        let fetch = |(digest, size_bytes): (ContentDigest, u64)| async move {
+            self.fetch_part(home, access, digest, size_bytes).await?;
+            done.fetch_add(size_bytes, Ordering::Relaxed);
+            Ok::<(), Reason>(())
+        };
+        let fetches: Vec<_> = parts.into_iter().map(fetch).collect();
+        futures::stream::iter(fetches).buffer_unordered(PARTS_AT_ONCE).try_collect().await
+    }
+
+    async fn fetch_part(
+        &self,
+        home: MemberId,
+        access: &Access,
+        digest: ContentDigest,
+        size: u64,
+    ) -> Result<(), Reason> {
+        let mut failure = Reason::new(ReasonCode::PeerUnreachable, "no region that stores it can be reached");
+        for source in access.sources.clone() {
+            match self.parts.fetcher.fetch_for(home, source, access.ticket, digest, size).await {
+                Ok(_) => return Ok(()),
+                Err(FetchError::Store(error)) => return Err(Reason::new(ReasonCode::StagingFull, error.to_string())),
+                Err(error @ FetchError::Corrupt { .. }) => {
+                    failure = Reason::new(ReasonCode::InputCorrupt, error.to_string());
+                }
+                Err(error) => {
+                    failure = Reason::new(ReasonCode::PeerUnreachable, format!("{}: {error}", self.region(source)));
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// Replaces the contents of `draft` with a stored dataset, and counts its bytes in `done`.
+    pub(crate) async fn unpack(&self, content: Content, draft: PathBuf, done: Arc<AtomicU64>) -> Result<(), Reason> {
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        done.store(0, Ordering::Relaxed);
+        self.with_store(move |store| unpack(store, content, &draft, &done, &cancel)).await
+    }
+}
+
+/// Counts the bytes that are read, and fails once it is cancelled.
+struct Counted<'a, R>(R, &'a AtomicU64, &'a CancellationToken);
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.2.is_cancelled() {
+            return Err(io::Error::other("cancelled"));
+        }
+        let count = self.0.read(buffer)?;
+        self.1.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+}
+
+fn unpack(
+    store: &ArtifactStore,
+    content: Content,
+    draft: &Path,
+    done: &AtomicU64,
+    cancel: &CancellationToken,
+) -> Result<(), Reason> {
+    let manifest = manifest_of(store, content, "dataset")?;
+    let corrupt = |error: io::Error| Reason::new(ReasonCode::InputCorrupt, format!("failed to read a part: {error}"));
+    let open = |digest: &ContentDigest| {
+        store.check_space().map_err(|error| Reason::new(ReasonCode::StagingFull, error.to_string()))?;
+        store.reader(digest).map(|reader| Counted(reader, done, cancel)).map_err(corrupt)
+    };
+    let refused = |error: ArchiveError| match error {
+        ArchiveError::Malformed(error) if error.kind() == io::ErrorKind::InvalidData => corrupt(error),
+        error => error.reason(),
+    };
+    // A new folder, because a cancelled call may still have the old one open.
+    std::fs::remove_dir_all(draft).and_then(|()| std::fs::create_dir(draft)).map_err(failed)?;
+    for file in &manifest.files {
+        let mode = if file.executable { 0o755 } else { 0o644 };
+        archive::place_file(open(&file.digest)?, draft, &file.path, mode, &UnpackOptions::default())
+            .map_err(refused)?;
+    }
+    for part in &manifest.archives {
+        let options = UnpackOptions { limits: Limits::bytes(part.size_bytes), ..UnpackOptions::default() };
+        archive::unpack(open(&part.digest)?, draft, ".", &options).map_err(refused)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! Background work: repeats a home's calls until they succeed, and evicts from the cache.
+
+use crate::protocol::{CopyStatus, DROP, KEEP, Keep};
+use crate::rows::{DROPS, ORDERS, Order, VERSIONS, version_key};
+use crate::{Datasets, failed};
+use adapter_contract::sync::lock;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::Reason;
+use futures::future::join_all;
+use node_mesh::CallError;
+use node_telemetry::background;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const CALL_INTERVAL: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// By this time after its start, the node has found all its runs again.
+const REATTACHED_AFTER: Duration = Duration::from_secs(900);
+/// A hold without a run ends after this time, which lets a cancelled run finish.
+const ORPHANED_AFTER: Duration = Duration::from_secs(3 * 3600);
+/// Maximum number of copies that a home drives at once.
+const ORDERS_AT_ONCE: usize = 16;
+
+impl Datasets {
+    pub(crate) fn start_upkeep(self: &Arc<Self>) {
+        let (stop, began) = (&self.parts.stop, Instant::now());
+        background::every("dataset_outputs", CALL_INTERVAL * 4, stop, self.clone(), |this| async move {
+            this.settle().await.map(drop)
+        });
+        background::every("dataset_copies", CALL_INTERVAL, stop, self.clone(), |this| async move {
+            // One task sends both, so that a deletion and an order for one region keep their sequence.
+            this.send_drops(None).await?;
+            this.send_orders().await
+        });
+        background::every("dataset_cache", SWEEP_INTERVAL, stop, self.clone(), move |this| async move {
+            let (here, has_runs) = (Arc::clone(&this), began.elapsed() > REATTACHED_AFTER);
+            let swept = this.with_store(move |_| {
+                here.apply(&here.settings()?)?;
+                here.parts
+                    .cache
+                    .sweep(ORPHANED_AFTER, |run| !has_runs || here.parts.runs.get(&run).is_some())
+                    .map_err(failed)
+            });
+            if let Err(reason) = swept.await {
+                tracing::warn!(%reason, "failed to evict from the cache of datasets");
+            }
+            this.drop_unclaimed().await
+        });
+    }
+
+    /// Sends the pending deletions to the connected regions, or `only` to one.
+    pub(crate) async fn send_drops(&self, only: Option<MemberId>) -> Result<(), Reason> {
+        let drops: Vec<_> = DROPS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
+        let mut failing = None;
+        for ((member, id), content) in drops {
+            let is_member = self.parts.members.load().contains_key(&member);
+            let is_due = only.is_none_or(|only| only == member) && failing != Some(member);
+            if !is_due || (is_member && !self.is_reachable(member)) {
+                continue;
+            }
+            if member == self.me {
+                // A new upload of the same content may take the copy back.
+                let _lock = self.catalogue_lock.lock().await;
+                if DROPS.contains(self.records(), &(member, id)).map_err(failed)? {
+                    self.drop_copy(member, id, content).await?;
+                }
+            } else if is_member && self.parts.mesh.call(DROP, member, &(id, content)).await.is_err() {
+                failing = Some(member);
+                continue;
+            }
+            DROPS.remove(self.records(), &(member, id)).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    async fn send_orders(&self) -> Result<(), Reason> {
+        let mut orders: Vec<_> = ORDERS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
+        orders.retain(|(_, order)| order.failure.is_none());
+        lock(&self.ordered).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
+        orders.sort_by_key(|((_, member), _)| !self.is_reachable(*member));
+        let first = orders.into_iter().take(ORDERS_AT_ONCE);
+        let sent: Vec<_> = first.map(|((id, member), order)| self.send_order(id, member, order)).collect();
+        join_all(sent).await.into_iter().collect()
+    }
+
+    async fn send_order(&self, id: TaskId, member: MemberId, order: Order) -> Result<(), Reason> {
+        let key = version_key(&order.project, &order.name, order.version);
+        let version = VERSIONS.get(self.records(), &key).map_err(failed)?;
+        let Some((content, version)) = version.and_then(|version| Some((version.content?, version))) else {
+            return ORDERS.remove(self.records(), &(id, member)).await.map_err(failed);
+        };
+        let (was_stored, region) = (version.stored_in.contains(&member), self.region(member));
+        let last = lock(&self.ordered).get(&(id, member)).cloned();
+        let access = match last {
+            _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
+            // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
+            Some(CopyStatus::Fetching(_)) => Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new() }),
+            _ => self.access(&version, content, member).await.map_err(|reason| reason.detail),
+        };
+        let status = match access {
+            Err(why) => CopyStatus::Waiting(why),
+            Ok(access) => {
+                let is_lost = access.sources.is_empty() && access.ticket != id;
+                let project = (member == self.me).then(|| order.project.clone());
+                let keep = Keep { id, label: format!("data:{}@{}", order.name, order.version), project, access };
+                match self.parts.mesh.call(KEEP, member, &keep).await {
+                    Ok(CopyStatus::Fetching(_) | CopyStatus::Waiting(_)) if is_lost => {
+                        CopyStatus::Failed("no region has a whole copy any more".to_owned())
+                    }
+                    Ok(status) => status,
+                    Err(CallError::Unsupported { .. }) => CopyStatus::Failed(format!("{region} runs an older release")),
+                    Err(error) => CopyStatus::Waiting(error.to_string()),
+                }
+            }
+        };
+        let failure = match status {
+            CopyStatus::Complete => None,
+            CopyStatus::Failed(why) => Some(why.chars().take(Reason::DETAIL_CHARS_MAX).collect()),
+            status => {
+                lock(&self.ordered).insert((id, member), status);
+                return Ok(());
+            }
+        };
+        lock(&self.ordered).remove(&(id, member));
+        self.update(&key, |version, batch| match failure {
+            // The order may have been withdrawn meanwhile.
+            _ if !ORDERS.contains(self.records(), &(id, member)).unwrap_or(false) => {}
+            None => {
+                version.stored_in.extend((!version.stored_in.contains(&member)).then_some(member));
+                ORDERS.delete(batch, &(id, member));
+            }
+            failure => {
+                ORDERS.put(batch, &(id, member), &Order { failure, ..order });
+                DROPS.set(batch, &(member, id), (!was_stored).then_some(&content));
+            }
+        })
+        .await
+        .map(drop)
+    }
+}

@@ -1,0 +1,202 @@
+//! The task service's part in datasets: pins their versions at submission, and binds a task by their restrictions.
+//! `node-datasets`, which depends on this crate, has the datasets themselves.
+
+use super::classification::residency_of;
+use super::deferred::driver::stored_document;
+use super::{TaskError, TaskService};
+use crate::negotiation::TaskEntry;
+use async_trait::async_trait;
+use consensus_core::negotiation::Preferences;
+use cpi::ids::TaskId;
+use cpi::reason::Reason;
+use cpi::residency::{admits, common_areas, narrowed};
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset, TaskDocument};
+use cpi::task::{FieldError, Placement};
+use node_api::access::Owner;
+use std::sync::Arc;
+
+/// The datasets of this region's projects.
+#[async_trait]
+pub trait DatasetCatalogue: Send + Sync {
+    /// Returns a version's number and facts, or `None` if the project has no such version.
+    async fn resolve(&self, project: &str, dataset: &DatasetRef) -> Result<Option<(u32, PinnedDataset)>, Reason>;
+
+    /// Records that `task` has outputs that become datasets. Durable on return.
+    async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
+}
+
+fn invalid(path: &str, message: String) -> TaskError {
+    TaskError::Invalid(vec![FieldError { field: format!("inputs.{path}"), message, nearest: None }])
+}
+
+fn writes(spec: &TaskDocument, name: &str) -> bool {
+    spec.job.dataset_outputs.iter().any(|output| output.to.parse::<DatasetRef>().is_ok_and(|to| to.name == name))
+}
+
+/// The areas and classifications that bind a task: its own, and those of its datasets. `None` if no area is left.
+pub fn restrictions_of(spec: &TaskDocument) -> Option<(Vec<String>, Vec<String>)> {
+    let mut areas = spec.placement.residency.clone();
+    let mut classifications = Vec::from_iter(spec.placement.classification.clone());
+    for dataset in spec.job.pinned_datasets() {
+        areas = common_areas(&areas, &dataset.residency)?;
+        classifications.extend(dataset.classifications.iter().cloned());
+    }
+    classifications.sort();
+    classifications.dedup();
+    Some((areas, classifications))
+}
+
+/// A task's preferences, limited to the pools that see its site folders.
+pub(super) fn preferences_of(spec: &TaskDocument) -> Result<Preferences, TaskError> {
+    let mut sites = spec.job.pinned_datasets().filter(|dataset| !dataset.pools.is_empty()).peekable();
+    if sites.peek().is_none() {
+        return Ok(Preferences::of(spec)?);
+    }
+    let quoted = |pools: &[String]| pools.iter().map(|pool| format!("{pool:?}")).collect::<Vec<_>>().join(", ");
+    let pools = sites.map(|dataset| format!("pool in ({})", quoted(&dataset.pools)));
+    let clauses: Vec<String> = spec.placement.filter.iter().map(|own| format!("({own})")).chain(pools).collect();
+    let mut limited = spec.spec.clone();
+    limited.placement.filter = Some(clauses.join(" and "));
+    Ok(Preferences::of(&limited)?)
+}
+
+impl TaskService {
+    /// Lets tasks name the datasets of `catalogue`.
+    pub fn use_datasets(&self, catalogue: Arc<dyn DatasetCatalogue>) {
+        let _ = self.datasets.set(catalogue);
+    }
+
+    fn catalogue(&self) -> Result<&Arc<dyn DatasetCatalogue>, TaskError> {
+        let starting =
+            || TaskError::Refused(Reason::new(cpi::reason::ReasonCode::Busy, "datasets are not available yet"));
+        self.datasets.get().ok_or_else(starting)
+    }
+
+    /// Gives each dataset of `spec` its version and facts. The latest version of a dataset that an open dependency writes
+    /// is left for a second call, once that has ended.
+    pub(crate) async fn pin_datasets(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        if spec.job.datasets.is_empty() && spec.job.dataset_outputs.is_empty() {
+            return Ok(());
+        }
+        let (catalogue, awaited) = (self.catalogue()?, self.open_dependencies(project, spec).await);
+        for input in &mut spec.job.datasets {
+            let dataset: DatasetRef = input.from.parse().map_err(|why| invalid(&input.path, why))?;
+            input.pinned = None;
+            if dataset.version.is_none() && awaited.iter().any(|other| writes(other, &dataset.name)) {
+                continue;
+            }
+            let Some((version, pinned)) = catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?
+            else {
+                let why =
+                    format!("project {project} has no dataset {dataset}; `causeway data list` shows its datasets");
+                return Err(invalid(&input.path, why));
+            };
+            (input.from, input.pinned) = (format!("{DATASET_SCHEME}{}@{version}", dataset.name), Some(pinned));
+        }
+        // The next version of a dataset keeps its restrictions, unless the task states others.
+        let written: Vec<DatasetRef> = spec.job.dataset_outputs.iter().filter_map(|it| it.to.parse().ok()).collect();
+        for dataset in written {
+            let Some((_, latest)) = catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)? else {
+                continue;
+            };
+            let placement = &mut spec.spec.placement;
+            if placement.residency.is_empty() {
+                placement.residency = latest.residency;
+            }
+            placement.classification = placement.classification.take().or(latest.classifications.into_iter().next());
+        }
+        Ok(())
+    }
+
+    /// The documents of the tasks that `spec` waits for. A name that cannot be resolved is reported later.
+    async fn open_dependencies(&self, project: &str, spec: &TaskDocument) -> Vec<TaskDocument> {
+        let job = &spec.job;
+        let mut names: Vec<String> = [job.after.clone(), job.after_any.clone()].concat();
+        names.extend(job.task_inputs.iter().map(|input| input.task.clone()));
+        let mut open = Vec::new();
+        for name in names {
+            let project = project.to_owned();
+            if let Ok(id) = self.resolve(&name, move |of| of == project).await
+                && self.get(id).is_ok_and(|task| task.ended_at.is_none())
+            {
+                open.extend(self.document(id).and_then(|document| stored_document(&document)).ok());
+            }
+        }
+        open
+    }
+
+    pub(super) async fn expect_dataset_outputs(&self, task: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
+        if spec.job.dataset_outputs.is_empty() {
+            return Ok(());
+        }
+        self.catalogue()?.expect_outputs(task).await.map_err(TaskError::Refused)
+    }
+
+    /// The residency that admits the members in `areas` that are cleared for all `classifications`.
+    pub fn residency_for(&self, areas: &[String], classifications: &[String]) -> Result<Vec<String>, FieldError> {
+        let mut residency: Option<Vec<String>> = None;
+        for name in classifications {
+            let placement =
+                Placement { residency: areas.to_vec(), classification: Some(name.clone()), ..Placement::default() };
+            let mut cleared = residency_of(&placement, &self.parts.classifications, &self.parts.members)?;
+            cleared.retain(|entry| residency.as_ref().is_none_or(|earlier| earlier.contains(entry)));
+            if cleared.is_empty() {
+                let message = format!("no region is cleared for all of {}", classifications.join(", "));
+                return Err(FieldError { field: "placement.classification".to_owned(), message, nearest: None });
+            }
+            residency = Some(cleared);
+        }
+        Ok(residency.unwrap_or_else(|| areas.to_vec()))
+    }
+
+    /// The residency to store with a task. With a folder of the site, the task stays in this region.
+    pub(super) fn task_residency(&self, spec: &TaskDocument) -> Result<Vec<String>, FieldError> {
+        let wrong = |message| FieldError { field: "placement.residency".to_owned(), message, nearest: None };
+        let Some((areas, classifications)) = restrictions_of(spec) else {
+            let pinned = spec.job.datasets.iter().filter_map(|input| Some((&input.from, input.pinned.as_ref()?)));
+            let bound = pinned.filter(|(_, dataset)| !dataset.residency.is_empty());
+            let bound: Vec<_> =
+                bound.map(|(from, dataset)| format!("{from} must stay in {}", dataset.residency.join(", "))).collect();
+            return Err(wrong(format!("leaves no place for the task: {}", bound.join("; "))));
+        };
+        let residency = self.residency_for(&areas, &classifications)?;
+        if spec.job.pinned_datasets().all(|dataset| dataset.digest.is_some()) {
+            return Ok(residency);
+        }
+        let (me, members) = (self.parts.mesh.me(), self.parts.members.load());
+        let place = members.get(&me).map(|known| &known.place);
+        let place = place.filter(|place| admits(&residency, me, &place.country, &place.city));
+        let entry = place.and_then(|place| narrowed(&areas, me, &place.country, &place.city));
+        let excluded = || wrong("excludes this region, which a dataset of the task never leaves".to_owned());
+        entry.map(|entry| vec![entry]).ok_or_else(excluded)
+    }
+
+    /// A task's stored state, with its document.
+    pub fn task_with_document(&self, id: TaskId) -> Result<Option<(TaskEntry, TaskDocument)>, TaskError> {
+        let Some(task) = self.read_model().task(id)? else { return Ok(None) };
+        let spec = stored_document(&task.record.document)?;
+        Ok(Some((task, spec)))
+    }
+
+    /// The open tasks of `project` that read a dataset, each with that dataset's `from`. Blocking.
+    pub fn dataset_readers(&self, project: &str) -> Result<Vec<(TaskId, String)>, TaskError> {
+        let mut documents = Vec::new();
+        self.deferred().each(|task| {
+            if task.row.ended.is_none() && Owner::parse(&task.row.principal).project == project {
+                documents.push((task.row.id, task.row.prepared.as_ref().unwrap_or(&task.row.document).clone()));
+            }
+        });
+        for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
+            if task.custody.origin == self.parts.mesh.me() && Owner::parse(&task.record.principal).project == project {
+                documents.push((task.record.task, task.record.document.clone()));
+            }
+        }
+        let mut readers = Vec::new();
+        for (id, document) in documents {
+            if str::from_utf8(&document).is_ok_and(|text| text.contains(DATASET_SCHEME)) {
+                readers.extend(stored_document(&document)?.job.datasets.into_iter().map(|input| (id, input.from)));
+            }
+        }
+        Ok(readers)
+    }
+}
