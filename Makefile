@@ -16,7 +16,7 @@ LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contr
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python examples scripts/api tests/chat
+LINTED_PYTHON := sdk/python tests/src/ring/long_link.py examples scripts/api tests/chat
 # A stage uses all cores, not a share of make's job slots.
 TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json
@@ -40,7 +40,7 @@ OLD_COMMIT ?= db17c1c
 PYTHON ?= python3.12
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench evaluate sim sim-long goodput fuzz chaos soak sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
 	backends-down upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
 	test-build test-rust test-simulator test-soak test-browser
 
@@ -131,6 +131,9 @@ fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 
 bench: release ## the default benchmarks of BENCHMARKS.md (about 40 minutes)
 	scripts/bench.sh
+
+bench-transfers: release ## the benchmarks of large files; needs root, sshd and rsync
+	for one in input distance rsync 'rsync 1024 117 1000' change transfer-latency; do $(RELEASE)/bench $$one || exit; done
 
 evaluate: release ## compare with the figures of the paper (docs/paper.md); SITES=dir with sites.csv and sites_rtt.csv
 	@mkdir -p $(RELEASE)/../bench

@@ -51,6 +51,9 @@ pub struct RunOptions {
     /// A backend in the node's process may then give the files themselves to the run, instead of copies.
     #[serde(skip)]
     pub inputs_are_disposable: bool,
+    /// Whether disposable inputs must be verified all the same, because they have crossed a network since.
+    #[serde(skip)]
+    pub inputs_need_verifying: bool,
     /// Never serialised with the rest, so that storing the options stores no secret.
     #[serde(skip)]
     pub secrets: RunSecrets,

@@ -53,7 +53,7 @@ impl GatewayConfig {
             tls: None,
             insecure: false,
             log_bytes_max: 64 << 20,
-            output_bytes_max: 1 << 40,
+            output_bytes_max: 1 << 44,
             runs_max: 100_000,
             linger_ms: 600_000,
             lost_ms: 60_000,

@@ -170,8 +170,8 @@ section! {
         pub tls_ca: PathBuf = PathBuf::new(),
         /// Allows plain HTTP on a non-loopback address. Tokens, inputs and results can then be read in transit.
         pub insecure: bool = false,
-        /// Maximum total size of a run's outputs in bytes, 1048576 to 1099511627776.
-        pub output_bytes_max: u64 = 1 << 40,
+        /// Maximum total size of a run's outputs in bytes, 1048576 to 1125899906842624. The default is 16 TiB.
+        pub output_bytes_max: u64 = 1 << 44,
         /// Milliseconds that a runner keeps trying to report after its command ended, 1000 to 86400000.
         pub linger_ms: u64 = 600_000,
         /// Milliseconds after which a run unknown to both its platform and any runner counts as lost, 1000 to 86400000.

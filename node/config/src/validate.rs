@@ -333,7 +333,7 @@ impl Check {
 
     fn runner_gateway(&mut self, config: &NodeConfig) {
         let gateway = &config.adapters.desk;
-        self.range("adapters.desk.output_bytes_max", gateway.output_bytes_max, 1 << 20..=1 << 40);
+        self.range("adapters.desk.output_bytes_max", gateway.output_bytes_max, 1 << 20..=1 << 50);
         self.range("adapters.desk.linger_ms", gateway.linger_ms, 1_000..=86_400_000);
         self.range("adapters.desk.lost_ms", gateway.lost_ms, 1_000..=86_400_000);
         if gateway.listen.is_empty() {

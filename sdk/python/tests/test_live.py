@@ -1,6 +1,8 @@
 """Tests against a running node, which tests/e2e/jobs/python.rs starts and names in CAUSEWAY_ADDR and CAUSEWAY_TOKEN."""
 
+import hashlib
 import os
+import random
 import time
 
 import pytest
@@ -140,3 +142,16 @@ def test_a_saved_login_is_used_for_its_own_address_only(tmp_path, monkeypatch):
     assert Client().plan({"name": "x", "run": "true"}).feasible
     with pytest.raises(CausewayError, match="no token"):
         Client("node.invalid:7480")
+
+
+def test_only_the_change_in_a_large_file_is_uploaded(client, tmp_path):
+    content, sent = random.Random(1).randbytes(16 << 20), []
+    count = [lambda request: sent.append(int(request.headers.get("content-length", 0)))]
+    client._connection.http.event_hooks = {"request": count}
+    document = {"name": "large", "run": "sha256sum data", "inputs": [{"path": "data", "from": str(tmp_path / "data")}]}
+    for data in content, content[: 5 << 20] + b"inserted" + content[5 << 20 :]:
+        (tmp_path / "data").write_bytes(data)
+        sent.clear()
+        task = client.wait(client.submit(document))
+        assert hashlib.sha256(data).hexdigest() in client.logs(task)
+    assert sum(sent) < 5 << 20

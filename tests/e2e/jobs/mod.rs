@@ -17,4 +17,5 @@ mod retries;
 mod secrets;
 mod sizing;
 mod storage;
+mod transfers;
 mod usage;

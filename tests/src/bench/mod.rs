@@ -26,6 +26,7 @@ pub mod reads;
 pub mod receipts;
 pub mod resolve;
 pub mod thirty;
+pub mod transfers;
 pub mod writes;
 
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
     access, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, million, overload, place,
-    plugins, predict, reads, receipts, resolve, thirty, writes,
+    plugins, predict, reads, receipts, resolve, thirty, transfers, writes,
 };
 use std::process::ExitCode;
 
@@ -23,6 +23,10 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench million [IDENTIFIERS] [POOL_PERCENT]  resolve, search, restart and new replicas with a large registry
        bench input [MIB]                      staging of one input in another region, compared with curl plus sha256sum
        bench folder [FILES]                   staging of a folder of small files in another region
+       bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
+       bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
+       bench change [MIB]                     bytes sent again after an insertion; needs root
+       bench transfer-latency [MIB] [RTT_MS]  decision times during a transfer, compared with idle ones
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -101,6 +105,10 @@ fn main() -> ExitCode {
             Some("million") => million::run(or(1, 1_000_000), or(2, 20)).await.map(Some),
             Some("input") => files::large(or(1, 2048)).await.map(Some),
             Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
+            Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
+            Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),
+            Some("change") => transfers::change(or(1, 1024)).await.map(Some),
+            Some("transfer-latency") => transfers::latency(or(1, 2048), or(2, 117)).await.map(Some),
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),

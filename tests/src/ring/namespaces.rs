@@ -84,6 +84,22 @@ impl Network {
     pub fn link(&self, one: usize, other: usize) -> anyhow::Result<()> {
         let pid = self.holders[other].id();
         self.run(one, &format!("ip link add name to{other} type veth peer name to{one} netns {pid}"))?;
+        self.bring_up(one, other)
+    }
+
+    /// Like [`Self::link`], with a round-trip time, and random loss in each direction. Needs `python3`.
+    pub fn long_link(&self, one: usize, other: usize, rtt_ms: u64, loss_per_million: u64) -> anyhow::Result<()> {
+        let (pid, script) = (self.holders[other].id(), self.folder().join("long_link.py"));
+        std::fs::write(&script, include_str!("long_link.py"))?;
+        self.run(one, &format!("python3 '{}' to{other} to{one} {rtt_ms} {loss_per_million}", script.display()))?;
+        self.run(
+            one,
+            &format!("ip link set to{other} txqueuelen 5000 && ip link set to{one} txqueuelen 5000 netns {pid}"),
+        )?;
+        self.bring_up(one, other)
+    }
+
+    fn bring_up(&self, one: usize, other: usize) -> anyhow::Result<()> {
         for (from, to) in [(one, other), (other, one)] {
             let (local, peer) = (Self::address(from), Self::address(to));
             self.run(from, &format!("ip address add {local} peer {peer} dev to{to} && ip link set dev to{to} up"))?;

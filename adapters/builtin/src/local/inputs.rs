@@ -1,6 +1,7 @@
 //! Copies and unpacks a run's inputs into its folder, verifying their digests meanwhile.
 
 use adapter_contract::contract::{AdapterError, RunInput};
+use adapter_contract::job::RunOptions;
 use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
@@ -29,7 +30,8 @@ impl<'a> Source<'a> {
     /// Reads the rest, and compares the digest.
     fn verify(mut self) -> Result<(), AdapterError> {
         let input = self.input;
-        io::copy(&mut self, &mut io::sink()).map_err(|error| failure(ReasonCode::InputLost, input, error))?;
+        io::copy(&mut BufReader::with_capacity(256 << 10, &mut self), &mut io::sink())
+            .map_err(|error| failure(ReasonCode::InputLost, input, error))?;
         let found = ContentDigest(self.hash.finalize().into());
         if found != input.digest {
             return Err(failure(
@@ -61,9 +63,9 @@ pub(super) fn archive_failure(error: ArchiveError) -> AdapterError {
     }
 }
 
-/// Copies `input` into `work`, which must have no links yet. The copy belongs to the run. A file that `is_disposable` is
+/// Copies `input` into `work`, which must have no links yet. The copy belongs to the run. A disposable file is
 /// given to the run itself, if it is on the same file system and no other input has taken it.
-pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>, is_disposable: bool) -> Result<(), AdapterError> {
+pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>, options: &RunOptions) -> Result<(), AdapterError> {
     let disk = |error: io::Error| failure(ReasonCode::DiskFull, input, error);
     let mut source = Source::open(input)?;
     if let Some(parent) = Path::new(&input.path).parent() {
@@ -73,9 +75,10 @@ pub(super) fn place(work: &Path, input: &RunInput, uid: Option<u32>, is_disposab
     let target = work.join(&input.path);
     let is_unshared = || source.file.metadata().is_ok_and(|meta| meta.nlink() == 1);
     // A link instead of a rename leaves the file for a repeated submission.
-    if is_disposable && is_unshared() && std::fs::hard_link(&input.source, &target).is_ok() {
+    if options.inputs_are_disposable && is_unshared() && std::fs::hard_link(&input.source, &target).is_ok() {
         source.file.set_permissions(Permissions::from_mode(mode)).map_err(disk)?;
-        return std::os::unix::fs::fchown(&source.file, uid, uid).map_err(disk);
+        std::os::unix::fs::fchown(&source.file, uid, uid).map_err(disk)?;
+        return if options.inputs_need_verifying { source.verify() } else { Ok(()) };
     }
     let mut target = File::options().write(true).create_new(true).mode(mode).open(target).map_err(disk)?;
     io::copy(&mut BufReader::with_capacity(256 << 10, &mut source), &mut target).map_err(disk)?;

@@ -35,7 +35,7 @@ pub(super) fn fill(
     for input in
         request.inputs.iter().filter(|input| options.archives.iter().all(|archive| archive.input != input.path))
     {
-        inputs::place(&work, input, uid, options.inputs_are_disposable)?;
+        inputs::place(&work, input, uid, &options)?;
     }
     let mut unpacked_bytes = 0;
     for archive in &options.archives {

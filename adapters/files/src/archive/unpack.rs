@@ -129,6 +129,25 @@ pub fn place_file(
     Writer::open(root, options, None)?.place(path, mode, &mut content)
 }
 
+/// Like [`place_file`] or [`Merge::place_file`], but renames the file `from`, which has the mode `mode`, if it can. Blocking.
+pub fn move_file(
+    from: &Path,
+    root: &Path,
+    path: &str,
+    mode: u32,
+    options: &UnpackOptions,
+    merge: Option<&Merge>,
+) -> Result<(), ArchiveError> {
+    let (mut writer, relative) = (Writer::open(root, options, merge)?, inside(Path::new(path))?);
+    let (parent, name) = writer.parent_of(&relative)?;
+    let (draft, failed) = (Draft::new(&parent), |error: io::Error| ArchiveError::io(&relative, error));
+    match rustix::fs::renameat(rustix::fs::CWD, from, parent.file(), &draft.name) {
+        Ok(()) => writer.commit(draft, name).map_err(failed),
+        Err(Errno::XDEV) => writer.place(path, mode, &mut File::open(from).map_err(failed)?).map(drop),
+        Err(error) => Err(failed(error.into())),
+    }
+}
+
 /// `path` without `.` components, if it is relative and has no `..`.
 fn inside(path: &Path) -> Result<PathBuf, ArchiveError> {
     let name = |part| match part {

@@ -36,6 +36,7 @@ impl jobs_server::Jobs for Service {
         let key = run.key;
         if job.inputs_written {
             run.inputs.iter_mut().for_each(|input| input.source = files.input(&key, &input.digest));
+            (options.inputs_are_disposable, options.inputs_need_verifying) = (true, true);
         }
         credentials::with(&headers, async {
             let submitted = adapter.submit_job(run, options).await;

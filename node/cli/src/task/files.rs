@@ -6,6 +6,7 @@ mod chunks;
 mod dataset;
 mod download;
 mod inputs;
+mod partial;
 mod planned;
 mod upload;
 

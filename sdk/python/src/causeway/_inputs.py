@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from . import _chunks
 from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
@@ -90,6 +91,8 @@ class Inputs:
             batch = {"digests": digests[start : start + 1000]}
             for digest in connection.call("POST", "/v1/artifacts:missing", json=batch)["missing"]:
                 path = self._parts[digest]
+                if path.stat().st_size >= _chunks.CHUNKED_BYTES_MIN and _chunks.upload(connection, digest, path):
+                    continue
                 headers = {"Content-Length": str(path.stat().st_size), "Content-Type": "application/octet-stream"}
                 connection.call("PUT", f"/v1/artifacts/{digest}", content=_Content(path), headers=headers)
 

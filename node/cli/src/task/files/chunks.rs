@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 const REQUEST_BYTES_MAX: u64 = 1 << 30;
 /// How long an upload goes on trying without progress. It covers a reboot of the node's machine.
 const OUTAGE_MAX: Duration = Duration::from_secs(15 * 60);
+/// Sets the average length of a chunk in bytes.
+const AVERAGE_VARIABLE: &str = "CAUSEWAY_CHUNK_BYTES";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The bytes of one part that the progress bar has counted.
@@ -43,7 +45,8 @@ pub(super) async fn upload(
     let content = part.content.clone();
     bar.set_message("comparing");
     let list = tokio::task::spawn_blocking(move || {
-        let mut chunker = Chunker::default();
+        let average = std::env::var(AVERAGE_VARIABLE).ok().and_then(|text| text.parse().ok());
+        let mut chunker = average.map_or_else(Chunker::default, Chunker::with_average);
         content.write_to(&mut chunker).map(|()| chunker.finish())
     });
     let list = list.await.map_err(anyhow::Error::new)?.map_err(|error| CliError::usage(error.to_string()))?;

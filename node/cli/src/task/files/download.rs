@@ -1,12 +1,13 @@
 //! Downloads the outputs of a task into a folder, or one of them to standard output.
 
 use super::baseline::merge_into;
+use super::partial::{self, Downloaded};
 use super::{NAMES_SHOWN, progress};
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
-use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, place_file, unpack_only};
+use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, move_file, place_file, unpack_only};
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
@@ -218,7 +219,14 @@ async fn save_all(
             folder: folder.to_owned(),
             merge: merge.cloned(),
         };
-        match receive(client, item, &bar, move |content| job.run(content)).await {
+        let received = match partial::download(client, item, folder, &bar).await {
+            Ok(Some(whole)) => tokio::task::spawn_blocking(move || job.run(Received::Whole(&whole)))
+                .await
+                .map_err(anyhow::Error::new)?,
+            Ok(None) => receive(client, item, &bar, move |content| job.run(Received::Stream(content))).await,
+            Err(error) => Err(error),
+        };
+        match received {
             Ok(None) => {}
             Ok(Some(line)) => {
                 saved += 1;
@@ -236,6 +244,12 @@ async fn save_all(
     failure.map_or(Ok(saved), Err)
 }
 
+/// The content of an output.
+enum Received<'a> {
+    Stream(&'a mut dyn Read),
+    Whole(&'a Downloaded),
+}
+
 /// Writes one output.
 struct Save {
     item: ArtifactView,
@@ -248,7 +262,7 @@ struct Save {
 
 impl Save {
     /// Returns a line for the user, or `None` if the archive has no entry at `only`.
-    fn run(self, content: &mut dyn Read) -> Result<Option<String>, CliError> {
+    fn run(self, content: Received<'_>) -> Result<Option<String>, CliError> {
         let Self { item, only, folder, merge } = self;
         let failed = |why: String| anyhow!("failed to save {:?} in {}: {why}", shown_name(&item), folder.display());
         let disk = |error: io::Error| failed(error.to_string());
@@ -261,16 +275,26 @@ impl Save {
         let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
         let Some(into) = &item.unpack_into else {
             let mode = if item.executable { 0o777 } else { 0o666 };
-            let placed = match merge {
-                Some(merge) => merge.place_file(content, &item.path, mode, &options),
-                None => place_file(content, &folder, &item.path, mode, &options),
+            let placed = match (content, merge) {
+                (Received::Whole(whole), merge) => {
+                    move_file(&whole.path, &folder, &item.path, mode, &options, merge.as_deref())
+                        .map(|()| item.size_bytes)
+                }
+                (Received::Stream(content), Some(merge)) => merge.place_file(content, &item.path, mode, &options),
+                (Received::Stream(content), None) => place_file(content, &folder, &item.path, mode, &options),
             };
             let size_bytes = placed.map_err(refused)?;
             return Ok(Some(format!("{} {}", folder.join(&item.path).display(), bytes(size_bytes))));
         };
         // Nothing is unpacked before the whole archive is verified.
-        let mut archive = tempfile::tempfile_in(&folder).map_err(disk)?;
-        let size_bytes = io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive).map_err(disk)?;
+        let (mut archive, size_bytes) = match content {
+            Received::Whole(whole) => (whole.file.try_clone().map_err(disk)?, item.size_bytes),
+            Received::Stream(content) => {
+                let mut archive = tempfile::tempfile_in(&folder).map_err(disk)?;
+                let copied = io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive);
+                (archive, copied.map_err(disk)?)
+            }
+        };
         archive.rewind().map_err(disk)?;
         let options = UnpackOptions { limits: adapter_files::archive::Limits::bytes(size_bytes), ..options };
         let unpacked = match merge {
@@ -354,7 +378,7 @@ pub(super) async fn receive_digest<T: Send + 'static>(
 }
 
 /// Opens an interrupted download again. The more has arrived, the longer the node is waited for.
-async fn resume(
+pub(super) async fn resume(
     client: &Client,
     digest: ContentDigest,
     offset: u64,

@@ -23,6 +23,7 @@ import { Residency } from './Residency';
 import { RunAgain } from './RunAgain';
 import { Summary } from './Summary';
 import { TaskDocument } from './TaskDocument';
+import { Transfer } from './Transfer';
 import { IdleChips, Usage } from './Usage';
 
 const t = texts({
@@ -108,6 +109,7 @@ function Details({ task }: { task: Task }): ReactNode {
       {task.state === 'finishing' && task.reason?.code === 'disk_full' && (
         <WaitingResults detail={task.reason.detail} />
       )}
+      {['staging', 'finishing'].includes(task.state) && !task.array && <Transfer task={task} />}
       {task.state === 'running' && !task.array && <IdleChips task={task} />}
       <UrlTabs
         tabs={[

@@ -8,6 +8,7 @@ import { common } from '@/i18n/common';
 import { bytes } from '@/ui/format';
 import { Meter, Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
+import { progressText } from '../detail/Transfer';
 import { Problems, TextField, useEditor } from './fields';
 import type { Uploads } from './useUploads';
 
@@ -131,9 +132,7 @@ export function Inputs({ uploads }: { uploads: Uploads }): ReactNode {
             <div className="row">
               <span className="truncate">{upload.file.name}</span>
               <span className="spacer" />
-              <small className="muted">
-                {bytes(upload.sent)} / {bytes(upload.file.size)}
-              </small>
+              <small className="muted">{progressText(upload.sent, upload.file.size, upload.bytesPerSecond ?? 0)}</small>
               <Button
                 type="text"
                 icon={<CloseOutlined aria-hidden />}

@@ -13,6 +13,7 @@ type Stored = Pick<Schema['ArtifactView'], 'digest' | 'size_bytes'>;
 export interface Upload {
   file: File;
   sent: number;
+  bytesPerSecond?: number;
   error?: unknown;
   stop: AbortController;
 }
@@ -116,7 +117,10 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
       const file = pack ? new File([await pack()], chosen.name) : chosen;
       stop.signal.throwIfAborted();
       update({ file });
-      const result = await post(file, to, stop.signal, (sent) => update({ sent }));
+      const began = performance.now();
+      const result = await post(file, to, stop.signal, (sent) =>
+        update({ sent, bytesPerSecond: Math.round((sent * 1000) / Math.max(performance.now() - began, 1)) }),
+      );
       stored.current.set(result.digest, file);
       if (onStored) setArrived((all) => [...all, (before) => onStored(before, result)]);
       dismiss({ stop });

@@ -1,0 +1,190 @@
+//! Large artifacts travel in chunks: only the missing ones, from several members, and from where they stopped.
+
+use super::*;
+use crate::protocol::Chunked;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use tokio::io::AsyncReadExt as _;
+
+const THIRD: MemberId = MemberId(3);
+const SIZE: usize = 16 << 20;
+
+/// Members that serve their stores.
+#[derive(Default)]
+struct Members {
+    servers: BTreeMap<MemberId, ArtifactServer>,
+    /// The bytes of chunks that each member still sends, if that is limited. Its streams then break.
+    budgets: Arc<Mutex<BTreeMap<MemberId, usize>>>,
+    /// Whether they drop the requests of chunked transfers.
+    are_old: bool,
+}
+
+impl Members {
+    fn of(stores: &[(MemberId, &ArtifactStore)]) -> Self {
+        let server = |store: &ArtifactStore| ArtifactServer::new(store.clone(), |_, _| false);
+        Self { servers: stores.iter().map(|(member, store)| (*member, server(store))).collect(), ..Self::default() }
+    }
+
+    fn limiting(self, member: MemberId, bytes: usize) -> Self {
+        self.budgets.lock().unwrap().insert(member, bytes);
+        self
+    }
+
+    fn fetcher(self, store: &ArtifactStore) -> ArtifactFetcher {
+        ArtifactFetcher::new(HERE, store.clone(), Arc::new(self))
+    }
+}
+
+#[async_trait]
+impl StreamOpener for Members {
+    async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
+        let ((ours, theirs), (near, far)) = (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));
+        let request = Chunked::from_header(&header);
+        if self.are_old && request.is_some() {
+            return Ok(Box::new(ours));
+        }
+        let (server, budgets) = (self.servers[&to].clone(), Arc::clone(&self.budgets));
+        tokio::spawn(async move { server.serve(HERE, &header, far).await });
+        tokio::spawn(async move {
+            let ((mut requests, mut responses), (mut served, mut asked)) =
+                (tokio::io::split(theirs), tokio::io::split(near));
+            let respond = async {
+                let mut bytes = vec![0; 1 << 16];
+                while let Ok(count @ 1..) = served.read(&mut bytes).await {
+                    let is_spent = matches!(request, Some(Chunked::Ranges { .. }))
+                        && budgets.lock().unwrap().get_mut(&to).is_some_and(|left| {
+                            *left = left.saturating_sub(count);
+                            *left == 0
+                        });
+                    if is_spent || responses.write_all(&bytes[..count]).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                () = respond => {}
+                _ = tokio::io::copy(&mut requests, &mut asked) => {}
+            }
+        });
+        Ok(Box::new(ours))
+    }
+}
+
+fn large() -> Vec<u8> {
+    (0..SIZE as u64 / 32).map(|number| ContentDigest::of(&number.to_be_bytes()).0).collect::<Vec<_>>().concat()
+}
+
+/// Stores `bytes` for `task`, and lets `readers` fetch them.
+async fn offer(store: &ArtifactStore, task: TaskId, bytes: &[u8], readers: &[MemberId]) -> ContentDigest {
+    let digest = store.put_bytes(Bytes::copy_from_slice(bytes)).await.unwrap().digest;
+    store.pin(PinOwner::Task(task), [digest], readers.iter().copied()).unwrap();
+    digest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_are_reused_only_within_a_project_and_from_the_same_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, third, here) = (store(&dir, "there"), store(&dir, "third"), store(&dir, "here"));
+    // A task's first byte is its project. The receiver knows those from 7 on, and is told the others by the sender.
+    there.set_task_projects(|task| Some(task.0[0].to_string()));
+    here.set_task_projects(|task| (task.0[0] >= 7).then(|| task.0[0].to_string()));
+    let (fetcher, bytes) = (Members::of(&[(THERE, &there), (THIRD, &third)]).fetcher(&here), large());
+    let steps = [(THERE, 1, false), (THERE, 1, true), (THERE, 2, false), (THERE, 7, false), (THIRD, 7, false)];
+    for (step, (member, project, is_reused)) in steps.into_iter().enumerate() {
+        let changed = [&bytes[..5 << 20], &vec![step as u8; step + 1][..], &bytes[5 << 20..]].concat();
+        let (task, sender) = (TaskId([project; 16]), if member == THERE { &there } else { &third });
+        let (digest, progress) = (offer(sender, task, &changed, &[HERE]).await, fetcher.progress(task));
+        let sent = fetcher.fetch(member, task, digest, u64::MAX).await.unwrap().bytes;
+        assert!(if is_reused { sent <= 5 << 20 } else { sent == changed.len() as u64 }, "step {step}: {sent}");
+        assert_eq!(
+            (progress.view().done_bytes, progress.view().reused_bytes),
+            (changed.len() as u64, changed.len() as u64 - sent)
+        );
+        assert!(read(&here, &digest).await == changed);
+    }
+    here.collect(SystemTime::now() + Duration::from_secs(25 * 3600), Retention::default()).unwrap();
+    here.collect(SystemTime::now(), Retention::default()).unwrap();
+    assert_eq!(std::fs::read_dir(dir.path().join("here/chunks")).unwrap().count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_helper_completes_a_transfer_only_for_an_origin_that_may_read_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, third, here) = (store(&dir, "there"), store(&dir, "third"), store(&dir, "here"));
+    let (bytes, size) = (large(), SIZE as u64);
+    let digest = offer(&there, TASK, &bytes, &[HERE]).await;
+    offer(&third, TASK, &bytes, &[HERE]).await;
+    let fetcher = Members::of(&[(THERE, &there), (THIRD, &third)]).limiting(THERE, 0).fetcher(&here);
+    let (wanted, progress) = (Wanted::new(TASK, digest, size).also_from([THIRD]), fetcher.progress(TASK));
+    let unhelped = tokio::time::timeout(Duration::from_secs(1), fetcher.fetch_wanted(THERE, THERE, &wanted)).await;
+    assert!(unhelped.is_err() && progress.view().done_bytes == 0, "{unhelped:?}");
+    third.pin(PinOwner::Task(TASK), [digest], [THERE]).unwrap();
+    fetcher.fetch_wanted(THERE, THERE, &wanted).await.unwrap();
+    assert!(read(&here, &digest).await == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_resumes_after_a_torn_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+    let digest = offer(&there, TASK, &bytes, &[HERE]).await;
+    let mut section = node_config::TransfersSection::default();
+    section.streams = 1;
+    here.set_transfers(section);
+    let fetcher = Members::of(&[(THERE, &there)]).limiting(THERE, 12 << 20).fetcher(&here);
+    let has_half = async {
+        while here.partial_bytes(&THERE.to_string(), &digest) < 7 << 20 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        ended = fetcher.fetch(THERE, TASK, digest, u64::MAX) => panic!("{ended:?}"),
+        () = has_half => {}
+    }
+    // Another store stands for a new process: the old one's writer may still be running.
+    let restarted = ArtifactStore::open(dir.path().join("restarted"), &key_of(&dir, "here"), 0).unwrap();
+    let partial = here.partials_of(&THERE.to_string()).remove(0).path;
+    let torn = &std::fs::read(&partial).unwrap()[..(7 << 20) - 1000];
+    std::fs::write(dir.path().join("restarted/partial").join(partial.file_name().unwrap()), torn).unwrap();
+    let rest = Members::of(&[(THERE, &there)]).fetcher(&restarted).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
+    assert!(rest.bytes < 14 << 20, "{rest:?}");
+    assert!(read(&restarted, &digest).await == bytes);
+    assert_eq!(files(&dir, "restarted"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn either_side_may_be_of_a_release_without_chunks() {
+    for are_old in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+        let digest = offer(&there, TASK, &bytes, &[HERE]).await;
+        // An artifact that such a release stored has no list.
+        std::fs::remove_file(dir.path().join("there/chunks").join(digest.hex())).unwrap();
+        let members = Members { are_old, ..Members::of(&[(THERE, &there)]) };
+        members.fetcher(&here).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
+        assert!(read(&here, &digest).await == bytes);
+        assert_eq!(here.read_list(&digest, None).is_none(), are_old);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_sender_a_stranger_and_a_full_store_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+    let digest = offer(&there, TASK, &bytes, &[]).await;
+    let fetch = async |store: &ArtifactStore| {
+        Members::of(&[(THERE, &there)]).fetcher(store).fetch(THERE, TASK, digest, u64::MAX).await.unwrap_err()
+    };
+    assert!(matches!(fetch(&here).await, FetchError::Denied { .. }));
+    there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
+    let small = store(&dir, "small").bounded(u64::MAX, 1 << 20);
+    assert!(matches!(fetch(&small).await, FetchError::Store(PutError::StoreFull { .. })));
+    // Its list is right, and its content is not.
+    std::fs::remove_file(there.path(&digest)).unwrap();
+    std::fs::write(there.plain_path(&digest), vec![0; SIZE]).unwrap();
+    assert!(matches!(fetch(&here).await, FetchError::Corrupt { .. }));
+    // Its list matches its content, and neither matches the digest.
+    std::fs::remove_file(dir.path().join("there/chunks").join(digest.hex())).unwrap();
+    assert!(matches!(fetch(&here).await, FetchError::Corrupt { .. }));
+    assert_eq!((here.stats().count, files(&dir, "here"), files(&dir, "small")), (0, 0, 0));
+}
