@@ -67,12 +67,12 @@ async fn only_changes_travel_within_a_project_and_a_download_continues() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_nodes() {
     let each = vec!["[transfers]\nsend_bytes_per_second = 500000\nstreams = 1".to_owned()];
-    let options = RingOptions { nodes: 2, servers: 1, backend: "fake", each, ..RingOptions::default() };
+    let options = RingOptions { nodes: 2, servers: 1, each, ..RingOptions::default() };
     let mut ring = Ring::start(options).await.unwrap();
     let with_chips = |name: &str, max_runtime: &str| {
-        let mut document = shell_task(name, "true", &["r1"]);
+        let mut document = shell_task(name, "touch out", &["r1"]);
         document["resources"]["chips"] = json!({ "count": 8 });
-        (document["max_runtime"], document["outputs"]) = (json!(max_runtime), json!([]));
+        (document["max_runtime"], document["grace_period"]) = (json!(max_runtime), json!("1s"));
         document
     };
     let client = ring.client(0).unwrap();
