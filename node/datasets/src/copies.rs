@@ -8,10 +8,9 @@ use adapter_contract::sync::lock;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
-use node_artifacts::{ArtifactStore, PinOwner};
+use node_artifacts::{ArtifactStore, PinOwner, Progress};
 use node_telemetry::background;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +20,7 @@ const LABEL_CHARS_MAX: usize = 100;
 
 /// A copy on its way here.
 pub(crate) struct Fetching {
-    done: AtomicU64,
+    progress: Progress,
     result: OnceLock<Result<(), Reason>>,
     cancel: CancellationToken,
 }
@@ -135,7 +134,7 @@ impl Datasets {
         let running = lock(&self.fetching).get(&(home, id)).cloned();
         if let Some(running) = running {
             let Some(result) = running.result.get().cloned() else {
-                return Ok(CopyStatus::Fetching(running.done.load(Ordering::Relaxed)));
+                return Ok(CopyStatus::Fetching(running.progress.view().done_bytes));
             };
             lock(&self.fetching).remove(&(home, id));
             match (result, stored) {
@@ -176,11 +175,15 @@ impl Datasets {
             }
         };
         let cancel = self.parts.stop.child_token();
-        let fetching = Arc::new(Fetching { done: AtomicU64::new(0), result: OnceLock::new(), cancel: cancel.clone() });
+        let fetching = Arc::new(Fetching {
+            progress: self.store().progress(copy.pin),
+            result: OnceLock::new(),
+            cancel: cancel.clone(),
+        });
         lock(&self.fetching).insert((home, id), Arc::clone(&fetching));
         let (this, pin) = (Arc::clone(self), copy.pin);
         let fetch = async move {
-            let result = this.fetch(home, &access, pin, &fetching.done).await;
+            let result = this.fetch(home, &access, pin, &fetching.progress).await;
             let _ = fetching.result.set(result);
         };
         background::spawn_finite("dataset_copy", cancel.run_until_cancelled_owned(fetch));

@@ -156,8 +156,8 @@ impl Datasets {
             store.pin_lasting(id, digests).map(|()| true).map_err(failed)
         };
         if !self.with_store(pin_stored).await? {
-            let fetching = self.fetch_for_run(run, home, input, content, id, &done);
-            reporting(run, &format!("fetching {}", input.from), &done, content.size_bytes, fetching).await?;
+            run.report(format!("fetching {}, {}", input.from, rounded(content.size_bytes)));
+            self.fetch_for_run(run, home, input, content, id).await?;
         }
         let unpacking = self.unpack(content, draft, Arc::clone(&done));
         reporting(run, &format!("unpacking {}", input.from), &done, content.size_bytes, unpacking).await
@@ -171,13 +171,17 @@ impl Datasets {
         input: &DatasetInput,
         content: Content,
         pin: TaskId,
-        done: &AtomicU64,
     ) -> Result<(), Reason> {
+        let progress = self.store().progress(run.lease.key.task);
+        progress.show_to(run.lease.readers());
+        progress.expect(content.size_bytes);
         let mut outage = Outage::new();
         loop {
             let tried = Instant::now();
             let fetched = match self.ask_home(run, home, input).await {
-                Ok(Opened::Granted(access)) if access.content == content => self.fetch(home, &access, pin, done).await,
+                Ok(Opened::Granted(access)) if access.content == content => {
+                    self.fetch(home, &access, pin, &progress).await
+                }
                 Ok(_) => Err(Reason::new(ReasonCode::InputLost, format!("{} has other content", input.from))),
                 Err(reason) => Err(reason),
             };

@@ -8,7 +8,7 @@ use adapter_files::folder::Manifest;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactStore, FetchError};
+use node_artifacts::{ArtifactStore, FetchError, Progress, Wanted};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,18 +31,18 @@ pub(crate) fn stored_artifacts(store: &ArtifactStore, content: Content) -> Optio
 }
 
 impl Datasets {
-    /// Fetches a dataset of `home` under the lasting pin `pin`, and counts its bytes in `done`. A call after a failure
-    /// resumes. The reason is `peer_unreachable` if a new [`Access`] may help.
+    /// Fetches a dataset of `home` under the lasting pin `pin`. A call after a failure resumes.
+    /// The reason is `peer_unreachable` if a new [`Access`] may help.
     pub(crate) async fn fetch(
         &self,
         home: MemberId,
         access: &Access,
         pin: TaskId,
-        done: &AtomicU64,
+        progress: &Progress,
     ) -> Result<(), Reason> {
         let content = access.content;
         self.with_store(move |store| store.pin_lasting(pin, [content.digest]).map_err(failed)).await?;
-        self.fetch_part(home, access, content.digest, content.size_bytes).await?;
+        self.fetch_part(home, access, content.digest, content.size_bytes, progress).await?;
         let cache = self.parts.cache.own().clone();
         let prepare = move |store: &ArtifactStore| -> Result<Vec<(ContentDigest, u64)>, Reason> {
             let parts: Vec<_> = manifest_of(store, content, "dataset")?.parts().collect();
@@ -53,12 +53,7 @@ impl Datasets {
             Ok(parts)
         };
         let parts = self.with_store(prepare).await?;
-        done.store(0, Ordering::Relaxed);
-        let fetch = |(digest, size_bytes): (ContentDigest, u64)| async move {
-            self.fetch_part(home, access, digest, size_bytes).await?;
-            done.fetch_add(size_bytes, Ordering::Relaxed);
-            Ok::<(), Reason>(())
-        };
+        let fetch = |(digest, size): (ContentDigest, u64)| self.fetch_part(home, access, digest, size, progress);
         let fetches: Vec<_> = parts.into_iter().map(fetch).collect();
         futures::stream::iter(fetches).buffer_unordered(PARTS_AT_ONCE).try_collect().await
     }
@@ -69,10 +64,14 @@ impl Datasets {
         access: &Access,
         digest: ContentDigest,
         size: u64,
+        progress: &Progress,
     ) -> Result<(), Reason> {
+        let project = if home == self.me { access.project.clone() } else { format!("{home}/{}", access.project) };
+        let wanted = Wanted::new(access.ticket, digest, size).also_from(access.sources.clone());
+        let wanted = wanted.in_project(project).reporting(progress);
         let mut failure = Reason::new(ReasonCode::PeerUnreachable, "no region that stores it can be reached");
         for source in access.sources.clone() {
-            match self.parts.fetcher.fetch_for(home, source, access.ticket, digest, size).await {
+            match self.parts.fetcher.fetch_wanted(home, source, &wanted).await {
                 Ok(_) => return Ok(()),
                 Err(FetchError::Store(error)) => return Err(Reason::new(ReasonCode::StagingFull, error.to_string())),
                 Err(error @ FetchError::Corrupt { .. }) => {

@@ -94,8 +94,10 @@ impl Datasets {
         let access = match last {
             _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
             // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
-            Some(CopyStatus::Fetching(_)) => Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new() }),
-            _ => self.access(&version, content, member).await.map_err(|reason| reason.detail),
+            Some(CopyStatus::Fetching(_)) => {
+                Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project: order.project.clone() })
+            }
+            _ => self.access(&order.project, &version, content, member).await.map_err(|reason| reason.detail),
         };
         let status = match access {
             Err(why) => CopyStatus::Waiting(why),

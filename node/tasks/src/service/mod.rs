@@ -303,11 +303,13 @@ impl TaskService {
         self.parts.store.check_space()?;
         let project = Owner::parse(principal).project;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
+        let unpinned = if deferred::is_deferred(&spec) { document_of(&spec)? } else { Bytes::new() };
         self.pin_datasets(project, &mut spec).await?;
         let (document, need, wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         if deferred::is_deferred(&spec) {
-            let task = self.defer(principal, idempotency_key.as_deref(), spec, need, plan.is_some()).await?;
+            let key = idempotency_key.as_deref().map(|key| (key, ContentDigest::of(&unpinned)));
+            let task = self.defer(principal, key, spec, need, plan.is_some()).await?;
             return Ok(AcceptedTask { task, created: true, _guards: guards });
         }
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.

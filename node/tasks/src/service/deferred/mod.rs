@@ -57,7 +57,7 @@ impl TaskService {
     pub(super) async fn defer(
         &self,
         principal: &str,
-        idempotency_key: Option<&str>,
+        idempotency: Option<(&str, ContentDigest)>,
         mut spec: TaskDocument,
         need: Need,
         has_plan: bool,
@@ -70,7 +70,6 @@ impl TaskService {
             ));
         }
         let (submitted, project) = (Timestamp(now_ms()), Owner::parse(principal).project);
-        let as_submitted = ContentDigest::of(&document_of(&spec)?);
         let after = self.resolve_dependencies(project, &mut spec).await?;
         let document = document_of(&spec)?;
         self.check_room(project, need).await?;
@@ -87,7 +86,7 @@ impl TaskService {
         }
         self.parts.store.count_task(id, project);
         let mut batch = RecordBatch::default();
-        if let Some(key) = idempotency_key {
+        if let Some((key, as_submitted)) = idempotency {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
         }
         let row = Row {
