@@ -274,6 +274,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("secret", "HF_TOKEN".to_owned()),
         ("volume", "pip-cache".to_owned()),
         ("dataset", "corpus".to_owned()),
+        ("booking", "pretrain".to_owned()),
         ("tariff", "standard".to_owned()),
         ("currency", "CNY".to_owned()),
         ("span", "month".to_owned()),

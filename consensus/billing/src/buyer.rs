@@ -157,7 +157,8 @@ impl Buyer {
         let run = receipt.run;
         let unknown = || Verdict::Object(Box::new(Objection { ground: Ground::UnknownRun, award: None, ending: None }));
         let is_volume = crate::rental::is_volume(run);
-        if Subject::of(run) != Subject::Task && !is_volume && receipt.provider != self.me {
+        let is_booking = !is_volume && crate::booking::is_bought(run, self.me);
+        if Subject::of(run) != Subject::Task && !is_volume && !is_booking && receipt.provider != self.me {
             return Ok(unknown());
         }
         book.load((run, Side::Buyer))?;
@@ -168,6 +169,10 @@ impl Buyer {
         let is_complete =
             |purchase: &Purchase| purchase.award.is_some() && (purchase.ending.is_some() || !receipt.is_closing());
         if !book.purchase(run).is_some_and(is_complete) {
+            if is_booking {
+                // The provider's record of a booking may be ahead of this node's.
+                return Ok(Verdict::Later);
+            }
             match self.refresh(book, now, run)? {
                 Some(facts) if facts.origin != self.me => return Ok(Verdict::Redirect(facts.origin)),
                 // A custodian may have made an award that has not been replicated to this node yet.

@@ -17,6 +17,7 @@
 mod accrual;
 pub mod allocation;
 mod book;
+mod booking;
 pub mod budget;
 mod buyer;
 pub mod change;

@@ -83,6 +83,9 @@ pub struct JobOptions {
     /// A folder that is saved while the task runs and restored when it runs again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
+    /// A booking of the project. The task runs only on its servers, and at no charge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub booking: Option<String>,
     /// Runs the task once for each index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub array: Option<TaskArray>,
@@ -212,6 +215,12 @@ pub struct Upload {
     /// If true, the task does not fail when nothing matches.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
+}
+
+/// Whether a text can name a booking: 1 to 63 lower-case letters, digits and hyphens.
+pub fn is_booking_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// Whether the `from` of an input is a URL.

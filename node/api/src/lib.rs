@@ -9,6 +9,7 @@ pub mod artifacts;
 pub mod audit;
 pub mod auth;
 pub mod billing;
+pub mod bookings;
 pub mod codec;
 pub mod collection;
 pub mod credit;

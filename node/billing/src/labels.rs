@@ -50,6 +50,11 @@ pub(crate) async fn note_volume(records: &Records, volume: TaskId, name: &str, u
     LABELS.store(records, &volume, &Labels { user: user.to_owned(), name: Some(name.to_owned()) }).await
 }
 
+/// Stores who bought a booking, and its name.
+pub(crate) async fn note_booking(records: &Records, id: TaskId, user: String, name: &str) -> Result<(), StoreError> {
+    LABELS.store(records, &id, &Labels { user, name: Some(name.to_owned()) }).await
+}
+
 fn id_of(receipt: &Receipt) -> TaskId {
     if Subject::of(receipt.run) == Subject::Task { receipt.run.task } else { TaskId(receipt.terms.lease.0) }
 }

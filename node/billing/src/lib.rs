@@ -10,6 +10,7 @@
 
 mod allocations;
 mod backlog;
+mod bookings;
 pub mod budgets;
 mod credit_notes;
 mod dates;
@@ -29,6 +30,7 @@ mod settlement;
 mod store;
 pub mod tariffs;
 
+pub use bookings::{Bookings, restore_bookings};
 pub use credit_notes::CreditNotes;
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;

@@ -32,6 +32,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         balances => AnyProject(Cost),
         entries => Region(Cost),
     ]
+    .merge(crate::bookings::routes::router())
     .merge(crate::credit_notes::routes::router())
     .merge(crate::settlement::routes::router())
     .merge(crate::tariffs::routes::router())

@@ -108,6 +108,11 @@ pub fn request(operation: &str) -> Option<Value> {
         "datasets_put" => json!({ "digest": DIGEST, "size_bytes": 1_048_576, "residency": ["CN"] }),
         "datasets_set_cache" => json!({ "size_bytes": 2_199_023_255_552_u64 }),
         "quotas_change_project" | "quotas_change_partner" => json!({ "chip_milli": 16_000, "weight": 2 }),
+        "bookings_create" => json!({
+            "name": "pretrain", "region": "guizhou", "pool": "h800", "class": "h800x8", "servers": 8,
+            "duration_s": 1_209_600, "price_hour_micro_max": 1_280_000_000, "currency": "CNY",
+        }),
+        "bookings_extend" => json!({ "until": "2027-03-22T00:00:00Z" }),
         "tariffs_set" => json!({
             "text": "name = 'standard'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2027-01-01\n\
                 [price]\ncpu_core_hour = 0.12\nmemory_gib_hour = 0.02\nchip_hour = 28\n",

@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Bill and pay",
         &[
+            "booking",
             "tariff",
             "receipt",
             "credit-note",

@@ -114,6 +114,9 @@ enum Command {
     /// Datasets that tasks read with `from: data:NAME`: put, get, list, show, copy, delete, register, cache.
     #[command(subcommand)]
     Data(node_cli::data::DataCommand),
+    /// Whole servers for days or months, in any region: offers, create, list, extend, cancel.
+    #[command(subcommand)]
+    Booking(node_cli::billing::booking::BookingCommand),
     /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(node_cli::project_secret::SecretCommand),
@@ -331,6 +334,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Tariff(command) => block_on(node_cli::billing::tariff::run(command, context)),
         Command::Balance(command) => block_on(node_cli::billing::balance::run(command, context)),
         Command::Voucher(command) => block_on(node_cli::billing::voucher::run(command, context)),
+        Command::Booking(command) => block_on(node_cli::billing::booking::run(command, context)),
         Command::Budget(command) => block_on(node_cli::billing::budget::run(command, context)),
         Command::Ledger(command) => block_on(node_cli::billing::ledger::run(command, context)),
         Command::Statement(command) => block_on(node_cli::billing::statement::run(command, context)),

@@ -62,6 +62,10 @@ tables! {
     BILLING_STATE = b'6';
     /// What billing missed while its driver had failed.
     BILLING_BACKLOG = 0xb8;
+    /// The bookings that this region has sold.
+    SOLD_BOOKINGS = 0xf4;
+    /// The bookings that its projects have bought or requested.
+    BOUGHT_BOOKINGS = 0xf5;
     /// Credit notes, by task.
     CREDIT_NOTES = 0xe0;
     /// Index of the credit notes that are yet to be decided, issued or reported.

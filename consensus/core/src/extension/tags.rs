@@ -62,6 +62,10 @@ tags! {
     pub(crate) WITHDRAWN: cpi::ids::TaskId = optional(252);
     /// On a lease: when its program was expected to start, from which its latest end follows.
     pub(crate) RUN_START: crate::time::Timestamp = optional(253);
+    /// On a task: the name in its document's `booking`, which earlier releases cannot read.
+    pub(crate) BOOKING_NAME: String = critical(254);
+    /// On a task and on a lease: the booking that it runs on.
+    pub(crate) BOOKING: cpi::ids::TaskId = optional(255);
 
     // Charging: from 96.
     /// On an offer, an acceptance and its lease: the terms by which the run is charged.

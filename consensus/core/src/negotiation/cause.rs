@@ -31,6 +31,8 @@ pub enum Cause {
     Reserved,
     /// The task has a firm reservation, which starts by the end of the interval in the counter-offer.
     Promised,
+    /// The run was stopped because its booking ended.
+    BookingEnd,
 }
 
 impl Cause {

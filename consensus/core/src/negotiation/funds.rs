@@ -38,6 +38,7 @@ impl Negotiator {
     pub fn set_funds(&mut self, funds: Funds) {
         self.origin.set_funds(funds.projects, funds.spent_by_task);
         self.provider.buyer_funds = funds.buyers;
+        self.provider.deduct_bookings();
     }
 
     /// What this origin knows of its runs now.

@@ -23,6 +23,7 @@
 
 mod action;
 mod amount;
+mod booking;
 mod capacity;
 mod cause;
 mod charging;
@@ -78,6 +79,7 @@ pub use crate::legacy::digest::{DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, IDENTIF
 pub use crate::legacy::{is_order_failure, is_order_wait, is_over_limit, is_start_failure};
 pub use action::{Action, PersistId, RunOrder};
 pub use amount::{in_words, price_in_words};
+pub use booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
 pub use capacity::{ChipSet, Seat, Seats};
 pub(crate) use cause::Canceller;
 pub use cause::Cause;

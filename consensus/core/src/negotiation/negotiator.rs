@@ -20,7 +20,7 @@ use super::rows::{Output, RowExtensions};
 use crate::capability::Capabilities;
 use crate::custody;
 use crate::custody::Custodian;
-use crate::extension::Extensions;
+use crate::extension::{Extensions, tags};
 use crate::time::{Monotonic, Now};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{MemberId, TaskId};
@@ -131,7 +131,10 @@ impl Negotiator {
             Input::Submit(submission) => {
                 let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
                 let features = features_of(&submission.document);
-                let extensions = tag_task(features, extensions);
+                let mut extensions = tag_task(features, extensions);
+                if let Some(name) = super::booking::booking_of(&submission.document) {
+                    extensions.set(tags::BOOKING_NAME, &name);
+                }
                 match custodian.choose_for(residency, submission.wishes.durability, features, &extensions) {
                     Ok(custodians) => origin.submit(now, *submission, features, custodians, extensions, out),
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),

@@ -33,6 +33,8 @@ pub(crate) struct QueueTerms {
     pub listed_ms: u64,
     /// Whether it may reserve servers. It does so in one region only.
     pub reserves: bool,
+    /// The booking that it runs on.
+    pub booking: Option<TaskId>,
 }
 
 /// A provider's notice that a listed task can start.

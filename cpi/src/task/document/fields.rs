@@ -102,6 +102,7 @@ pub(super) const TASK: &[Field] = &[
     optional("max_failures", U32, "5"),
     optional("element_inputs", Shape::Folder, ".elements"),
     optional("notify", Shape::Notify, "[ann@example.com, TEAM_CHAT]"),
+    optional("booking", Shape::Text, "pretrain"),
     optional("priority", Shape::Whole(0, u8::MAX as i128), "50"),
     optional("deadline", DURATION, "2h"),
     optional("max_runtime", DURATION, "1h30m"),

@@ -4,7 +4,7 @@ use super::{DATASET_SCHEME, DatasetOutput, Hub, JobOptions, TaskDocument, TaskIn
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value, from_value, json, to_value};
 
-const OPTION_FIELDS: [&str; 13] = [
+const OPTION_FIELDS: &[&str] = &[
     "workdir",
     "grace_period",
     "secrets",
@@ -17,6 +17,7 @@ const OPTION_FIELDS: [&str; 13] = [
     "after_any",
     "max_failures",
     "element_inputs",
+    "booking",
     "notify",
 ];
 

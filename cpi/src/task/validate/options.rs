@@ -43,6 +43,11 @@ impl Check<'_> {
                 "1s to 90d",
             );
         }
+        if let Some(name) = &job.booking {
+            let message = "a name from `causeway booking list`: lower-case letters, digits and hyphens";
+            self.unless(crate::task::job::is_booking_name(name), "booking", message);
+            self.unless(task.budget.is_none(), "budget", "none, because runs on a `booking` are not charged");
+        }
         if let Some(array) = &job.array {
             if let Err(message) = array.indices() {
                 self.wrong("array.indices", message);

@@ -2,6 +2,7 @@
 
 pub mod agreement;
 pub mod balance;
+pub mod booking;
 pub mod budget;
 mod charges;
 mod charging;

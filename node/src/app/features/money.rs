@@ -6,7 +6,7 @@ use consensus_billing::measure::Basis;
 use node_alerts::Alerts;
 use node_billing::budgets::Budgets;
 use node_billing::tariffs::TariffService;
-use node_billing::{BasisLookup, BillingParts, CreditNotes, Inbox, Settlements};
+use node_billing::{BasisLookup, BillingParts, Bookings, CreditNotes, Inbox, Settlements};
 use node_credit::{Credit, CreditParts};
 use node_registry::dictionary::DictionaryService;
 use node_reports::{ReportParts, Reports};
@@ -46,6 +46,8 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     let budgets = Budgets::open(budgets, &accounts, negotiation, app.get()?, &alerts).await;
     background::spawn("prepaid_accounts", budgets.clone().share_accounts(app.mesh.clone(), app.stop.clone()));
     background::spawn("budgets", app.provide(budgets).run(app.stop.clone()));
+    let bookings = Bookings::start(accounts.clone(), app.mesh.clone(), negotiation.clone(), &app.stop);
+    app.provide(bookings.context("reading the bookings")?);
     let credit_notes = CreditNotes::new(accounts.clone(), app.mesh.clone(), alerts.clone());
     background::spawn("credit_notes", app.provide(credit_notes).run(app.stop.clone()));
     let settlements = Settlements::new(app.provide(accounts), &app.config, app.mesh.clone());

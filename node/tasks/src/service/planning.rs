@@ -6,6 +6,7 @@ use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
 use consensus_core::negotiation::{MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::tasks::PlanView;
@@ -28,6 +29,10 @@ impl TaskService {
         hidden: &[ContentDigest],
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
+        if let Some(name) = &spec.job.booking {
+            let detail = format!("a task with `booking` has no plan: it runs on {name:?}, at no charge");
+            return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, detail)));
+        }
         let mut request = self.plan_request(&spec, hidden)?;
         let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;

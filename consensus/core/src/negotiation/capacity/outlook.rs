@@ -23,6 +23,11 @@ impl Outlook {
         if self.withheld == 0 { self.free.largest() } else { self.free.shape_without(self.withheld).largest() }
     }
 
+    /// Whether none of its chips is out of service.
+    pub fn is_whole(&self) -> bool {
+        self.withheld == 0
+    }
+
     /// Whether a run of this size fits.
     pub fn fits(&self, each: &Quantity) -> bool {
         self.largest().fits(each)

@@ -109,6 +109,7 @@ impl Task {
             stop_ms: self.time.stop_ms,
             listed_ms: 0,
             reserves: false,
+            booking: self.booking(),
         }
     }
 }

@@ -109,6 +109,7 @@ impl Origin {
             let id = self.projects.intern(&name);
             self.projects.all[id].funds = funds;
         }
+        self.deduct_bookings();
         for (id, spent) in spent_by_task {
             self.tasks.get_mut(&id).into_iter().for_each(|task| task.spent = spent);
         }
@@ -116,7 +117,7 @@ impl Origin {
 
     /// Drops the targets that the money left now does not cover. If none remains, returns why the task must wait.
     pub(super) fn keep_funded(&self, id: TaskId, ranking: &mut Ranking) -> Option<Reason> {
-        let task = self.tasks.get(&id)?;
+        let task = self.tasks.get(&id).filter(|task| task.booking().is_none())?;
         let payer = Some(task.payer(&self.projects.all[task.charge.project])).filter(Payer::is_limited)?;
         let best = ranking.candidates.first().and_then(|best| payer.shortage(&best.currency, best.price_hour_micro));
         keep_payable((&self.directory, &task.need), ranking, |currency, price| payer.shortage(currency, price));

@@ -53,7 +53,9 @@ impl Origin {
         } else if self.tasks.contains_key(&id) {
             Some(Reason::new(ReasonCode::InvalidTask, "the task already exists"))
         } else {
-            self.quota_refusal(&submission)
+            let (project, booking) =
+                (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
+            booking.and_then(|name| self.booking_refusal(project, &name)).or_else(|| self.quota_refusal(&submission))
         };
         if let Some(reason) = refusal {
             out.push(Action::Admitted { task: id, result: Err(reason) });

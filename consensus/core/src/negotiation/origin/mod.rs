@@ -9,6 +9,7 @@
 //! `overdue` keeps them until they are replaced.
 
 mod binding;
+mod booked;
 mod charging;
 mod ending;
 mod enlisting;
@@ -118,6 +119,7 @@ pub struct Origin {
     pub(super) waiting: FairQueue,
     projects: Projects,
     waitlists: Waitlists,
+    bought: booked::Bought,
     pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
@@ -145,6 +147,7 @@ impl Origin {
             waiting: FairQueue::default(),
             projects: Projects::default(),
             waitlists: Waitlists::default(),
+            bought: Default::default(),
             predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,

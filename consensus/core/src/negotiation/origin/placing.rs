@@ -35,6 +35,7 @@ impl Origin {
     /// Ranks the regions and asks the best. If there is no candidate, the task waits or fails.
     pub(crate) fn begin_round(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         self.probe_overdue(now, id, out);
+        self.follow_booking(id);
         if self.seek_inputs(now, id, out) {
             return;
         }
@@ -385,7 +386,7 @@ pub(super) fn ranked(
     let mut ranking =
         rank_with(&ranking_request(directory, config, me, task, now, verbose), task.features, directory.iter());
     let payer = task.payer(&projects.all[task.charge.project]);
-    if payer.is_limited() {
+    if payer.is_limited() && task.booking().is_none() {
         keep_payable((directory, &task.need), &mut ranking, |currency, price| payer.refusal(currency, price));
     }
     keep_in_time(directory, task.deadline_at.map(|at| at.since_ms(now.mono)), &mut ranking);

@@ -388,7 +388,7 @@ impl Origin {
         let attempt = Attempt { task: id, fence: bound.fence };
         let stopping = task.is_stopping();
         let is_shrunk = !bound.started && outcome.reason.as_ref().is_some_and(|reason| task.shrink_after(reason));
-        let is_providers = matches!(task.cause, Cause::Eviction | Cause::OrderFailure)
+        let is_providers = matches!(task.cause, Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure)
             || (task.cause == Cause::StartFailure && !bound.started);
         if is_shrunk
             || outcome
@@ -510,7 +510,9 @@ fn is_retryable(task: &Task, outcome: &RunOutcome) -> bool {
     let signal = outcome.signal.filter(|_| matches!(reason.code, ReasonCode::KilledBySignal | ReasonCode::Oom));
     let code = outcome.exit_code.or(signal.map(|signal| signal.saturating_add(128)));
     let by_code = code.is_some_and(|code| task.retry.on_exit.contains(&code));
-    by_code || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
+    by_code
+        || task.cause == Cause::BookingEnd
+        || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
 }
 
 fn fetch(id: TaskId, fence: cpi::ids::Fence, from: MemberId, outcome: &RunOutcome, out: &mut Outbox) {

@@ -208,7 +208,7 @@ impl Task {
 
     /// Whether it is a verification probe. Repeating a lost one would only load a faulty provider further.
     pub fn is_probe(&self) -> bool {
-        self.scores.pin().is_some() && !self.features.contains(JobFeatures::LASTING_VOLUMES)
+        self.scores.pin().is_some() && self.booking().is_none() && !self.features.contains(JobFeatures::LASTING_VOLUMES)
     }
 
     /// Whether it was cancelled or has passed its deadline.

@@ -55,11 +55,8 @@ pub(super) struct FitRequest<'a> {
 }
 
 impl Provider {
-    /// Checks policy, residency and quota.
-    pub(super) fn check(&self, from: MemberId, task: TaskId, need: &Need, mode: AskMode) -> Result<(), Refusal> {
-        if let Some(eviction) = self.evicted.get(&task).filter(|_| from != self.me) {
-            return Err(Refusal::new(eviction.clone(), 60_000).because(Cause::Eviction));
-        }
+    /// Checks that the region serves a member.
+    pub(super) fn check_origin(&self, from: MemberId) -> Result<(), Refusal> {
         let policy = &self.config.provider;
         let account = self.accounts.get(&from);
         let place = account.and_then(|a| a.place.as_ref());
@@ -83,6 +80,16 @@ impl Provider {
                 "the region does not accept tasks from the origin's country",
             ));
         }
+        Ok(())
+    }
+
+    /// Checks policy, residency and quota.
+    pub(super) fn check(&self, from: MemberId, task: TaskId, need: &Need, mode: AskMode) -> Result<(), Refusal> {
+        if let Some(eviction) = self.evicted.get(&task).filter(|_| from != self.me) {
+            return Err(Refusal::new(eviction.clone(), 60_000).because(Cause::Eviction));
+        }
+        self.check_origin(from)?;
+        let (policy, account) = (&self.config.provider, self.accounts.get(&from));
         if need.max_runtime_ms > policy.runtime_ms_max {
             return Err(Refusal::new(over_runtime(policy.runtime_ms_max), 0).because(Cause::RuntimeLimit));
         }
@@ -197,6 +204,11 @@ impl Provider {
             refuse(ReasonCode::ChipUnavailable, format!("there is no class {}/{}", target.pool, target.class))
         })?;
         let spec = self.capacity.pool(pool);
+        if self.is_booked_elsewhere((pool, class), &wanted.claim) {
+            return Err(refuse(ReasonCode::PolicyRefused, "the task's booking is in another server class"));
+        }
+        // A booking has been paid for, and was counted against the quota when it was sold.
+        let is_booked = wanted.claim.span.booking.is_some();
         let own_only = self.config.provider.own_only_pools.get(&spec.name);
         if let Some(why) = own_only.or(self.restrictions.own_only_pools.get(&spec.name)).filter(|_| from != self.me) {
             let detail = format!("pool {} runs only its own region's tasks: {why}", spec.name);
@@ -236,7 +248,7 @@ impl Provider {
             let detail = format!("{}/{} is kept for tasks with chips", spec.name, target.class);
             return Err(refuse(ReasonCode::PolicyRefused, detail));
         }
-        if from != self.me && self.unpriced_from(spec, at) == Some(at) {
+        if from != self.me && !is_booked && self.unpriced_from(spec, at) == Some(at) {
             let detail = format!("pool {} has no valid tariff, and accepts no guests until it has a price", spec.name);
             return Err(Refusal::new(Reason::new(ReasonCode::PoolCordoned, detail), 60_000));
         }
@@ -265,7 +277,7 @@ impl Provider {
         let span = (at, start_in_ms.saturating_add(need.max_runtime_ms));
         let charged = way.charged(&quantity, volumes);
         let scheduled = self.scheduled_price(spec, &spec.classes[usize::from(class)], from, &charged, span);
-        let list = scheduled.unwrap_or_else(|| spec.price.hour_micro(&quantity));
+        let list = if is_booked { 0 } else { scheduled.unwrap_or_else(|| spec.price.hour_micro(&quantity)) };
         let floor = price_in_round(list, round, self.config.provider.discount_permille_max);
         let price = limits.price_hour_micro_max.map_or(list, |max| list.min(max).max(floor));
         if limits.price_hour_micro_max.is_some_and(|max| price > max) {
@@ -283,7 +295,7 @@ impl Provider {
         if let Some(why) = self.excluded_pools.get(&spec.name) {
             return Err(Refusal::new(Reason::new(ReasonCode::PoolCordoned, why.clone()), 60_000));
         }
-        self.check_quota(from, &quantity, need.input_bytes)?;
+        self.check_quota(from, &if is_booked { Quantity::default() } else { quantity }, need.input_bytes)?;
         self.check_funds(from, &spec.price.currency, price.min(1))?;
         if limits.start_in_ms_max.is_some_and(|max| start_in_ms > max) {
             let detail = format!("runs in pool {} take about {} to start", spec.name, elapsed_in_words(start_in_ms));

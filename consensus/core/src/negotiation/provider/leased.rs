@@ -83,7 +83,11 @@ impl Provider {
         self.partners.charge(attempt, Some(record.quantity), need.input_bytes);
         self.unlist(origin, attempt.task);
         let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
-        let extensions = ChargingTerms::tag(charging.as_ref());
+        let mut extensions = ChargingTerms::tag(charging.as_ref());
+        if let Some(booking) = &terms.span.booking {
+            extensions.set(tags::BOOKING, booking);
+        }
+        self.watch_bookings(now);
         let mut batch = Batch::from(vec![Record::Lease(Arc::clone(&record))]);
         batch.rows.insert(Row::Lease(attempt), extensions.clone());
         let persist = out.keep(batch);

@@ -95,6 +95,7 @@ pub(super) enum Due {
     Readmit(TaskId),
     Reorder(TaskId),
     Review,
+    Bookings,
     Relist,
     FailedStarts(TaskId),
 }
@@ -570,6 +571,7 @@ impl Provider {
                 Due::Resend(attempt) => self.resend(now, attempt, out),
                 Due::Renew(origin) => self.ask_renewal(now, origin, out),
                 Due::Review => self.review(now, out),
+                Due::Bookings => self.check_bookings(now, out),
                 Due::Relist => self.relist(now),
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
                 Due::Reorder(task) => drop(self.failed_orders.remove(&task)),

@@ -77,6 +77,15 @@ impl Provider {
         }
     }
 
+    /// Checks that an origin's quota allows it to have booked `size` at one time.
+    pub(super) fn check_booked_quota(&self, origin: MemberId, size: &Quantity) -> Result<(), Reason> {
+        let Some(Account { quota, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };
+        match quota.exceeded(&Usage::default(), &Usage { running_tasks: 0, ..Usage::of_run(size) }) {
+            Some(_) => Err(Reason::new(ReasonCode::QuotaExceeded, "its bookings would exceed the buyer's quota")),
+            None => Ok(()),
+        }
+    }
+
     /// Checks that an origin's quota has room for a run.
     pub(super) fn check_quota(&self, origin: MemberId, size: &Quantity, input_bytes: u64) -> Result<(), Refusal> {
         let Some(Account { quota, usage, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };

@@ -22,6 +22,9 @@ impl Provider {
         targets: &[Target],
     ) -> Option<Counter> {
         let (claim, now) = (wanted.claim, wanted.claim.now.mono);
+        if let Some(ms) = self.booking_wait_ms(&claim) {
+            return Some(Counter::Later { position: 0, low_ms: ms, high_ms: ms.max(1) });
+        }
         let ways: Vec<Way> = targets.iter().filter_map(|target| self.way(wanted, target)).take(WAYS_MAX).collect();
         ways.iter().for_each(|way| self.load_tenants(now, way.place));
         let queue = self.queue(now);

@@ -3,13 +3,16 @@
 //! Tasks wait at their origins, which list the first of them here. `review` walks the list in order: a task that fits
 //! is called, and one that does not reserves the servers that will be free for it first. `room` lets another task onto
 //! a reserved server only if it ends before the reservation starts, or uses what that leaves over. `tenants` knows when
-//! runs end, and `forecast` estimates starts. Predictions decide the order; only `max_runtime` backs a reservation.
+//! runs end, and `forecast` estimates starts. `selling` sells servers, and `bookings` keeps them for their buyers.
+//! Predictions decide the order; only `max_runtime` backs a reservation.
 //!
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
 
+mod bookings;
 mod forecast;
 mod review;
 mod room;
+mod selling;
 mod tenants;
 
 pub(super) use room::Claim;
@@ -18,13 +21,14 @@ pub(super) use tenants::Span;
 use super::Provider;
 use super::fitting::FitRequest;
 use crate::negotiation::amount::total_of;
+use crate::negotiation::booking::Booking;
 use crate::negotiation::capacity::{CapacityTable, Seat, Slot};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::queueing::{QueuePolicy, QueueTerms};
 use crate::negotiation::share::cost;
 use crate::negotiation::target::Target;
-use crate::time::Monotonic;
+use crate::time::{Monotonic, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
 use rand_chacha::ChaCha8Rng;
@@ -110,7 +114,7 @@ struct Turn {
     task: TaskId,
 }
 
-/// The state of the calendar. None of it is stored: origins list their tasks again after a restart.
+/// The state of the calendar. It stores nothing: origins list their tasks again after a restart.
 #[derive(Debug, Default)]
 pub(in crate::negotiation) struct Calendar {
     pub policy: QueuePolicy,
@@ -124,6 +128,9 @@ pub(in crate::negotiation) struct Calendar {
     /// The allocations in some classes, by server and then by latest end. They are valid until the provider changes.
     tenants: BTreeMap<Place, Vec<Tenant>>,
     tenants_changes: u64,
+    /// The sold bookings that are not over, and when the node last set them. It stores them.
+    bookings: BTreeMap<TaskId, Booking>,
+    bookings_at: Timestamp,
     turnover: BTreeMap<Place, Turnover>,
     /// The earliest time of the next review, and the provider's count of changes at the last. `None` forces one.
     next_review: Monotonic,
@@ -263,6 +270,9 @@ impl Provider {
         });
         calendar.reservations.retain_mut(|reservation| remap(&mut reservation.way));
         calendar.calls.clear();
+        if !calendar.bookings.is_empty() {
+            self.timers.arm(super::Due::Bookings, Monotonic::default());
+        }
         calendar.tenants.clear();
         let turnover = std::mem::take(&mut calendar.turnover).into_iter();
         calendar.turnover = turnover.filter_map(|(place, turnover)| Some((moved(place)?, turnover))).collect();

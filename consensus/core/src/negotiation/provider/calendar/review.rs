@@ -103,14 +103,18 @@ impl Provider {
 
     /// Whether only capacity keeps a task from starting this way. One that a quota stops must keep no server idle.
     fn is_open(&self, claim: &Claim, way: &Way) -> bool {
-        let pool = self.capacity.pool(way.place.0);
-        let is_closed = self.draining
+        let has_quota = claim.span.booking.is_some() || self.check_quota(claim.origin, &way.size(), 0).is_ok();
+        has_quota && !self.is_closed(way.place)
+    }
+
+    pub(super) fn is_closed(&self, place: super::Place) -> bool {
+        let pool = self.capacity.pool(place.0);
+        self.draining
             || self.disk_full
             || pool.cordoned
             || self.down_reason(&pool.name).is_some()
             || self.restrictions.closed_pools.contains(&pool.name)
-            || self.restrictions.closes_class(&pool.name, &pool.classes[usize::from(way.place.1)].name);
-        !is_closed && self.check_quota(claim.origin, &way.size(), 0).is_ok()
+            || self.restrictions.closes_class(&pool.name, &pool.classes[usize::from(place.1)].name)
     }
 
     /// Allocates room for a task, and notifies its origin.

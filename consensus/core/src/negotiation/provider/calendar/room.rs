@@ -74,7 +74,11 @@ impl Provider {
     ) -> Claim {
         let listed = self.calendar.listed.get(&task).map(|it| it.claim).filter(|it| it.origin == origin);
         if let Some(listed) = listed.filter(|_| terms.is_none()) {
-            return Claim { now, span: Span::of(need, None, origin == self.me), ..listed };
+            return Claim {
+                now,
+                span: Span { booking: listed.span.booking, ..Span::of(need, None, origin == self.me) },
+                ..listed
+            };
         }
         let known = terms.copied().unwrap_or_default();
         let submitted = (now.mono.0 as i64).saturating_sub_unsigned(known.waited_ms);
@@ -98,6 +102,10 @@ impl Provider {
         let mut turn: Option<Turn> = None;
         let binds = |it: &&Reservation| {
             if it.way.place != way.place || it.holder.task == claim.task || claim.end() <= it.start {
+                return false;
+            }
+            if it.holder.span.booking != claim.span.booking {
+                // They cannot use the same server at the same time.
                 return false;
             }
             if it.is_firm {
@@ -154,7 +162,7 @@ impl Provider {
 
     /// Whether a server is closed to this task whatever it has free.
     pub(super) fn is_shut(&self, place: Place, server: u32, claim: &Claim) -> bool {
-        claim.host.is_some_and(|host| !self.is_worker(host, place, server))
+        claim.host.is_some_and(|host| !self.is_worker(host, place, server)) || self.is_booked_away(place, server, claim)
     }
 
     /// Counts a new allocation of `each` on each of its servers against the reservations there.
@@ -209,7 +217,10 @@ impl Provider {
         };
         let mut cause = Cause::Other;
         let own = self.calendar.reservations.iter().find(|it| it.holder.task == claim.task && it.is_firm);
-        if let Some(own) = own {
+        if let Some(obstacle) = self.booking_obstacle(claim, ranks) {
+            return Refusal::new(Reason::new(ReasonCode::NoCapacityNow, format!("{name}: {obstacle}")), retry_ms)
+                .because(if self.booking_wait_ms(claim).is_some() { Cause::Promised } else { Cause::Reserved });
+        } else if let Some(own) = own {
             let within = elapsed_in_words(own.start.since_ms(now));
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };
             detail += &format!("; {servers} reserved for this task, and will be free within {within}");
@@ -217,7 +228,11 @@ impl Provider {
         } else if claim.host.is_some() {
             detail = format!("the worker of {name} that has the task's volumes has no room for it now");
         } else if is_free {
-            detail += ", but that is reserved for another task";
+            detail += match (claim.span.booking, self.bookings_in(place).next()) {
+                (Some(_), _) => ", but the servers of the task's booking are in use",
+                (None, Some(_)) => ", but that is booked, or reserved for another task",
+                (None, None) => ", but that is reserved for another task",
+            };
             let start =
                 self.reservations_against(claim, &way).iter().map(|it| it.start).max().or(self.lent_until(place));
             let margin_ms = claim.span.lead_ms.saturating_add(claim.span.stop_ms);

@@ -12,6 +12,7 @@ use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::share::cost;
 use crate::time::{Monotonic, Now, Timestamp};
+use cpi::ids::TaskId;
 use cpi::resource::Quantity;
 
 /// The time allowed from a lease to the start of its program, apart from inputs, in ms.
@@ -32,6 +33,8 @@ pub struct Span {
     pub(super) limit_ms: u64,
     pub(super) stop_ms: u64,
     pub(super) likely_ms: u64,
+    /// The booking that it runs on.
+    pub booking: Option<TaskId>,
 }
 
 impl Span {
@@ -41,6 +44,7 @@ impl Span {
             lead_ms: START_MS + if is_local { 0 } else { need.input_bytes / INPUT_BYTES_PER_MS },
             limit_ms: need.max_runtime_ms.saturating_add(stop_ms),
             stop_ms,
+            booking: terms.and_then(|terms| terms.booking),
             likely_ms: terms.map_or(need.max_runtime_ms / 2, |terms| terms.predicted_ms.min(need.max_runtime_ms)),
         }
     }
@@ -50,7 +54,13 @@ impl Span {
         let time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
         let start = extensions.get(tags::RUN_START).unwrap_or(now.wall);
         let limit_ms = start.0.saturating_add(time.total_ms()).saturating_sub(now.wall.0);
-        Self { lead_ms: 0, limit_ms, stop_ms: time.stop_ms, likely_ms: limit_ms / 2 }
+        Self {
+            lead_ms: 0,
+            limit_ms,
+            stop_ms: time.stop_ms,
+            likely_ms: limit_ms / 2,
+            booking: extensions.get(tags::BOOKING),
+        }
     }
 
     /// When a program that is ordered to start `now` is expected to run.
@@ -67,6 +77,8 @@ pub(super) struct Tenant {
     pub likely_end: Monotonic,
     /// Whether `end` moves with time, as that of a run which starts late or exceeds its limit.
     pub is_slipping: bool,
+    /// Whether it ends with a booking at the latest.
+    pub is_booked: bool,
     pub each: Quantity,
     pub chips: ChipSet,
 }
@@ -117,10 +129,17 @@ impl Provider {
                        others: &[Seat],
                        each: Quantity,
                        (end, likely_end): (Monotonic, Monotonic),
-                       is_slipping: bool| {
+                       (is_slipping, is_booked): (bool, bool)| {
             let first = Seat { server: slot.server, chips: slot.chips };
-            let tenant =
-                |seat: &Seat| Tenant { server: seat.server, end, likely_end, is_slipping, each, chips: seat.chips };
+            let tenant = |seat: &Seat| Tenant {
+                server: seat.server,
+                end,
+                likely_end,
+                is_slipping,
+                is_booked,
+                each,
+                chips: seat.chips,
+            };
             tenants.extend([first].iter().chain(others).map(tenant));
         };
         for lease in self.leases.values() {
@@ -133,16 +152,17 @@ impl Provider {
             let is_slipping = latest > planned || reclaim_ms.is_some();
             let latest = reclaim_ms.map_or(latest, |ms| latest.min(now.plus_ms(ms)));
             let (each, ends) = (lease.record.each(), (latest, likely.min(latest)));
+            let flags = (is_slipping, lease.span.booking.is_some());
             match &lease.left {
-                Some(left) => left.iter().for_each(|slot| add(*slot, &[], each, ends, is_slipping)),
-                None => add(slot, &lease.record.seats.others, each, ends, is_slipping),
+                Some(left) => left.iter().for_each(|slot| add(*slot, &[], each, ends, flags)),
+                None => add(slot, &lease.record.seats.others, each, ends, flags),
             }
         }
         let holds = self.holds.values().map(|hold| (hold.slot, &hold.others, &hold.offer.quantity, &hold.span));
         let calls = self.calendar.calls.values().map(|call| (call.slot, &call.others, &call.quantity, &call.span));
         for (slot, others, quantity, span) in holds.chain(calls).filter(|(slot, ..)| (slot.pool, slot.class) == place) {
             let each = share_of(quantity, 1 + others.len() as u32);
-            add(slot, others, each, ends(now, now.plus_ms(span.lead_ms), span), false);
+            add(slot, others, each, ends(now, now.plus_ms(span.lead_ms), span), (false, span.booking.is_some()));
         }
         tenants.sort_by_key(|tenant: &Tenant| (tenant.server, tenant.end));
         tenants

@@ -1,0 +1,87 @@
+//! Tasks that run on a booking. Each is pinned to the booking's server class, where it costs nothing.
+//!
+//! The document names the booking, so a task that outlasts one continues on the next of the same name.
+
+use super::Origin;
+use super::task::Task;
+use crate::extension::tags;
+use crate::negotiation::booking::Booking;
+use crate::negotiation::cost::amount_in_words;
+use crate::negotiation::external::{Pin, Scores};
+use crate::time::Timestamp;
+use cpi::ids::TaskId;
+use cpi::reason::{Reason, ReasonCode};
+use std::collections::BTreeMap;
+
+/// The bookings of this region's projects, by project and name.
+#[derive(Debug, Default)]
+pub struct Bought {
+    all: BTreeMap<(String, String), Booking>,
+    /// When they were last set.
+    at: Timestamp,
+}
+
+impl Task {
+    /// The booking that it runs on.
+    pub(super) fn booking(&self) -> Option<TaskId> {
+        self.extensions.get(tags::BOOKING)
+    }
+}
+
+impl Origin {
+    pub(in crate::negotiation) fn set_bought(&mut self, at: Timestamp, all: BTreeMap<(String, String), Booking>) {
+        self.bought = Bought { all, at };
+    }
+
+    /// Why a project cannot submit a task for the booking with this name.
+    pub(super) fn booking_refusal(&self, project: &str, name: &str) -> Option<Reason> {
+        let detail = match self.bought.all.get(&(project.to_owned(), name.to_owned())) {
+            None => format!("project {project} has no confirmed booking {name}; see `causeway booking list`"),
+            Some(booking) if booking.is_over(self.bought.at) => format!("the booking {name} has ended"),
+            Some(_) => return None,
+        };
+        Some(Reason::new(ReasonCode::InvalidTask, detail))
+    }
+
+    /// Pins a task to the current booking of the name in its document. A custodian that has adopted it keeps the last.
+    pub(super) fn follow_booking(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        let Some(name) = task.extensions.get(tags::BOOKING_NAME) else { return };
+        let key = (self.projects.all[task.charge.project].name.clone(), name);
+        if let Some(booking) = self.bought.all.get(&key).filter(|booking| task.booking() != Some(booking.id)) {
+            let (pool, class) = (booking.pool.as_str().into(), booking.class.as_str().into());
+            let pin = Pin { member: booking.provider, pool, class };
+            task.extensions.set(tags::BOOKING, &booking.id);
+            task.extensions.set(tags::PIN, &pin);
+            task.scores = Scores::Pinned(Box::new(pin));
+        }
+    }
+
+    /// Subtracts from each project's funds what its bookings have yet to cost.
+    pub(super) fn deduct_bookings(&mut self) {
+        for ((project, _), booking) in &self.bought.all {
+            let Some(project) = self.projects.find(project) else { continue };
+            if let Some(left) = self.projects.all[project].funds.get_mut(&booking.currency) {
+                *left = left.saturating_sub(booking.price_after(self.bought.at));
+            }
+        }
+    }
+
+    pub(in crate::negotiation) fn take_booking_funds(
+        &mut self,
+        project: &str,
+        currency: &str,
+        micro: u64,
+    ) -> Result<(), Reason> {
+        self.budget_refusal(project, currency, micro).map_or(Ok(()), Err)?;
+        let Some(id) = self.projects.find(project) else { return Ok(()) };
+        let Some(left) = self.projects.all[id].funds.get_mut(currency) else { return Ok(()) };
+        if *left < micro {
+            let [left, needed] = [*left, micro].map(|micro| amount_in_words(micro, currency));
+            let detail = format!("the budget or balance of project {project} leaves {left}, and this costs {needed}");
+            return Err(Reason::new(ReasonCode::BudgetExceeded, detail));
+        }
+        *left -= micro;
+        Ok(())
+    }
+}

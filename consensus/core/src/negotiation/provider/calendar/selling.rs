@@ -1,0 +1,271 @@
+//! Offers and sells whole servers. A server is for sale once every run and firm reservation on it has certainly ended.
+
+use super::Place;
+use crate::negotiation::amount::{elapsed_in_words, price_in_words, total_of};
+use crate::negotiation::booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
+use crate::negotiation::cost::amount_in_words;
+use crate::negotiation::provider::Provider;
+use crate::time::{Now, Timestamp};
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Firmness;
+use std::collections::BTreeSet;
+
+/// How far ahead a booking may begin, in ms.
+const AHEAD_MS_MAX: u64 = 366 * 86_400_000;
+/// Maximum number of bookings that are not over, and of periods in one.
+const BOOKINGS_MAX: usize = 1_000;
+const PERIODS_MAX: usize = 100;
+/// Maximum number of start times that are tried for one offer.
+const STARTS_MAX: usize = 256;
+/// An offer that follows a run begins at a multiple of this, in ms, so that it stays valid for a while.
+const STEP_MS: u64 = 300_000;
+
+/// When each open server of a class is free of runs, and the spans for which it is sold.
+struct Availability(Vec<(u32, Timestamp, Vec<(Timestamp, Timestamp)>)>);
+
+impl Availability {
+    /// The servers that are free throughout a span.
+    fn free(&self, from: Timestamp, until: Timestamp) -> impl Iterator<Item = u32> {
+        let is_unsold = move |sold: &[(Timestamp, Timestamp)]| sold.iter().all(|it| it.1 <= from || until <= it.0);
+        self.0.iter().filter(move |(_, free, sold)| *free <= from && is_unsold(sold)).map(|(server, ..)| *server)
+    }
+}
+
+impl Provider {
+    fn availability(&self, now: Now, place: Place) -> Availability {
+        let servers = self.capacity.pool(place.0).classes[usize::from(place.1)].servers;
+        let mut free_in_ms = vec![0; servers as usize];
+        let runs = self.tenants(now.mono, place).into_iter().filter(|tenant| !tenant.is_booked);
+        let runs = runs.map(|tenant| (tenant.server, tenant.end));
+        let firm = self.calendar.reservations.iter().filter(|it| it.is_firm && it.way.place == place);
+        let firm = firm.filter(|it| it.holder.span.booking.is_none()).flat_map(|it| {
+            let end = it.start.plus_ms(it.holder.span.lead_ms).plus_ms(it.holder.span.limit_ms);
+            it.spare.keys().map(move |server| (*server, end))
+        });
+        for (server, end) in runs.chain(firm) {
+            if let Some(ms) = free_in_ms.get_mut(server as usize) {
+                *ms = end.since_ms(now.mono).max(*ms);
+            }
+        }
+        let entry = |(server, ms): (u32, u64)| {
+            let sold = self.bookings_in(place).filter(|booking| booking.servers.contains(&server));
+            (server, Timestamp(now.wall.0.saturating_add(ms)), sold.map(|it| (it.from(), it.until())).collect())
+        };
+        let open = (0..servers)
+            .zip(free_in_ms)
+            .filter(|(server, _)| self.is_in_service(place, *server) && !self.is_lent(place, *server));
+        Availability(open.map(entry).collect())
+    }
+
+    /// Whether a server takes work with all its chips.
+    fn is_in_service(&self, place: Place, server: u32) -> bool {
+        self.capacity.outlook(place.0, place.1, server).is_some_and(|outlook| outlook.is_whole())
+    }
+
+    /// The period that `buyer` would get for `servers` of a class, if everything but their availability allows it.
+    fn period(
+        &self,
+        now: Now,
+        buyer: MemberId,
+        (place, servers): (Place, u32),
+        (from, until): (Timestamp, Timestamp),
+    ) -> Result<BookedPeriod, Reason> {
+        let (pool, policy) = (self.capacity.pool(place.0), &self.config.provider);
+        let class = &pool.classes[usize::from(place.1)];
+        let refuse = |detail: String| Err(Reason::new(ReasonCode::PolicyRefused, detail));
+        let duration_ms = until.0.saturating_sub(from.0);
+        if duration_ms == 0 || from.0.saturating_sub(now.wall.0) > AHEAD_MS_MAX {
+            return refuse("a booking must end in the future, and begin within a year".to_owned());
+        }
+        if duration_ms > policy.runtime_ms_max {
+            return refuse(format!("the region sells at most {} at a time", elapsed_in_words(policy.runtime_ms_max)));
+        }
+        if pool.firmness != Firmness::Held || self.ready_in_ms(&pool.name).is_some() {
+            return refuse(format!("pool {} cannot be booked: the region does not control its servers", pool.name));
+        }
+        self.check_origin(buyer).map_err(|refusal| refusal.reason)?;
+        let is_own_only =
+            policy.own_only_pools.contains_key(&pool.name) || self.restrictions.own_only_pools.contains_key(&pool.name);
+        if buyer != self.me && (is_own_only || self.unpriced_from(pool, from).is_some_and(|at| at < until)) {
+            return refuse(format!("pool {} accepts no guests, or has no price for that time", pool.name));
+        }
+        if self.is_closed(place) || self.excluded_pools.contains_key(&pool.name) {
+            return Err(Reason::new(ReasonCode::PoolCordoned, pool.name.clone()));
+        }
+        let size = total_of(&class.per_server, servers);
+        let own =
+            self.calendar.bookings.values().filter(|it| it.buyer == buyer && it.from() < until && from < it.until());
+        self.check_booked_quota(buyer, &own.fold(size, |sum, booking| sum.saturating_add(&booking.size())))?;
+        // A tariff's price is the mean over its periods, so that a booking costs what runs would.
+        let (mut at, mut sum) = (from, 0_u128);
+        while at < until {
+            let change = self.schedule_of(&pool.name).map_or(until, |schedule| schedule.rate_at(at).1);
+            let ms = change.0.saturating_sub(at.0).max(60_000).min(until.0 - at.0);
+            let rate = self.scheduled_price(pool, class, buyer, &size, (at, ms));
+            sum += u128::from(rate.unwrap_or_else(|| pool.price.hour_micro(&size))) * u128::from(ms);
+            at.0 += ms;
+        }
+        Ok(BookedPeriod { from, until, price_hour_micro: sum.div_ceil(duration_ms.into()) as u64 })
+    }
+
+    fn booking(
+        &self,
+        id: TaskId,
+        buyer: MemberId,
+        place: Place,
+        servers: BTreeSet<u32>,
+        period: BookedPeriod,
+    ) -> Booking {
+        let pool = self.capacity.pool(place.0);
+        let class = &pool.classes[usize::from(place.1)];
+        Booking {
+            id,
+            buyer,
+            provider: self.me,
+            pool: pool.name.clone(),
+            class: class.name.clone(),
+            chip_model: class.chip.as_ref().map(|chip| chip.model.clone()),
+            server: class.per_server,
+            servers,
+            currency: pool.price.currency.clone(),
+            periods: vec![period],
+            is_cancelled: false,
+        }
+    }
+
+    pub(in crate::negotiation) fn booking_offers(
+        &self,
+        now: Now,
+        buyer: MemberId,
+        query: &BookingQuery,
+    ) -> Vec<Booking> {
+        let offer = |place: Place| {
+            let class = &self.capacity.pool(place.0).classes[usize::from(place.1)];
+            let model = class.chip.as_ref().map(|chip| &chip.model);
+            let for_chips = match (query.chips, class.per_server.chip_milli) {
+                (0, _) => 0,
+                (_, 0) => return None,
+                (chips, each) => u32::try_from((u64::from(chips) * 1000).div_ceil(each)).ok()?,
+            };
+            let count = for_chips.max(query.servers).max(1);
+            if count > class.servers || !(query.chip_models.is_empty() || query.chip_models.contains(model?)) {
+                return None;
+            }
+            let (available, asked) = (self.availability(now, place), query.from.max(now.wall));
+            let mut after_runs: Vec<Timestamp> = available.0.iter().map(|(_, free, _)| *free).collect();
+            after_runs.sort_unstable();
+            let after_runs = after_runs.into_iter().skip(count as usize - 1).filter(|free| *free > asked);
+            let after_runs = after_runs.map(|free| Timestamp((free.0 / STEP_MS + 2).saturating_mul(STEP_MS)));
+            let after_bookings = self.bookings_in(place).map(Booking::until).filter(|until| *until > asked);
+            let starts: BTreeSet<Timestamp> = after_runs.chain(after_bookings).chain([asked]).collect();
+            starts
+                .into_iter()
+                .take(STARTS_MAX)
+                .find_map(|from| {
+                    let until = Timestamp(from.0.saturating_add(query.duration_ms));
+                    let servers: BTreeSet<u32> = available.free(from, until).take(count as usize).collect();
+                    (servers.len() == count as usize).then_some((servers, (from, until)))
+                })
+                .and_then(|(servers, span)| {
+                    let period = self.period(now, buyer, (place, count), span).ok()?;
+                    Some(self.booking(TaskId([0; 16]), buyer, place, servers, period))
+                })
+        };
+        let pools = (0..=u16::MAX).zip(self.capacity.specs());
+        pools
+            .flat_map(|(at, pool)| (0..pool.classes.len() as u16).map(move |class| (at, class)))
+            .filter_map(offer)
+            .collect()
+    }
+
+    pub(in crate::negotiation) fn sell_booking(
+        &mut self,
+        now: Now,
+        buyer: MemberId,
+        order: &BookingOrder,
+    ) -> Result<Booking, Reason> {
+        let known = self.calendar.bookings.get(&order.id).cloned();
+        let refuse = |code: ReasonCode, detail: String| Err(Reason::new(code, detail));
+        match &known {
+            Some(known) if known.buyer != buyer => return refuse(ReasonCode::NotPermitted, String::new()),
+            Some(known) if order.until <= known.until() => return Ok(known.clone()),
+            Some(known) if known.periods.len() >= PERIODS_MAX || known.is_over(now.wall) => {
+                return refuse(ReasonCode::PolicyRefused, "the booking cannot be extended again".to_owned());
+            }
+            None if self.calendar.bookings.len() >= BOOKINGS_MAX => {
+                return refuse(ReasonCode::PolicyRefused, format!("the region has sold {BOOKINGS_MAX} bookings"));
+            }
+            _ => {}
+        }
+        let (pool, class) = known.as_ref().map_or((&order.pool, &order.class), |known| (&known.pool, &known.class));
+        let Some(place) = self.place_of(pool, class) else {
+            return refuse(ReasonCode::ChipUnavailable, "the region has no such pool and server class".to_owned());
+        };
+        let count = known.as_ref().map_or(order.servers.max(1), |known| known.servers.len() as u32);
+        let from = known.as_ref().map_or(order.from.max(now.wall), Booking::until);
+        let period = self.period(now, buyer, (place, count), (from, order.until))?;
+        let currency = self.capacity.pool(place.0).price.currency.clone();
+        let is_same_currency = currency == order.currency && known.as_ref().is_none_or(|it| it.currency == currency);
+        if period.price_hour_micro > order.price_hour_micro_max || (period.price_hour_micro > 0 && !is_same_currency) {
+            let price = price_in_words(period.price_hour_micro, &currency);
+            return refuse(ReasonCode::BudgetExceeded, format!("the price is {price}"));
+        }
+        // An extension keeps its servers, even one that is out of service for now.
+        let available = self.availability(now, place);
+        let is_taken = |server: &u32| {
+            let is_sold = |it: &Booking| it.servers.contains(server) && it.from() < order.until && from < it.until();
+            self.bookings_in(place).any(is_sold)
+        };
+        let servers: BTreeSet<u32> = match &known {
+            Some(known) => known.servers.iter().copied().filter(|server| !is_taken(server)).collect(),
+            None => available.free(from, order.until).take(count as usize).collect(),
+        };
+        if servers.len() < count as usize {
+            let detail = format!("{} of the {count} servers are free for that time", servers.len());
+            return refuse(ReasonCode::NoCapacityNow, detail);
+        }
+        let price = period.price_after(from);
+        if let Some(left) = self.buyer_funds.get_mut(&buyer).and_then(|funds| funds.get_mut(&currency)) {
+            if *left < price {
+                let [left, price] = [*left, price].map(|micro| amount_in_words(micro, &currency));
+                let detail = format!("the prepaid balance and credit limit leave {left}, and this costs {price}");
+                return refuse(ReasonCode::BudgetExceeded, detail);
+            }
+            *left -= price;
+        }
+        let booking = match known {
+            Some(known) => Booking { periods: [&known.periods[..], &[period]].concat(), ..known },
+            None => self.booking(order.id, buyer, place, servers, period),
+        };
+        self.calendar.bookings.insert(booking.id, booking.clone());
+        self.note_bookings();
+        Ok(booking)
+    }
+
+    pub(in crate::negotiation) fn repair_bookings(&mut self, now: Now) -> Vec<Booking> {
+        let mut repaired = Vec::new();
+        for mut booking in self.calendar.bookings.values().cloned().collect::<Vec<_>>() {
+            let Some(place) = self.place_of(&booking.pool, &booking.class) else { continue };
+            let mut lost: Vec<u32> =
+                booking.servers.iter().copied().filter(|server| !self.is_in_service(place, *server)).collect();
+            if lost.is_empty() {
+                continue;
+            }
+            // A server that is being drained stays while the booking's runs use it.
+            let tenants = self.tenants(now.mono, place);
+            lost.retain(|server| !tenants.iter().any(|tenant| tenant.is_booked && tenant.server == *server));
+            let (available, before) = (self.availability(now, place), booking.servers.clone());
+            for (old, new) in lost.into_iter().zip(available.free(booking.from().max(now.wall), booking.until())) {
+                booking.servers.remove(&old);
+                booking.servers.insert(new);
+            }
+            if booking.servers != before && !booking.is_over(now.wall) {
+                self.calendar.bookings.insert(booking.id, booking.clone());
+                self.note_bookings();
+                repaired.push(booking);
+            }
+        }
+        repaired
+    }
+}

@@ -1,0 +1,126 @@
+//! Request and response types of `/v1/bookings` and `/v1/booking-offers`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Servers that a region would sell. An offer reserves nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BookingOfferView {
+    /// The region that has the servers.
+    pub region: String,
+    /// Their pool.
+    pub pool: String,
+    /// Their class in it.
+    pub class: String,
+    /// The number of servers.
+    pub servers: u32,
+    /// The dictionary code of their chips.
+    pub chip_model: Option<String>,
+    /// Thousandths of chips in all.
+    pub chip_milli: u64,
+    /// Thousandths of cores in all.
+    pub cpu_milli: u64,
+    /// Memory in all.
+    pub memory_bytes: u64,
+    /// The start, RFC 3339 UTC.
+    pub from: String,
+    /// The end.
+    pub until: String,
+    /// Whether it begins later than was asked, because the servers are taken until then.
+    pub delayed: bool,
+    /// The price of all servers for an hour, in millionths. After an extension, that of the extension.
+    pub price_hour_micro: u64,
+    /// The price of the whole time, in millionths.
+    pub total_micro: u64,
+    /// ISO 4217; empty if the pool has no price.
+    pub currency: String,
+}
+
+/// The offers of all regions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BookingOffers {
+    /// Those that begin as asked, cheapest first, and then the others by their start.
+    pub items: Vec<BookingOfferView>,
+    /// The regions that did not respond.
+    pub unreachable: Vec<String>,
+}
+
+/// How far a booking is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BookingState {
+    /// The provider has not responded yet. The request is repeated until it does, or is cancelled.
+    #[default]
+    Requested,
+    /// It is sold, and has not begun.
+    Confirmed,
+    /// Tasks can run on it.
+    Active,
+    /// Its time is over.
+    Ended,
+    /// It was ended early.
+    Cancelled,
+    /// The provider did not sell it.
+    Refused,
+}
+
+/// A booking that this region has bought or sold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BookingView {
+    /// Its id, which its receipts have as their task.
+    pub id: String,
+    /// The name that tasks give in `booking`. A sale has none.
+    pub name: Option<String>,
+    /// The project that pays. A sale has none.
+    pub project: Option<String>,
+    /// The region that pays.
+    pub buyer: String,
+    /// How far it is.
+    pub state: BookingState,
+    /// Why a request is refused, or has not reached the provider.
+    pub problem: Option<String>,
+    /// Its servers, time and price.
+    pub terms: BookingOfferView,
+}
+
+/// A request to buy servers. Take the values from an offer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewBooking {
+    /// 1 to 63 lower-case letters, digits and hyphens. It can be used again once the booking is over.
+    pub name: String,
+    /// The region that has the servers.
+    pub region: String,
+    /// Their pool.
+    pub pool: String,
+    /// Their class in it.
+    pub class: String,
+    /// The number of servers.
+    pub servers: u32,
+    /// The start, RFC 3339. Default: now.
+    #[serde(default)]
+    pub from: Option<String>,
+    /// The length, at least 60 s.
+    pub duration_s: u64,
+    /// The highest price of all servers for an hour, in millionths.
+    pub price_hour_micro_max: u64,
+    /// The currency of that price.
+    pub currency: String,
+}
+
+/// A request to keep a booking's servers for longer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BookingExtension {
+    /// The new end, RFC 3339.
+    pub until: String,
+    /// The highest hourly price of the added time, in millionths. Default: the present price.
+    #[serde(default)]
+    pub price_hour_micro_max: Option<u64>,
+}

@@ -1,0 +1,283 @@
+//! The buyer's side. A request is on disk before it is sent, and is repeated until the provider has responded.
+
+use super::selling::{CHANGE, Request, Response};
+use super::{Bookings, Rows};
+use crate::inbox::now;
+use crate::rows::{quoted, unstored};
+use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder, price_of};
+use consensus_core::time::Timestamp;
+use cpi::ids::{MemberId, TaskId};
+use futures::StreamExt as _;
+use node_api::problem::{ApiError, Code};
+use node_mesh::CallError;
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub(super) const BOUGHT: Table<TaskId, Bought> = Table::versioned::<1>(tables::BOUGHT_BOOKINGS);
+/// Interval at which a booking is read from its provider, which may have cancelled it, in ms.
+const READ_EVERY_MS: u64 = 20_000;
+/// Maximum number of a project's bookings that are not over.
+const OPEN_MAX: usize = 100;
+/// The number of providers that are called at once.
+pub(super) const CALLS_MAX: usize = 32;
+
+/// A booking at its buyer.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Bought {
+    pub project: String,
+    pub name: String,
+    pub provider: MemberId,
+    /// The latest order.
+    pub order: BookingOrder,
+    /// The request that the provider has not responded to.
+    pub pending: Option<Request>,
+    /// The provider's latest response; `None` unless it has sold the booking.
+    pub booking: Option<Booking>,
+    pub is_cancelled: bool,
+    pub problem: Option<String>,
+    /// Whether billing has closed all its periods.
+    pub is_billed: bool,
+    #[serde(skip)]
+    pub read_at: Timestamp,
+}
+
+impl Bought {
+    pub fn new(project: &str, name: &str, provider: MemberId, order: BookingOrder) -> Self {
+        Self {
+            project: project.to_owned(),
+            name: name.to_owned(),
+            provider,
+            pending: Some(Request::Order(order.clone())),
+            order,
+            booking: None,
+            is_cancelled: false,
+            problem: None,
+            is_billed: false,
+            read_at: Timestamp::default(),
+        }
+    }
+
+    /// Whether it has, or may yet get, servers.
+    fn is_open(&self) -> bool {
+        self.pending.is_some() || self.booking.as_ref().is_some_and(|booking| !booking.is_over(now()))
+    }
+
+    /// Whether `sold` stays within what this region has ordered.
+    fn covers(&self, sold: &Booking) -> bool {
+        let (order, known) = (&self.order, self.booking.as_ref().map_or(&[][..], |known| &known.periods[..]));
+        let is_agreed = |(at, period): (usize, &BookedPeriod)| match known.get(at) {
+            Some(known) => {
+                (known.from, known.price_hour_micro) == (period.from, period.price_hour_micro)
+                    && period.until <= known.until
+            }
+            None => {
+                period.price_hour_micro <= order.price_hour_micro_max
+                    && (period.price_hour_micro == 0 || sold.currency == order.currency)
+                    && period.from >= known.last().map_or(order.from, |last| last.until.min(period.from).max(last.from))
+                    && period.until <= order.until
+            }
+        };
+        (sold.id, sold.provider, sold.servers.len()) == (order.id, self.provider, order.servers as usize)
+            && (known.len()..=known.len() + 1).contains(&sold.periods.len())
+            && sold.periods.iter().enumerate().all(is_agreed)
+    }
+
+    /// Applies the provider's response to `request`.
+    fn apply(&mut self, request: &Request, response: Result<Response, CallError>) {
+        let is_pending = self.pending.as_ref() == Some(request);
+        let Response { booking, refusal } = match response {
+            Ok(response) => response,
+            Err(CallError::Unsupported { .. }) if self.booking.is_none() => {
+                Response { booking: None, refusal: Some("the region's release has no bookings".to_owned()) }
+            }
+            Err(error) if is_pending => return self.problem = Some(error.to_string()),
+            Err(_) => return,
+        };
+        self.read_at = now();
+        if is_pending {
+            (self.pending, self.problem) = (None, refusal);
+        }
+        match booking {
+            Some(sold) if self.covers(&sold) => self.booking = Some(sold),
+            // A response that a later one has overtaken is ignored.
+            Some(_) if !is_pending => {}
+            Some(_) => self.problem = Some("the provider's record differs from the order".to_owned()),
+            None if self.booking.is_some() => self.problem = Some("the provider has lost the booking".to_owned()),
+            None => self.is_billed = self.pending.is_none(),
+        }
+    }
+}
+
+/// The latest confirmed booking of each project and name.
+pub(super) fn by_name(rows: &Rows<Bought>) -> BTreeMap<(String, String), Booking> {
+    rows.values().filter_map(|row| Some(((row.project.clone(), row.name.clone()), row.booking.clone()?))).collect()
+}
+
+/// A project's booking with this id, or its latest with this name.
+pub(super) fn find<'a>(rows: &'a Rows<Bought>, project: &str, name: &str) -> Option<&'a Bought> {
+    let id = name.parse::<TaskId>().ok();
+    rows.values().rfind(|row| row.project == project && (row.name == name || Some(row.order.id) == id))
+}
+
+fn conflict(detail: impl Into<String>) -> ApiError {
+    ApiError::new(Code::Conflict, detail)
+}
+
+impl Bookings {
+    async fn store_purchase(&self, rows: &mut Rows<Bought>, row: Bought) -> Result<(), ApiError> {
+        let id = row.order.id;
+        if rows.get(&id).is_none_or(|known| Bought { read_at: row.read_at, ..known.clone() } != row) {
+            BOUGHT.store(self.records(), &id, &row).await.map_err(unstored)?;
+        }
+        rows.insert(id, row);
+        Ok(())
+    }
+
+    async fn publish_purchases(&self, rows: &Rows<Bought>) -> Result<(), ApiError> {
+        let bookings = by_name(rows);
+        self.negotiate(move |machine, now| machine.set_bought(now.wall, bookings)).await
+    }
+
+    /// Checks that the project's hard budgets cover the order from `from` on.
+    async fn take_funds(&self, row: &Bought, from: Timestamp) -> Result<(), ApiError> {
+        let micro = price_of(row.order.price_hour_micro_max, row.order.until.0.saturating_sub(from.0));
+        let (project, currency) = (row.project.clone(), row.order.currency.clone());
+        Ok(self.negotiate(move |machine, _| machine.take_booking_funds(&project, &currency, micro)).await??)
+    }
+
+    /// Sends a booking's pending request, or reads it, and stores the response.
+    async fn exchange(&self, id: TaskId) -> Result<Bought, ApiError> {
+        let row = self.bought.lock().await.get(&id).cloned();
+        let mut row = row.ok_or_else(|| ApiError::not_found("booking"))?;
+        let request = row.pending.clone().unwrap_or(Request::Read(id));
+        let response = self.mesh.call(CHANGE, row.provider, &request).await;
+        let mut rows = self.bought.lock().await;
+        row = rows.get(&id).cloned().unwrap_or(row);
+        row.apply(&request, response);
+        self.store_purchase(&mut rows, row.clone()).await?;
+        self.publish_purchases(&rows).await?;
+        Ok(row)
+    }
+
+    /// Orders a booking. If an open one has the same name and terms, returns that.
+    pub(super) async fn create(&self, row: Bought, has_start: bool) -> Result<Bought, ApiError> {
+        let mut rows = self.bought.lock().await;
+        if let Some(known) = find(&rows, &row.project, &row.name).filter(|known| known.is_open()) {
+            let terms = |it: &Bought| {
+                let BookingOrder { pool, class, servers, from, until, .. } = it.order.clone();
+                (it.provider, pool, class, servers, has_start.then_some(from), until.0.saturating_sub(from.0))
+            };
+            let taken = || conflict(format!("project {} already has a booking {}", row.project, row.name));
+            return if terms(known) == terms(&row) { Ok(known.clone()) } else { Err(taken()) };
+        }
+        if rows.values().filter(|other| other.project == row.project && other.is_open()).count() >= OPEN_MAX {
+            return Err(conflict(format!("project {} has reached its limit of {OPEN_MAX} bookings", row.project)));
+        }
+        let id = row.order.id;
+        self.take_funds(&row, row.order.from).await?;
+        self.store_purchase(&mut rows, row).await?;
+        drop(rows);
+        let row = self.exchange(id).await?;
+        match (&row.booking, &row.pending, &row.problem) {
+            (None, None, Some(why)) => Err(self.refused(&row, why)),
+            _ => Ok(row),
+        }
+    }
+
+    fn refused(&self, row: &Bought, why: &str) -> ApiError {
+        let error = conflict(format!("{} refused: {why}", self.accounts.members.region(row.provider)));
+        error.hint("`causeway booking offers` shows what is for sale.")
+    }
+
+    /// Keeps a booking until `until`, at no more than a price or else its present one.
+    pub(super) async fn extend(
+        &self,
+        (project, name): (&str, &str),
+        until: Timestamp,
+        price: Option<u64>,
+    ) -> Result<Bought, ApiError> {
+        let mut rows = self.bought.lock().await;
+        let mut row = find(&rows, project, name).cloned().ok_or_else(|| absent(project, name))?;
+        let sold = row.booking.clone().filter(|sold| !sold.is_over(now()) && !row.is_cancelled);
+        let sold = sold.ok_or_else(|| conflict("the booking is over or not confirmed; create a new one"))?;
+        if until == sold.until() || (row.pending.is_some() && until == row.order.until) {
+            return Ok(row);
+        }
+        if row.pending.is_some() {
+            return Err(conflict("the provider has not responded to the last extension yet"));
+        }
+        if until < sold.until() {
+            return Err(conflict("the booking already lasts longer; only a cancellation ends it early"));
+        }
+        row.order.until = until;
+        row.order.price_hour_micro_max = price.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0);
+        (row.pending, row.problem) = (Some(Request::Order(row.order.clone())), None);
+        self.take_funds(&row, sold.until()).await?;
+        self.store_purchase(&mut rows, row).await?;
+        drop(rows);
+        let row = self.exchange(sold.id).await?;
+        match (&row.pending, &row.problem) {
+            (None, Some(why)) => Err(self.refused(&row, why)),
+            _ => Ok(row),
+        }
+    }
+
+    /// Ends a booking. It is charged until the provider has the request.
+    pub(super) async fn cancel(&self, project: &str, name: &str) -> Result<Bought, ApiError> {
+        let mut rows = self.bought.lock().await;
+        let mut row = find(&rows, project, name).cloned().ok_or_else(|| absent(project, name))?;
+        if !row.is_open() {
+            return Ok(row);
+        }
+        let id = row.order.id;
+        (row.pending, row.is_cancelled) = (Some(Request::Cancel(id)), true);
+        self.store_purchase(&mut rows, row).await?;
+        drop(rows);
+        self.exchange(id).await
+    }
+
+    /// Repeats the pending requests, follows the providers' changes, and reports the bookings to billing.
+    pub(super) async fn update_purchases(&self) -> Result<(), ApiError> {
+        let is_due = |row: &Bought| {
+            let has_ended = row.booking.as_ref().is_some_and(|it| row.read_at < it.until() && it.until() <= now());
+            !row.is_billed && (row.pending.is_some() || has_ended || now().0.abs_diff(row.read_at.0) >= READ_EVERY_MS)
+        };
+        let due: Vec<TaskId> =
+            self.bought.lock().await.iter().filter(|(_, row)| is_due(row)).map(|(id, _)| *id).collect();
+        let exchanges = futures::stream::iter(due).map(|id| self.exchange(id)).buffer_unordered(CALLS_MAX);
+        let results: Vec<Result<Bought, ApiError>> = exchanges.collect().await;
+        let mut rows = self.bought.lock().await;
+        let (at, open) = (now(), rows.values().filter(|row| !row.is_billed));
+        let open: Vec<(String, Booking)> =
+            open.filter_map(|row| Some((row.project.clone(), row.booking.clone()?))).collect();
+        if open.is_empty() {
+            return results.into_iter().try_for_each(|result| result.map(drop));
+        }
+        self.publish_purchases(&rows).await?;
+        let due: Vec<(String, Booking)> =
+            open.into_iter().filter(|(_, it)| it.is_cancelled || it.from() <= at).collect();
+        let ids: Vec<TaskId> = due.iter().map(|(_, booking)| booking.id).collect();
+        let expect = move |billing: &mut consensus_billing::Billing<crate::store::NodeStore>| {
+            due.iter().try_for_each(|(project, booking)| billing.expect_booking(at, booking, project))
+        };
+        if !ids.is_empty() && self.bill(expect).await {
+            for id in ids {
+                let Some(row) = rows.get(&id).filter(|row| row.pending.is_none()).cloned() else { continue };
+                // The provider must have confirmed the end, and each period that began must have ended on this clock.
+                let is_final = |it: &Booking| {
+                    (it.is_cancelled || it.until() <= row.read_at)
+                        && it.periods.iter().all(|period| period.until <= at || period.until == period.from)
+                };
+                if row.booking.as_ref().is_some_and(is_final) {
+                    self.store_purchase(&mut rows, Bought { is_billed: true, ..row }).await?;
+                }
+            }
+        }
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+}
+
+pub(super) fn absent(project: &str, name: &str) -> ApiError {
+    ApiError::not_found(format!("booking {} in project {project}", quoted(name)))
+}

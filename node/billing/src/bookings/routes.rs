@@ -1,0 +1,266 @@
+//! `/v1/bookings` and `/v1/booking-offers`. The project is chosen as for a submission.
+
+use super::Bookings;
+use super::buying::{self, Bought, CALLS_MAX};
+use super::selling::{OFFERS, Request};
+use crate::inbox::now;
+use crate::rows::{detached, quoted};
+use axum::extract::State;
+use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
+use consensus_core::time::Timestamp;
+use cpi::ids::{MemberId, TaskId};
+use cpi::task::ChipRequest;
+use cpi::task::job::is_booking_name;
+use futures::StreamExt as _;
+use node_api::access::Permission;
+use node_api::bookings::{BookingExtension, BookingOffers, BookingView, NewBooking};
+use node_api::page::{Page, PageQuery, PageRequest};
+use node_api::problem::{ApiError, FieldError};
+use node_http::caller::{Caller, Creator};
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use node_mesh::CallError;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+
+pub(crate) fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        offers => AnyProject(View),
+        list => AnyProject(View),
+        get => AnyProject(View),
+        create => AnyProject(Machines),
+        extend => AnyProject(Machines),
+        cancel => AnyProject(Machines),
+    ]
+}
+
+/// The shortest and the longest booking, in seconds.
+const DURATION_S: std::ops::RangeInclusive<u64> = 60..=366 * 86_400;
+const DURATION: &str = "expected 1 minute to 366 days";
+const TIME: &str = "expected a date and time with its offset from UTC, such as 2027-03-01T08:00:00+08:00";
+/// A start this far in the past, in ms, means now. An earlier one is a mistake.
+const LATE_MS_MAX: u64 = 600_000;
+
+/// The service for a route with a body, so that a malformed body is reported before a missing service.
+type AfterBody = Result<Service<Bookings>, ApiError>;
+type Reply = Result<Json<BookingView>, ApiError>;
+
+/// What to look for.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct OfferQuery {
+    /// A chip model or family, such as `A100`.
+    chip_model: Option<String>,
+    /// At least so many chips in all.
+    chips: Option<u32>,
+    /// At least so many servers. Default 1.
+    servers: Option<u32>,
+    /// The earliest start, RFC 3339. Default: now.
+    from: Option<String>,
+    /// The length. Default: a day.
+    #[param(minimum = 60, maximum = 31_622_400)]
+    duration_s: Option<u64>,
+    /// Only this region.
+    region: Option<String>,
+}
+
+fn time(text: &str) -> Option<Timestamp> {
+    u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok().map(Timestamp)
+}
+
+fn start(text: Option<&str>) -> Result<Timestamp, &'static str> {
+    let from = text.map_or(Some(now()), time).ok_or(TIME)?;
+    if from.0 + LATE_MS_MAX < now().0 { Err("that time has passed") } else { Ok(from) }
+}
+
+fn wrong(field: &str, message: &str) -> ApiError {
+    ApiError::field(FieldError::new(field, message))
+}
+
+impl Bookings {
+    fn member(&self, region: &str) -> Result<MemberId, ApiError> {
+        let members = self.accounts.members.load();
+        let found = members.iter().find(|(_, member)| member.place.region.as_str() == region);
+        found.map(|(id, _)| *id).ok_or_else(|| ApiError::not_found(format!("region {}", quoted(region))))
+    }
+
+    /// The sale to another region with this id.
+    async fn sale(&self, id: &str) -> Option<Booking> {
+        let id = id.parse::<TaskId>().ok()?;
+        self.sold.lock().await.get(&id)?.booking.clone().filter(|booking| booking.buyer != self.accounts.me)
+    }
+}
+
+/// Asks every region for the earliest time at which it would sell such servers.
+#[utoipa::path(get, path = "/v1/booking-offers", tag = "bookings", params(OfferQuery),
+    responses((status = 200, description = "The offers", body = BookingOffers)))]
+async fn offers(bookings: AfterBody, Query(asked): Query<OfferQuery>) -> Result<Json<BookingOffers>, ApiError> {
+    let (mut query, duration_s) = (BookingQuery::default(), asked.duration_s.unwrap_or(86_400));
+    if !DURATION_S.contains(&duration_s) {
+        return Err(ApiError::parameter("duration_s", DURATION));
+    }
+    query.from = start(asked.from.as_deref()).map_err(|why| ApiError::parameter("from", why))?;
+    (query.chips, query.servers) = (asked.chips.unwrap_or(0), asked.servers.unwrap_or(1));
+    query.duration_ms = duration_s * 1000;
+    let bookings = bookings?.0;
+    if let Some(model) = asked.chip_model {
+        let chips = ChipRequest { model: Some(model.clone()), kind: None, count: Some(1), milli: None };
+        let models = bookings.negotiate(move |machine, _| {
+            chips.models(machine.directory().dictionary()).into_iter().map(str::to_owned).collect::<Vec<_>>()
+        });
+        query.chip_models = models.await?;
+        query.chip_models.push(model.chars().take(128).collect());
+    }
+    let members: Vec<MemberId> = match &asked.region {
+        Some(region) => vec![bookings.member(region)?],
+        None => bookings.accounts.members.load().iter().filter(|(_, it)| it.active).map(|(id, _)| *id).collect(),
+    };
+    let ask = |member: MemberId| {
+        let (mesh, query) = (bookings.mesh.clone(), query.clone());
+        async move { (member, mesh.call(OFFERS, member, &query).await) }
+    };
+    let responses: Vec<_> = futures::stream::iter(members).map(ask).buffer_unordered(CALLS_MAX).collect().await;
+    let (mut result, mut found) = (BookingOffers::default(), Vec::new());
+    for (member, response) in responses {
+        match response {
+            Ok(offers) => found.extend(offers.into_iter().filter(|offer| offer.provider == member)),
+            Err(CallError::Unsupported { .. }) => {}
+            Err(_) => result.unreachable.push(bookings.accounts.members.region(member)),
+        }
+    }
+    // The provider's clock gives the start of an offer for now.
+    let on_time = query.from.max(Timestamp(now().0 + 60_000));
+    found.sort_by_cached_key(|it| (it.from().max(on_time), it.currency.clone(), it.price_after(Timestamp::default())));
+    for offer in found {
+        let mut view = bookings.terms(&offer);
+        view.delayed = offer.from() > on_time;
+        result.items.push(view);
+    }
+    result.unreachable.sort();
+    Ok(Json(result))
+}
+
+/// Lists the bookings of the projects that you may view and, with the permission `inspect`, those sold to other regions.
+#[utoipa::path(get, path = "/v1/bookings", tag = "bookings", params(PageQuery),
+    responses((status = 200, description = "A page", body = Page<BookingView>)))]
+async fn list(
+    Service(bookings): Service<Bookings>,
+    caller: Caller,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<Page<BookingView>>, ApiError> {
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), "bookings")?;
+    let mut views = Vec::new();
+    for row in bookings.bought.lock().await.values().filter(|row| caller.may(Permission::View, &row.project)) {
+        views.push(bookings.purchase_view(row));
+    }
+    if caller.rights().region.has(Permission::Inspect) {
+        for booking in bookings.sold.lock().await.values().filter_map(|row| row.booking.as_ref()) {
+            views.extend((booking.buyer != bookings.accounts.me).then(|| bookings.sale_view(booking)));
+        }
+    }
+    views.sort_by(|a: &BookingView, b| a.id.cmp(&b.id));
+    Ok(Json(page.cut(views, |view| view.id.clone())))
+}
+
+/// Reads a booking.
+#[utoipa::path(get, path = "/v1/bookings/{booking}", tag = "bookings",
+    params(("booking" = String, Path, description = "The booking's name or id")),
+    responses((status = 200, description = "The booking", body = BookingView)))]
+async fn get(
+    State(state): State<AppState>,
+    Service(bookings): Service<Bookings>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Reply {
+    if let Some(sale) = bookings.sale(&name).await.filter(|_| creator.caller.rights().region.has(Permission::Inspect)) {
+        return Ok(Json(bookings.sale_view(&sale)));
+    }
+    let project = creator.owner(&state, Permission::View)?.project;
+    let rows = bookings.bought.lock().await;
+    let row = buying::find(&rows, project, &name).ok_or_else(|| buying::absent(project, &name))?;
+    Ok(Json(bookings.purchase_view(row)))
+}
+
+/// Buys servers. If the provider does not respond, the state is `requested` and the order is repeated until it does.
+/// Repeating the request while the booking is open returns it.
+#[utoipa::path(post, path = "/v1/bookings", tag = "bookings", request_body = NewBooking,
+    responses((status = 200, description = "The booking", body = BookingView)))]
+async fn create(
+    State(state): State<AppState>,
+    bookings: AfterBody,
+    creator: Creator,
+    Json(new): Json<NewBooking>,
+) -> Reply {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    let checks = [
+        (is_booking_name(&new.name), "name", "expected 1 to 63 lower-case letters, digits and hyphens"),
+        (DURATION_S.contains(&new.duration_s), "duration_s", DURATION),
+        (new.servers > 0, "servers", "expected at least 1"),
+        (new.pool.len() <= 128, "pool", "expected at most 128 bytes"),
+        (new.class.len() <= 128, "class", "expected at most 128 bytes"),
+        (new.currency.len() <= 8, "currency", "expected a code such as CNY"),
+    ];
+    if let Some((_, field, message)) = checks.into_iter().find(|(is_right, ..)| !is_right) {
+        return Err(wrong(field, message));
+    }
+    let (from, bookings) = (start(new.from.as_deref()).map_err(|why| wrong("from", why))?, bookings?.0);
+    let (provider, has_start) = (bookings.member(&new.region)?, new.from.is_some());
+    // Like a task's id, it sorts by time.
+    let mut id: [u8; 16] = rand::random();
+    id[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
+    let (place, span) = ((new.pool, new.class, new.servers), (from, Timestamp(from.0 + new.duration_s * 1000)));
+    let order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
+    let (row, user) = (Bought::new(owner.project, &new.name, provider, order), owner.user.to_owned());
+    let create = async move {
+        let row = bookings.create(row, has_start).await?;
+        crate::labels::note_booking(bookings.records(), row.order.id, user, &row.name)
+            .await
+            .map_err(crate::rows::unstored)?;
+        Ok(bookings.purchase_view(&row))
+    };
+    detached(create).await.map(Json)
+}
+
+/// Keeps a booking's servers until a later time, at the provider's present price.
+#[utoipa::path(post, path = "/v1/bookings/{booking}/extend", tag = "bookings", request_body = BookingExtension,
+    params(("booking" = String, Path, description = "The booking's name or id")),
+    responses((status = 200, description = "The booking", body = BookingView)))]
+async fn extend(
+    State(state): State<AppState>,
+    bookings: AfterBody,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(extension): Json<BookingExtension>,
+) -> Reply {
+    let project = creator.owner(&state, Permission::Machines)?.project.to_owned();
+    let (until, bookings) = (time(&extension.until).ok_or_else(|| wrong("until", TIME))?, bookings?.0);
+    let extend = async move {
+        let row = bookings.extend((project.as_str(), name.as_str()), until, extension.price_hour_micro_max).await?;
+        Ok(bookings.purchase_view(&row))
+    };
+    detached(extend).await.map(Json)
+}
+
+/// Ends a booking now: its runs are stopped, and only the time so far is charged. With the permission `pools`, the
+/// provider can end one that it has sold.
+#[utoipa::path(post, path = "/v1/bookings/{booking}/cancel", tag = "bookings",
+    params(("booking" = String, Path, description = "The booking's name or id")),
+    responses((status = 200, description = "The booking", body = BookingView)))]
+async fn cancel(
+    State(state): State<AppState>,
+    Service(bookings): Service<Bookings>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Reply {
+    if let Some(sale) = bookings.sale(&name).await.filter(|_| creator.caller.rights().region.has(Permission::Pools)) {
+        let cancel = async move {
+            let booking = bookings.respond(None, Request::Cancel(sale.id)).await?.booking;
+            Ok(bookings.sale_view(&booking.unwrap_or(sale)))
+        };
+        return detached(cancel).await.map(Json);
+    }
+    let project = creator.owner(&state, Permission::Machines)?.project.to_owned();
+    detached(async move { Ok(bookings.purchase_view(&bookings.cancel(&project, &name).await?)) }).await.map(Json)
+}

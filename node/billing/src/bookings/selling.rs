@@ -1,0 +1,134 @@
+//! The provider's side. A sale is on disk before its buyer learns of it.
+
+use super::{Bookings, Rows};
+use crate::inbox::now;
+use crate::rows::{detached, unstored};
+use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
+use cpi::ids::{MemberId, TaskId};
+use node_api::problem::ApiError;
+use node_mesh::Endpoint;
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+
+pub(super) const SOLD: Table<TaskId, Sold> = Table::versioned::<1>(tables::SOLD_BOOKINGS);
+pub(super) const OFFERS: Endpoint<BookingQuery, Vec<Booking>> =
+    Endpoint::new("bookings.offers").bytes_max(32 << 10, 1 << 20);
+pub(super) const CHANGE: Endpoint<Request, Response> = Endpoint::new("bookings.change").bytes_max(8 << 10, 1 << 20);
+/// Maximum number of offers in one response.
+const OFFERS_MAX: usize = 100;
+
+/// What a provider has stored under a booking's id.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Sold {
+    /// `None` if it was cancelled before its order arrived, which must then be refused.
+    pub booking: Option<Booking>,
+    /// Whether billing has closed all its periods.
+    pub is_billed: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Creates or extends a booking.
+    Order(BookingOrder),
+    Cancel(TaskId),
+    Read(TaskId),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Response {
+    /// The booking as it is stored now.
+    pub booking: Option<Booking>,
+    /// Why an order was refused.
+    pub refusal: Option<String>,
+}
+
+/// The bookings that are not over.
+pub(super) fn current(rows: &Rows<Sold>) -> Vec<Booking> {
+    rows.values().filter_map(|row| row.booking.as_ref()).filter(|booking| !booking.is_over(now())).cloned().collect()
+}
+
+impl Bookings {
+    pub(super) fn serve(&self) {
+        self.mesh.serve(OFFERS, self.clone(), |this, buyer, query: BookingQuery| async move {
+            let offers = this.negotiate(move |machine, now| machine.booking_offers(now, buyer, &query)).await;
+            offers.map(|offers| offers.into_iter().take(OFFERS_MAX).collect()).map_err(|error| error.detail)
+        });
+        self.mesh.serve(CHANGE, self.clone(), |this, buyer, request| async move {
+            detached(async move { this.respond(Some(buyer), request).await }).await.map_err(|error| error.detail)
+        });
+    }
+
+    /// Handles the request of a buyer or, without one, of this region's operator.
+    pub(super) async fn respond(&self, buyer: Option<MemberId>, request: Request) -> Result<Response, ApiError> {
+        let mut rows = self.sold.lock().await;
+        let id = match &request {
+            Request::Order(order) => order.id,
+            Request::Cancel(id) | Request::Read(id) => *id,
+        };
+        let before = rows.get(&id).cloned();
+        let mut booking = before.as_ref().and_then(|row| row.booking.clone());
+        if booking.as_ref().zip(buyer).is_some_and(|(booking, buyer)| booking.buyer != buyer) {
+            return Err(ApiError::not_found("booking of this buyer"));
+        }
+        let mut refusal = None;
+        match request {
+            Request::Read(_) => return Ok(Response { booking, refusal }),
+            Request::Cancel(_) => booking.iter_mut().for_each(|booking| booking.cancel(now())),
+            Request::Order(_) if before.is_some() && booking.as_ref().is_none_or(|it| it.is_over(now())) => {
+                return Ok(Response { booking, refusal: Some("the booking is over".to_owned()) });
+            }
+            Request::Order(order) => {
+                let buyer = buyer.unwrap_or(self.accounts.me);
+                match self.negotiate(move |machine, now| machine.sell_booking(now, buyer, &order)).await? {
+                    Ok(sold) => booking = Some(sold),
+                    Err(reason) if reason.detail.is_empty() => refusal = Some(reason.code.sentence().to_owned()),
+                    Err(reason) => refusal = Some(reason.detail),
+                }
+            }
+        }
+        // A refused order is stored too, because a copy of it that is still in flight must not succeed.
+        if before.as_ref().is_none_or(|row| row.booking != booking) {
+            let row = Sold { is_billed: booking.is_none(), booking: booking.clone() };
+            let stored = SOLD.store(self.records(), &id, &row).await;
+            if stored.is_ok() {
+                rows.insert(id, row);
+            }
+            self.publish_sales(&rows).await?;
+            stored.map_err(unstored)?;
+        }
+        Ok(Response { booking, refusal })
+    }
+
+    async fn publish_sales(&self, rows: &Rows<Sold>) -> Result<(), ApiError> {
+        let bookings = current(rows);
+        self.negotiate(move |machine, now| machine.set_sold(now.wall, bookings)).await
+    }
+
+    /// Replaces servers that are out of service, and meters the bookings that have begun.
+    pub(super) async fn update_sales(&self) -> Result<(), ApiError> {
+        let mut rows = self.sold.lock().await;
+        if rows.values().all(|row| row.is_billed) {
+            return Ok(());
+        }
+        self.publish_sales(&rows).await?;
+        for booking in self.negotiate(|machine, now| machine.repair_bookings(now)).await? {
+            let (id, row) = (booking.id, Sold { booking: Some(booking), is_billed: false });
+            SOLD.store(self.records(), &id, &row).await.map_err(unstored)?;
+            rows.insert(id, row);
+        }
+        let (at, open) = (now(), rows.values().filter(|row| !row.is_billed).filter_map(|row| row.booking.as_ref()));
+        let due: Vec<Booking> = open.filter(|booking| booking.is_cancelled || booking.from() <= at).cloned().collect();
+        let over: Vec<TaskId> = due.iter().filter(|booking| booking.is_over(at)).map(|booking| booking.id).collect();
+        if due.is_empty()
+            || !self.bill(move |billing| due.iter().try_for_each(|it| billing.meter_booking(at, it))).await
+        {
+            return Ok(());
+        }
+        for id in over {
+            let Some(row) = rows.get_mut(&id) else { continue };
+            row.is_billed = true;
+            SOLD.store(self.records(), &id, row).await.map_err(unstored)?;
+        }
+        Ok(())
+    }
+}
