@@ -186,6 +186,10 @@ focus: build ## check the FOCUS export with the FinOps Foundation's validator (n
 	$(CARGO_TARGET_DIR)/focus/bin/pip install --quiet focus-validator==2.2.1 'pyarrow<22'
 	FOCUS_VENV=$(CARGO_TARGET_DIR)/focus $(CARGO) test --workspace --test e2e -- --ignored --nocapture settlement::
 
+.PHONY: models
+models: build ## run a task with a real model (downloads 269 MB from huggingface.co)
+	$(CARGO) test --workspace --test e2e -- --ignored --nocapture models::
+
 wheel: ## the Python SDK as a wheel, in dist/
 	$$(scripts/python.sh)/pip wheel --quiet --no-deps --no-build-isolation --wheel-dir dist sdk/python
 

@@ -37,6 +37,26 @@ test('an array with a secret survives the form, shows its elements, and can be e
   await expect(page.getByRole('row', { name: /sweep/ })).toContainText('Succeeded 2');
 });
 
+test('a volume is priced, created, grown and removed', async ({ page }) => {
+  await openAs(page, 'admin', '/tasks/volumes');
+  const dialog = page.getByRole('dialog');
+  const row = page.getByRole('row', { name: /pip-cache/ });
+  await page.getByRole('button', { name: 'Create volume' }).click();
+  await dialog.getByLabel('Name').fill('pip-cache');
+  await dialog.getByLabel('Size').fill('0.25');
+  await expect(dialog).toContainText('Per day:');
+  await dialog.getByRole('button', { name: 'Create volume' }).click();
+  await expect(row).toContainText('256 MiB');
+  await row.getByRole('button', { name: 'Resize' }).click();
+  await dialog.getByLabel('Size').fill('0.5');
+  await dialog.getByRole('button', { name: 'Resize' }).click();
+  await expect(row).toContainText('512 MiB');
+  await expectAccessible(page);
+  await row.getByRole('button', { name: 'Remove' }).click();
+  await dialog.getByRole('button', { name: 'Remove' }).click();
+  await expect(page.getByText('This project has no volumes')).toBeVisible();
+});
+
 test('a running task shows what it uses', async ({ page }) => {
   const id = await submit('measured', 'sleep 600');
   await openAs(page, 'admin', `/tasks/${id}`);

@@ -71,6 +71,14 @@ impl Progress {
         }
     }
 
+    /// Sets how much is here of something that is downloaded in another way than as an artifact.
+    pub fn set(&self, key: ContentDigest, size_bytes: u64, done_bytes: u64) {
+        let mut state = self.state();
+        state.sample();
+        let before = state.files.insert(key, (size_bytes, done_bytes)).map_or(done_bytes, |(_, before)| before);
+        state.moved_bytes += done_bytes.saturating_sub(before);
+    }
+
     /// The current figures.
     pub fn view(&self) -> TransferView {
         let (mut state, mut view) = (self.state(), TransferView::default());

@@ -12,6 +12,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Hub, JobFeatures, ModelInput, ModelSource, TaskDocument};
 use node_api::access::DEFAULT_PROJECT;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_artifacts::{ArtifactStore, Progress};
 use node_config::ModelsSection;
 use node_runs::cache::{CacheEntry, RegionCache};
 use node_runs::custodians::SecretSource as _;
@@ -33,12 +34,16 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// The first interval between reports of a download's progress, which doubles up to the second.
 const REPORT_EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
 /// The dependencies of the service.
 pub struct ModelParts {
     /// This member.
     pub me: MemberId,
     /// The node's records.
     pub records: Records,
+    /// Shows the progress of downloads.
+    pub store: ArtifactStore,
     /// The region's cache.
     pub cache: RegionCache,
     /// Has the tokens of this region's projects, and fetches those of its runs.
@@ -170,7 +175,10 @@ impl Models {
         let repository = Repository { client: self.client(source.hub)?, source: &source, token };
         let snapshot = self.confirm(&repository, model).await?;
         let entry = CacheEntry::new(snapshot.digest(&name_of(&source)), source.to_string(), snapshot.size_bytes());
-        self.parts.cache.deliver(run, &model.path, &entry, |folder| download(run, repository, &snapshot, folder)).await
+        let progress = self.parts.store.progress(run.lease.key.task);
+        progress.show_to(run.lease.readers());
+        let fill = |folder| download(run, repository, &snapshot, folder, &progress);
+        self.parts.cache.deliver(run, &model.path, &entry, fill).await
     }
 }
 
@@ -180,26 +188,31 @@ async fn download(
     repository: Repository<'_>,
     snapshot: &Snapshot,
     folder: PathBuf,
+    progress: &Progress,
 ) -> Result<(), Reason> {
     let (name, total, done) = (name_of(repository.source), snapshot.size_bytes(), AtomicU64::new(0));
     run.report(format!("downloading {name} from {}: {}", repository.client.host(), size_text(total)));
     let download = Download { repository, snapshot, folder: &folder, done: &done };
     let mut all = std::pin::pin!(download.all());
-    let (mut interval, mut reported, began) = (REPORT_EVERY.0, 0, Instant::now());
+    let (key, began, mut report_at) = (snapshot.digest(&name), Instant::now(), REPORT_EVERY.0);
     loop {
-        if let Ok(result) = tokio::time::timeout(interval, &mut all).await {
+        let result = tokio::time::timeout(PROGRESS_EVERY, &mut all).await;
+        let now = done.load(Ordering::Relaxed).min(total);
+        progress.set(key, total, now);
+        if let Ok(result) = result {
             let seconds = began.elapsed().as_secs();
             return result.inspect(
                 |()| tracing::info!(model = %repository.source, bytes = total, seconds, "downloaded a model"),
             );
         }
-        let now = done.load(Ordering::Relaxed).min(total);
-        let pace = match now.saturating_sub(reported) / interval.as_secs() {
-            0 => "waiting for the hub".to_owned(),
-            rate => format!("{}/s, about {} min left", size_text(rate), ((total - now) / rate).div_ceil(60)),
-        };
-        run.report(format!("downloading {name}: {} of {}, {pace}", size_text(now), size_text(total)));
-        (interval, reported) = ((interval * 2).min(REPORT_EVERY.1), now);
+        if began.elapsed() >= report_at {
+            let pace = match progress.view().bytes_per_second {
+                0 => "waiting for the hub".to_owned(),
+                rate => format!("{}/s, about {} min left", size_text(rate), ((total - now) / rate).div_ceil(60)),
+            };
+            run.report(format!("downloading {name}: {} of {}, {pace}", size_text(now), size_text(total)));
+            report_at += report_at.min(REPORT_EVERY.1);
+        }
     }
 }
 

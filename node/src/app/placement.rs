@@ -276,6 +276,7 @@ impl Placement {
         let model_parts = ModelParts {
             me: *me,
             records: parts.records.clone(),
+            store: fetcher.store().clone(),
             cache: cache.clone(),
             secrets: Arc::clone(&run_services.secrets),
             negotiation: negotiation.clone(),

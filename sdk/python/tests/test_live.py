@@ -155,3 +155,22 @@ def test_only_the_change_in_a_large_file_is_uploaded(client, tmp_path):
         task = client.wait(client.submit(document))
         assert hashlib.sha256(data).hexdigest() in client.logs(task)
     assert sum(sent) < 5 << 20
+
+
+def test_a_volume_keeps_files_between_tasks(client):
+    assert client.volumes.create("kept", 0.5, dry_run=True).size_bytes == 1 << 29
+    assert not list(client.volumes)
+    assert client.volumes.create("kept", 0.01).state == "ready"
+    for count in "12":
+        task = client.wait(client.submit({"name": "v", "run": "echo >> v/n; wc -l < v/n", "volumes": ["kept:v"]}))
+        assert client.logs(task).strip() == count
+    assert client.volumes.resize("kept", 0.125).size_bytes == client.volumes.get("kept").size_bytes == 1 << 27
+    assert [volume.name for volume in client.volumes] == ["kept"]
+    client.volumes.delete("kept")
+    with pytest.raises(ApiError, match="kept"):
+        client.volumes.get("kept")
+
+
+def test_a_model_is_not_taken_for_a_local_file(client):
+    with pytest.raises(ApiError, match="no secret HUB"):
+        client.submit({"name": "m", "run": "ls", "inputs": [{"path": "m", "from": "hf://a/b", "token_secret": "HUB"}]})

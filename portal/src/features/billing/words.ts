@@ -56,6 +56,7 @@ export const receiptKind = labels({
   task: ['Task', '任务'],
   machine: ['Machine', '主机'],
   reservation: ['Reservation', '预留'],
+  volume: ['Volume', '存储卷'],
 });
 
 export const freeReason = labels({

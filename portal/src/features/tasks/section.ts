@@ -19,6 +19,12 @@ export const tasks: Section = {
       component: lazy(() => import('./submit/NewTask')),
     },
     {
+      path: '/tasks/volumes',
+      label: ['Volumes', '存储卷'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./storage/Volumes')),
+    },
+    {
       path: '/tasks/storage',
       label: ['Storage', '存储'],
       allowed: (access) => access.canAnywhere('view'),

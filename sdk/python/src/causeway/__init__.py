@@ -15,6 +15,7 @@ from .models import (
     Task,
     Usage,
     UsagePoint,
+    Volume,
 )
 
 __all__ = [
@@ -36,5 +37,6 @@ __all__ = [
     "Unreachable",
     "Usage",
     "UsagePoint",
+    "Volume",
     "WaitTimeout",
 ]

@@ -19,6 +19,7 @@ from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._merge import Merge
 from ._outputs import save
+from ._volumes import Volumes
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
 from .models import Artifact, Checkpoint, Json, LogEntry, Plan, Purchase, RunReport, Stream, Task, Usage
 
@@ -47,6 +48,7 @@ class Client:
         ca_file: str | None = None,
     ) -> None:
         self._connection = Connection(address, token, project, ca_file)
+        self.volumes = Volumes(self._connection)
         self._submitted: dict[str, float] = {}
 
     def __enter__(self) -> Self:

@@ -233,3 +233,23 @@ class LogEntry:
         return cls(
             raw["stream"], datetime.fromisoformat(raw["at"]) if raw.get("at") else None, b64decode(raw["base64"])
         )
+
+
+@dataclass(frozen=True)
+class Volume:
+    """A lasting volume. `price_hour_micro` is in millionths of `currency`, for its whole size."""
+
+    name: str
+    region: str
+    state: str
+    size_bytes: int
+    used_bytes: int | None
+    price_hour_micro: int
+    currency: str
+    problem: str | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        place, price = (raw["name"], raw["region"], raw["state"]), (raw["price_hour_micro"], raw["currency"])
+        return cls(*place, raw["size_bytes"], raw.get("used_bytes"), *price, raw.get("problem"), raw)

@@ -1,0 +1,224 @@
+/** A project's lasting volumes. */
+
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
+import { Form, Input, InputNumber, Select } from 'antd';
+import type { ReactNode } from 'react';
+import { body, http, POLL, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DataTable } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
+import { bytes, money } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { ErrorAlert, Loaded, NoPermission, Notice } from '@/ui/states';
+import { Time } from '@/ui/Time';
+import { usePaging, useQueryParams } from '@/ui/url';
+import { useProjects, useRegions } from '../choices';
+
+const GIB = 2 ** 30;
+const NAME = /^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$/;
+
+const t = texts({
+  title: ['Volumes', '存储卷'],
+  about: [
+    'Folders that keep their files from one task to the next. A task that uses one runs where it is.',
+    '在任务之间保留文件的目录。使用存储卷的任务会在该卷所在的位置运行。',
+  ],
+  create: ['Create volume', '创建存储卷'],
+  createEffect: ['Its whole size is charged until it is deleted.', '按全部容量计费，直至删除。'],
+  nameRule: [
+    'Use up to 32 of a-z, 0-9 and -. Begin with a letter, and do not end with -.',
+    '最多 32 个小写字母、数字或连字符，以字母开头，且不能以连字符结尾。',
+  ],
+  ownRegion: ['This region', '本区域'],
+  place: ['Place', '位置'],
+  size: ['Size', '容量'],
+  used: ['Used', '已使用'],
+  price: ['Per day', '每日费用'],
+  free: ['Free of charge', '免费'],
+  resize: ['Resize', '扩容'],
+  resizeEffect: [
+    "A volume can only grow. It then has its pool's current price.",
+    '存储卷只能扩大，扩容后按资源池的当前价格计费。',
+  ],
+  removeEffect: ['Its files are deleted, and cannot be restored.', '其中的文件将被删除，且无法恢复。'],
+  none: ['This project has no volumes', '该项目没有存储卷'],
+  use: ['A task uses one with volumes: [NAME:PATH].', '任务通过 volumes: [名称:路径] 使用存储卷。'],
+});
+
+const states = enumeration({
+  ready: ['Ready', '就绪', 'success'],
+  creating: ['Creating', '创建中', 'accent'],
+  lost: ['Lost', '已丢失', 'danger'],
+  deleting: ['Deleting', '删除中'],
+  deleted: ['Deleted by its region', '已被所在区域删除', 'warning'],
+});
+
+type Volume = Schema['VolumeView'];
+
+interface Draft {
+  name: string;
+  gib: number;
+  region?: string;
+}
+
+function request({ name, gib, region }: Draft): Schema['NewVolume'] {
+  return { name, size_bytes: Math.round(gib * GIB), region };
+}
+
+function perDay({ price_hour_micro, currency }: Volume): string {
+  return price_hour_micro ? money(price_hour_micro * 24, currency) : t.free;
+}
+
+function Size({ min }: { min: number }): ReactNode {
+  return (
+    <Form.Item name="gib" label={t.size} rules={required()}>
+      <InputNumber min={min} suffix="GiB" />
+    </Form.Item>
+  );
+}
+
+/** The fields of a new volume, and its price once they are valid. */
+function DraftFields({ project }: { project: string }): ReactNode {
+  const [name, gib, region] = [
+    Form.useWatch<string | undefined>('name'),
+    Form.useWatch<number | undefined>('gib'),
+    Form.useWatch<string | undefined>('region'),
+  ];
+  const draft = request({ name: name ?? '', gib: gib ?? 0, region });
+  const options = { headers: { 'X-Project': project }, params: { query: { dry_run: true } }, body: draft };
+  const quote = useQuery({
+    queryKey: ['volume-quote', project, draft],
+    queryFn: () => body(http.POST('/v1/volumes', options)),
+    enabled: NAME.test(draft.name) && draft.size_bytes > 0,
+    placeholderData: keepPreviousData,
+    retry: false,
+  });
+  return (
+    <>
+      <Form.Item name="name" label={common.name} rules={[{ required: true, pattern: NAME, message: t.nameRule }]}>
+        <Input autoComplete="off" spellCheck={false} />
+      </Form.Item>
+      <Size min={0.001} />
+      <Form.Item name="region" label={common.region}>
+        <Select allowClear showSearch placeholder={t.ownRegion} options={useRegions().map((value) => ({ value }))} />
+      </Form.Item>
+      <ErrorAlert error={quote.error} />
+      {quote.data && <p aria-live="polite">{`${t.price}: ${perDay(quote.data)}`}</p>}
+    </>
+  );
+}
+
+function Actions({ volume }: { volume: Volume }): ReactNode {
+  const { can } = useAccess();
+  const { name, project, state, size_bytes } = volume;
+  const target = { headers: { 'X-Project': project }, params: { path: { volume: name } } };
+  return (
+    <>
+      {can('submit', project) && state === 'ready' && (
+        <DialogButton<{ gib: number }, unknown>
+          label={t.resize}
+          title={`${t.resize} ${name}`}
+          description={t.resizeEffect}
+          button={IN_ROW}
+          onSubmit={({ gib }) =>
+            http.PATCH('/v1/volumes/{volume}', { ...target, body: { size_bytes: Math.round(gib * GIB) } })
+          }
+        >
+          <Size min={size_bytes / GIB} />
+        </DialogButton>
+      )}
+      {can('cancel', project) && (
+        <DialogButton
+          danger
+          label={common.remove}
+          title={`${common.remove} ${name}`}
+          description={t.removeEffect}
+          button={IN_ROW}
+          onSubmit={() => http.DELETE('/v1/volumes/{volume}', target)}
+        />
+      )}
+    </>
+  );
+}
+
+function VolumeList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+  const { can } = useAccess();
+  const [, change] = useQueryParams();
+  const paging = usePaging();
+  const headers = { 'X-Project': project };
+  const volumes = useQuery({
+    queryKey: ['volumes', project, paging.query],
+    queryFn: () => body(http.GET('/v1/volumes', { headers, params: { query: paging.query } })),
+    ...POLL,
+  });
+  return (
+    <Panel flush>
+      <div className="toolbar">
+        <Select
+          showSearch
+          aria-label={common.project}
+          popupMatchSelectWidth={false}
+          value={project}
+          options={projects.map((value) => ({ value }))}
+          onChange={(value) => change({ project: value })}
+        />
+        <span className="spacer" />
+        {can('submit', project) && (
+          <DialogButton<Draft, unknown>
+            label={t.create}
+            title={t.create}
+            description={t.createEffect}
+            initialValues={{ gib: 10 }}
+            onSubmit={(draft) => http.POST('/v1/volumes', { headers, body: request(draft) })}
+          >
+            <DraftFields project={project} />
+          </DialogButton>
+        )}
+      </div>
+      <DataTable<Volume>
+        label={t.title}
+        query={volumes}
+        paging={paging}
+        rowKey={({ name }) => name}
+        empty={<Notice title={t.none}>{t.use}</Notice>}
+        columns={[
+          { title: common.name, cell: ({ name }) => <code>{name}</code> },
+          { title: t.place, cell: ({ region, host, pools }) => `${region} / ${host ?? pools.join(', ')}` },
+          {
+            title: common.state,
+            cell: ({ state, problem }) => (
+              <>
+                {states.status(state)}
+                {problem && <div className="muted">{problem}</div>}
+              </>
+            ),
+          },
+          { title: t.size, align: 'right', cell: ({ size_bytes }) => bytes(size_bytes) },
+          { title: t.used, align: 'right', cell: ({ used_bytes }) => bytes(used_bytes) },
+          { title: t.price, align: 'right', cell: perDay },
+          { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
+          actionsColumn((volume) => <Actions volume={volume} />),
+        ]}
+      />
+    </Panel>
+  );
+}
+
+export default function Volumes(): ReactNode {
+  const [params] = useQueryParams();
+  return (
+    <Page title={t.title} description={t.about}>
+      <Loaded query={useProjects('view')}>
+        {(projects) => {
+          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
+          return project ? <VolumeList projects={projects} project={project} /> : <NoPermission />;
+        }}
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,114 @@
+//! Volumes that keep their files between runs: in another region, and on a worker.
+
+use super::machines::{Machine, expect, invite, one_node};
+use super::models::{assert_says, run};
+use crate::tariffs::{cli, file, prints};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit, until};
+use serde_json::{Value, json};
+
+const TARIFF: &str = "name = 'disk'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
+    [price]\ncpu_core_hour = 0\nmemory_gib_hour = 0\nchip_hour = 1\nstorage_gib_hour = 64\n";
+
+fn task(script: &str, volumes: &[&str]) -> Value {
+    let mut task = shell_task("volume", script, &[]);
+    (task["volumes"], task["retry"]) = (json!(volumes), json!({ "max_attempts": 1 }));
+    task
+}
+
+async fn start(ring: &Ring, task: &Value) -> String {
+    let accepted = submit(&ring.client(0).unwrap(), task, &rand::random::<u64>().to_string()).await.unwrap();
+    accepted["id"].as_str().unwrap().to_owned()
+}
+
+async fn reaches(ring: &Ring, id: &str, state: &str) {
+    let client = ring.client(0).unwrap();
+    let task = async || client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap();
+    let reached = until(WAIT_TIMEOUT, || async { task().await["state"] == state }).await;
+    assert!(reached.is_ok(), "{}", task().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    prints(&ring, 1, &format!("tariff set {}", file(&ring, "disk.toml", TARIFF)), 0, "current");
+    prints(&ring, 1, "volume quota 40MiB --partner r0", 0, "r0");
+    prints(&ring, 0, "volume create cache --size 1GiB --in r1", 1, "causeway volume quota SIZE --partner r0");
+    prints(&ring, 0, "volume create cache --size 16MiB --in r1 --dry-run", 0, "24.000000 CNY");
+    assert_says(&ring, "default", &task("true", &["cache:c"]), "has no volume cache").await;
+    prints(&ring, 0, "volume create cache --size 16MiB --in r1", 0, "ready");
+    prints(&ring, 0, "volume create cache --size 16MiB", 5, "already has a volume");
+    prints(&ring, 0, "volume quota 17MiB --project default", 0, "default");
+    prints(&ring, 0, "volume create here --size 2MiB", 1, "do not fit");
+    prints(&ring, 0, "volume create here --size 1MiB", 0, "ready");
+    prints(&ring, 0, "volume quota unlimited --project default", 0, "default");
+    assert_says(&ring, "default", &task("true", &["cache:c", "here:h"]), "no run can have both").await;
+    prints(&ring, 0, "project create other", 0, "");
+    assert_says(&ring, "other", &task("true", &["cache:c"]), "has no volume cache").await;
+
+    // A later run has another user id, and still owns the private files.
+    let first = "umask 077; mkdir -p c/pip; echo one > c/pip/log; echo written > out";
+    assert_says(&ring, "default", &task(first, &["cache:c"]), "written").await;
+    ring.kill_and_restart(1).await.unwrap();
+    ring.kill_and_restart(0).await.unwrap();
+    ring.all_see_all().await.unwrap();
+    let mut second = task("echo two >> ~/pip/log && chmod 640 ~/pip/log && xargs < ~/pip/log > out", &[]);
+    second["volumes"] = json!([{ "name": "cache", "path": "home", "home": true }]);
+    assert_says(&ring, "default", &second, "one two").await;
+
+    let fill = "head -c 20000000 /dev/zero > c/large";
+    assert_says(&ring, "default", &task(&format!("{fill}; sleep 50"), &["cache:c"]), "causeway volume resize").await;
+    prints(&ring, 0, "volume resize cache --size 8MiB", 2, "can only grow");
+    prints(&ring, 0, "volume resize cache --size 32MiB", 0, "48.000000 CNY");
+    assert_says(&ring, "default", &task(&format!("{fill}; echo fits > out"), &["cache:c"]), "fits").await;
+    let client = ring.client(0).unwrap();
+    let volume = client.get("/v1/volumes/cache", vec![]).await.unwrap();
+    assert!(volume["used_bytes"].as_u64().is_some_and(|used| used >= 20_000_000), "{volume}");
+
+    let user = start(&ring, &task("sleep 50", &["cache:c"])).await;
+    reaches(&ring, &user, "running").await;
+    prints(&ring, 0, "volume delete cache -y", 5, &user);
+    prints(&ring, 0, &format!("cancel {user}"), 0, "");
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "volume delete cache -y").0 == 0 }).await.unwrap();
+    let id = volume["id"].as_str().unwrap();
+    until(WAIT_TIMEOUT, || async { !cli(&ring, 1, "volume list --hosted").1.contains(id) }).await.unwrap();
+    assert!(!e2e::ring::files_below(&ring.nodes[1].data_dir).iter().any(|path| path.ends_with("large")));
+
+    // Each size is one receipt, which both regions sign.
+    let signed = async |at: usize| {
+        let page = ring.client(at).unwrap().get("/v1/receipts", vec![("task", Some(id.to_owned()))]).await.unwrap();
+        let confirmed = items(&page).into_iter().filter(|receipt| receipt["state"] == "confirmed");
+        let figures = |it: Value| (it["price_hour_micro"].as_u64().unwrap(), it["amount_micro"].to_string());
+        confirmed.map(figures).collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let are_signed = until(WAIT_TIMEOUT, || async { signed(0).await.len() == 2 && signed(1).await.len() == 2 }).await;
+    assert!(are_signed.is_ok(), "{}", cli(&ring, 0, "receipt list -o wide").1);
+    let bought = signed(0).await;
+    assert_eq!(bought, signed(1).await);
+    assert!(bought.keys().eq(&[1_000_000, 2_000_000]) && bought.values().all(|amount| amount != "0"), "{bought:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_waits_for_the_worker_that_has_its_volume() {
+    let (ring, _port) = one_node().await;
+    let _a = Machine::join(&ring, "a", &invite(&ring));
+    let mut b = Machine::join(&ring, "b", &invite(&ring));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    prints(&ring, 0, "volume create data --size 4MiB --pool workers --host c", 1, "no worker c");
+    prints(&ring, 0, "volume create data --size 4MiB --pool workers --host b", 0, "ready");
+    prints(&ring, 0, "volume create more --size 4MiB", 0, "ready");
+    // Each takes a whole worker, so they run one after the other.
+    let mut count = task("echo x >> d/log; cp d/log m/; sleep 0.3; wc -l < m/log > out", &["data:d", "more:m"]);
+    count["resources"]["cpu"] = json!(1);
+    let mut counts = futures::future::join_all([(); 3].map(|()| run(&ring, "default", &count, WAIT_TIMEOUT))).await;
+    counts.sort();
+    assert_eq!(counts, ["1\n", "2\n", "3\n"]);
+
+    b.kill();
+    expect(&ring, "a:ready:0 b:offline:0", 1).await;
+    prints(&ring, 0, "volume get data", 0, "worker b is offline");
+    let waiting = start(&ring, &count).await;
+    assert_says(&ring, "default", &task("echo elsewhere > out", &[]), "elsewhere").await;
+    b.start(&ring);
+    assert_eq!(ended(&ring.client(0).unwrap(), &waiting, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    assert_says(&ring, "default", &count, "5").await;
+}
