@@ -174,3 +174,29 @@ def test_a_volume_keeps_files_between_tasks(client):
 def test_a_model_is_not_taken_for_a_local_file(client):
     with pytest.raises(ApiError, match="no secret HUB"):
         client.submit({"name": "m", "run": "ls", "inputs": [{"path": "m", "from": "hf://a/b", "token_secret": "HUB"}]})
+
+
+def test_a_dataset_is_uploaded_read_written_and_downloaded(client, tmp_path):
+    source, files = tmp_path / "words", {"a.txt": b"a", "deep/big.bin": random.randbytes(300_000)}
+    (source / "deep").mkdir(parents=True)
+    for name, content in files.items():
+        (source / name).write_bytes(content)
+    (source / "deep/big.bin").chmod(0o755)
+    first = client.put_dataset("words", source)
+    assert client.put_dataset("words", source).reference == first.reference == "words@1"
+    assert client.put_dataset("words", source / "a.txt").version == 2
+
+    outputs = [{"path": "out/", "to": "data:copied"}]
+    document = {"name": "copies", "workdir": tmp_path, "inputs": [first.source], "outputs": outputs}
+    client.wait(client.submit({**document, "run": "mkdir out; cp -r words/. out"}), timeout=60)
+    for name in ("words@1", "copied"):
+        root = tmp_path / f"saved-{name}"
+        assert {str(path.relative_to(root)): path.read_bytes() for path in client.download_dataset(name, root)} == files
+        assert os.access(root / "deep/big.bin", os.X_OK)
+
+    assert [one.reference for one in client.datasets()] == ["copied@1", "words@2"]
+    client.delete_dataset(first)
+    assert [one.version for one in client.datasets("words")] == [2]
+    with pytest.raises(ApiError) as gone:
+        client.dataset(first)
+    assert gone.value.status == 404

@@ -25,6 +25,12 @@ export const tasks: Section = {
       component: lazy(() => import('./storage/Volumes')),
     },
     {
+      path: '/tasks/datasets',
+      label: ['Datasets', '数据集'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./datasets/Datasets')),
+    },
+    {
       path: '/tasks/storage',
       label: ['Storage', '存储'],
       allowed: (access) => access.canAnywhere('view'),

@@ -5,6 +5,7 @@ from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeou
 from .models import (
     Artifact,
     Checkpoint,
+    Dataset,
     LogEntry,
     Offer,
     Plan,
@@ -24,6 +25,7 @@ __all__ = [
     "CausewayError",
     "Checkpoint",
     "Client",
+    "Dataset",
     "Document",
     "LogEntry",
     "Offer",

@@ -115,7 +115,7 @@ class Connection:
         while True:
             try:
                 with self.open(method, path, **options) as response:
-                    result: Json = json.loads(response.read())
+                    result: Json = json.loads(response.read() or "{}")
                     return result
             except Unreachable:
                 if not delays:

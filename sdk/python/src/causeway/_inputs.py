@@ -25,6 +25,8 @@ PARTS_TARGET = 500
 ENTRY_BYTES = 4096
 PATH_BYTES_MAX = 700
 NAMES_SHOWN = 5
+# The sources of folders that hide what is at their place.
+MOUNTED = ("data:", "hf://", "modelscope://", "volume:")
 # Left out of the note about ignored files.
 USUALLY_IGNORED = ("__pycache__", "node_modules", "target", "venv", ".venv", ".git", ".DS_Store", ".idea")
 USUALLY_IGNORED_ENDS = (".pyc", ".ipynb_checkpoints", ".mypy_cache", ".pytest_cache", ".ruff_cache")
@@ -84,6 +86,25 @@ class Inputs:
         except OSError as error:
             raise CausewayError(f"cannot read an input: {error}") from error
         return {**resolved, "inputs": inputs}
+
+    def dataset(self, name: str, source: Path) -> Json:
+        """Describes a folder or a file as the content of a dataset."""
+        try:
+            root = source.expanduser().absolute()
+            if root.is_file():
+                root, entries = root.parent, [Entry(root, root.stat(), None)]
+            else:
+                selection = Selection(name, root := root.resolve())
+                listing = select(selection, root, set(), self._follows_links)
+                listing.ignored_by_git = []
+                _report(selection, listing)
+                entries = listing.entries
+            if not (files := sum(stat.S_ISREG(entry.status.st_mode) for entry in entries)):
+                raise CausewayError(f"{source} has no files")
+            folder = self._split(root, entries, {})
+        except OSError as error:
+            raise CausewayError(f"cannot read the dataset: {error}") from error
+        return {"digest": folder["digest"], "size_bytes": folder["size_bytes"], "files": files}
 
     def upload(self, connection: Connection) -> None:
         digests = list(self._parts)
@@ -209,7 +230,7 @@ def _replaced(folder: Selection, inputs: list[Json | Selection]) -> set[Path]:
         if isinstance(other, Selection):
             wins = not other.pattern and other.root == path.resolve()
         else:
-            wins = "from" not in other and not other.get("folder")
+            wins = other["from"].startswith(MOUNTED) if "from" in other else not other.get("folder")
         if wins or path.is_symlink() or not path.is_dir():
             replaced.add(path)
     return replaced

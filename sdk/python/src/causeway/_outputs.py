@@ -49,6 +49,10 @@ def _unpack(archive: tarfile.TarFile, root: Path, into: str, merge: Merge | None
         if entry.isdir():
             path.mkdir(entry.mode & 0o777 | 0o700, exist_ok=True)
             continue
+        # A hard link to itself carries the mode of a file that was written before.
+        if entry.islnk() and entry.linkname == entry.name and path.is_file() and not path.is_symlink():
+            path.chmod(path.stat().st_mode & 0o666 & entry.mode | entry.mode & 0o111 | 0o400)
+            continue
         with _draft(path) as draft:
             if entry.issym():
                 if not is_safe_link(entry.linkname, len(PurePosixPath(name).parts) - 1):

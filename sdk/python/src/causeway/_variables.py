@@ -8,7 +8,7 @@ from .errors import CausewayError
 from .models import Json
 
 INPUTS_MAX = 1000
-REMOTE = ("s3://", "https://", "http://", "task:", "hf://", "modelscope://")
+REMOTE = ("s3://", "https://", "http://", "task:", "data:", "hf://", "modelscope://")
 INDEX = "CAUSEWAY_ARRAY_INDEX"
 REFERENCE = re.compile(rf"\$(?:\{{(\w+)}}|({INDEX}|\w+))", re.ASCII)
 

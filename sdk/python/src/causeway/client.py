@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
+from ._datasets import DatasetCalls
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._merge import Merge
@@ -32,7 +33,7 @@ LOG_START = "start:0:0"
 CHECKPOINT_POLL_SECONDS = 60
 
 
-class Client:
+class Client(DatasetCalls):
     """A client of one node.
 
     Arguments default to CAUSEWAY_ADDR, CAUSEWAY_TOKEN, CAUSEWAY_PROJECT and CAUSEWAY_CA_FILE, and then to the context

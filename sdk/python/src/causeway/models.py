@@ -180,6 +180,33 @@ class Artifact:
 
 
 @dataclass(frozen=True)
+class Dataset:
+    """One version of a dataset. A task reads it as `dataset.source`."""
+
+    name: str
+    version: int
+    size_bytes: int | None
+    residency: list[str]
+    classifications: list[str]
+    stored_in: list[str]
+    cached_in: list[str]
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        lists = raw["residency"], raw["classifications"], raw["stored_in"], raw["cached_in"]
+        return cls(raw["name"], raw["version"], raw.get("size_bytes"), *lists, raw)
+
+    @property
+    def reference(self) -> str:
+        return f"{self.name}@{self.version}"
+
+    @property
+    def source(self) -> str:
+        return f"data:{self.reference}"
+
+
+@dataclass(frozen=True)
 class Checkpoint:
     """A saved copy of a task's checkpoint folder."""
 

@@ -6,7 +6,7 @@ import { ApiError } from '@/api/error';
 import type { Draft } from './draft';
 import { packFolder } from './folder';
 
-const REMOTE = /^(task:|\w+:\/\/)/;
+const REMOTE = /^(task:|data:|\w+:\/\/)/;
 
 type Stored = Pick<Schema['ArtifactView'], 'digest' | 'size_bytes'>;
 

@@ -1,0 +1,219 @@
+/** A project's datasets, their versions, and the regions that have them. */
+
+import { useQuery } from '@tanstack/react-query';
+import { Button, Form, Select } from 'antd';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { body, http, POLL, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { CodeBlock, CopyButton } from '@/ui/Copy';
+import { DataTable } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { bytes, number } from '@/ui/format';
+import { Facts, Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Time } from '@/ui/Time';
+import { usePaging, useQueryParams } from '@/ui/url';
+import { useProjects, useRegions } from '../choices';
+import { taskPath } from '../task';
+import { Cache } from './Cache';
+
+type Dataset = Schema['DatasetView'];
+
+const t = texts({
+  title: ['Datasets', '数据集'],
+  about: [
+    'Folders that are uploaded once, cached in each region, and read by tasks as data:NAME.',
+    '上传一次、在各区域缓存的目录，任务通过 data:名称 读取。',
+  ],
+  all: ['All datasets', '全部数据集'],
+  version: ['Version', '版本'],
+  size: ['Size', '大小'],
+  files: ['Files', '文件数'],
+  stored: ['Stored in', '存储区域'],
+  cached: ['Cached in', '缓存区域'],
+  restrictions: ['Restricted to', '限制范围'],
+  input: ['Input', '输入'],
+  site: ['Folder of the site', '本站目录'],
+  pools: ['Pools', '资源池'],
+  writer: ['Output of', '来源任务'],
+  none: ['This project has no datasets', '该项目没有数据集'],
+  copy: ['Copy to…', '复制到…'],
+  copyEffect: ['The region stores it until the copy is deleted.', '该区域将一直保存此副本，直到副本被删除。'],
+  copying: [(region: string) => `copying to ${region}`, (region: string) => `正在复制到 ${region}`],
+  failed: [(region: string) => `the copy to ${region} failed`, (region: string) => `复制到 ${region} 失败`],
+  remove: [(name: string) => `Delete ${name}`, (name: string) => `删除 ${name}`],
+  removeEffect: ['This cannot be undone. Other versions stay.', '此操作无法撤销。其他版本不受影响。'],
+  what: ['What to delete', '删除范围'],
+  everywhere: ['The version, in all regions', '所有区域中的该版本'],
+  only: [(region: string) => `Only the copy in ${region}`, (region: string) => `仅 ${region} 中的副本`],
+});
+
+function Places({ dataset }: { dataset: Dataset }): ReactNode {
+  return (
+    <>
+      {dataset.stored_in.join(', ')}
+      {dataset.copying.map(({ region, failed, done_bytes, detail }) => (
+        <div key={region} className="muted">
+          {failed ? t.failed(region) : `${t.copying(region)}, ${bytes(done_bytes)}`}
+          {detail && `: ${detail}`}
+        </div>
+      ))}
+    </>
+  );
+}
+
+function Details({ dataset: { project, reference } }: { dataset: Dataset }): ReactNode {
+  const request = { headers: { 'X-Project': project }, params: { path: { dataset: reference } } };
+  const query = useQuery({
+    queryKey: ['dataset', project, reference],
+    queryFn: () => body(http.GET('/v1/datasets/{dataset}', request)),
+  });
+  const input = `data:${reference}`;
+  return (
+    <Loaded query={query}>
+      {(dataset) => (
+        <Facts
+          items={[
+            [
+              t.input,
+              <span key="input" className="row">
+                <code>{input}</code> <CopyButton text={input} />
+              </span>,
+            ],
+            [t.cached, dataset.cached_in.join(', ')],
+            [t.site, dataset.site_folder],
+            [t.pools, dataset.pools.join(', ')],
+            [t.writer, dataset.task && <Link to={taskPath(dataset.task)}>{dataset.task}</Link>],
+            [common.user, dataset.created_by],
+          ]}
+        />
+      )}
+    </Loaded>
+  );
+}
+
+function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
+  const { can } = useAccess();
+  const { project, reference: dataset, stored_in } = found;
+  const targets = useRegions().filter((region) => !found.site_folder && !stored_in.includes(region));
+  const places = [...new Set([...stored_in, ...found.copying.map(({ region }) => region)])];
+  const headers = { 'X-Project': project };
+  const copy = (region: string) => ({ headers, params: { path: { dataset, region } } });
+  return (
+    <>
+      {can('submit', project) && targets.length > 0 && (
+        <DialogButton<{ region: string }, unknown>
+          label={t.copy}
+          confirm={common.copy}
+          title={dataset}
+          description={t.copyEffect}
+          button={IN_ROW}
+          onSubmit={({ region }) => http.PUT('/v1/datasets/{dataset}/copies/{region}', copy(region))}
+        >
+          <Form.Item name="region" label={common.region} rules={[{ required: true }]}>
+            <Select options={targets.map((value) => ({ value }))} />
+          </Form.Item>
+        </DialogButton>
+      )}
+      {can('cancel', project) && (
+        <DialogButton<{ region?: string }, unknown>
+          danger
+          label={common.remove}
+          title={t.remove(dataset)}
+          description={t.removeEffect}
+          button={IN_ROW}
+          initialValues={{ region: '' }}
+          onSubmit={({ region }) =>
+            region
+              ? http.DELETE('/v1/datasets/{dataset}/copies/{region}', copy(region))
+              : http.DELETE('/v1/datasets/{dataset}', { headers, params: { path: { dataset } } })
+          }
+        >
+          {places.length > 1 && (
+            <Form.Item name="region" label={t.what}>
+              <Select
+                options={[
+                  { value: '', label: t.everywhere },
+                  ...places.map((value) => ({ value, label: t.only(value) })),
+                ]}
+              />
+            </Form.Item>
+          )}
+        </DialogButton>
+      )}
+    </>
+  );
+}
+
+function DatasetList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+  const [{ name }, change] = useQueryParams();
+  const paging = usePaging();
+  const query = { ...paging.query, name };
+  const datasets = useQuery({
+    queryKey: ['datasets', project, query],
+    queryFn: () => body(http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query } })),
+    ...POLL,
+  });
+  const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;
+  return (
+    <Panel flush>
+      <div className="toolbar">
+        <Select
+          showSearch
+          aria-label={common.project}
+          popupMatchSelectWidth={false}
+          value={project}
+          options={projects.map((value) => ({ value }))}
+          onChange={(value) => change({ project: value, name: null })}
+        />
+        {name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}
+      </div>
+      <DataTable<Dataset>
+        label={t.title}
+        query={datasets}
+        paging={paging}
+        rowKey={({ reference }) => reference}
+        expandable={{ columnTitle: common.details, expandedRowRender: (dataset) => <Details dataset={dataset} /> }}
+        empty={
+          <Notice title={t.none}>
+            <CodeBlock text={`causeway data put corpus ./corpus --project ${project}`} />
+          </Notice>
+        }
+        columns={[
+          { title: common.name, cell: (row) => (name ? row.name : <Link to={versions(row.name)}>{row.name}</Link>) },
+          { title: t.version, align: 'right', cell: ({ version }) => version },
+          { title: t.size, align: 'right', cell: ({ size_bytes }) => bytes(size_bytes) },
+          { title: t.files, align: 'right', secondary: true, cell: ({ files }) => number(files) },
+          { title: t.stored, wrap: true, cell: (dataset) => <Places dataset={dataset} /> },
+          {
+            title: t.restrictions,
+            secondary: true,
+            cell: ({ residency, classifications }) => [...residency, ...classifications].join(', '),
+          },
+          { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
+          actionsColumn((dataset) => <Actions dataset={dataset} />),
+        ]}
+      />
+    </Panel>
+  );
+}
+
+export default function Datasets(): ReactNode {
+  const [params] = useQueryParams();
+  const { can } = useAccess();
+  return (
+    <Page title={t.title} description={t.about}>
+      <Loaded query={useProjects('view')}>
+        {(projects) => {
+          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
+          return project ? <DatasetList projects={projects} project={project} /> : <NoPermission />;
+        }}
+      </Loaded>
+      {can('inspect') && <Cache />}
+    </Page>
+  );
+}

@@ -1,0 +1,118 @@
+"""The client's calls for datasets."""
+
+import json
+import os
+import tempfile
+import time
+from collections.abc import Sequence
+from itertools import chain
+from pathlib import Path
+from urllib.parse import quote
+
+from ._http import Connection
+from ._inputs import Inputs
+from ._outputs import save
+from .errors import CausewayError
+from .models import Artifact, Dataset, Json
+
+POLL_SECONDS = 0.3
+
+
+class DatasetCalls:
+    """A dataset is given as a `Dataset`, as `NAME@VERSION`, or as `NAME` for the latest version."""
+
+    _connection: Connection
+
+    def put_dataset(
+        self,
+        name: str,
+        source: str | os.PathLike[str],
+        *,
+        residency: str | Sequence[str] | None = None,
+        classification: str | Sequence[str] | None = None,
+        follow_links: bool = False,
+    ) -> Dataset:
+        """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
+
+        The restrictions default to those of the latest version. An empty list lifts one.
+        """
+        given = {"residency": residency, "classifications": classification}
+        new = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}
+        self._connection.call("PUT", _path(name), params={"dry_run": True}, json=new)
+        with tempfile.TemporaryDirectory() as scratch:
+            inputs = Inputs(Path(), Path(scratch), follow_links)
+            content = inputs.dataset(name, Path(source))
+            inputs.upload(self._connection)
+        return Dataset.parse(self._connection.call("PUT", _path(name), json=new | content))
+
+    def datasets(self, name: str | None = None) -> list[Dataset]:
+        """Lists the latest version of each of the project's datasets, or all versions of `name`."""
+        found: list[Dataset] = []
+        params = {"name": name} if name else {}
+        while True:
+            page = self._connection.call("GET", "/v1/datasets", params=params)
+            found += map(Dataset.parse, page["items"])
+            if not page.get("next_page_token"):
+                return found
+            params["page_token"] = page["next_page_token"]
+
+    def dataset(self, dataset: Dataset | str) -> Dataset:
+        """Returns a version, with the regions that store or cache it."""
+        return Dataset.parse(self._connection.call("GET", _path(dataset)))
+
+    def download_dataset(self, dataset: Dataset | str, folder: str | os.PathLike[str]) -> list[Path]:
+        """Verifies and writes a dataset's files into `folder`, over those of the same names. Returns their places."""
+        found = Dataset.parse(self._connection.call("POST", _path(dataset) + "/fetch"))
+        if found.raw["copying"]:
+            self._await_copy(found, found.raw["copying"][0]["region"])
+        root, written = Path(folder), []
+        try:
+            root.mkdir(parents=True, exist_ok=True)
+            for part in self._parts(found):
+                written += save(part, self._connection.download(part.digest), root)
+        except OSError as error:
+            raise CausewayError(f"cannot save the dataset: {error}") from error
+        return written
+
+    def copy_dataset(self, dataset: Dataset | str, region: str, *, wait: bool = True) -> Dataset:
+        """Stores a copy in another region, where it stays until it is deleted."""
+        found = Dataset.parse(self._connection.call("PUT", f"{_path(dataset)}/copies/{quote(region, safe='')}"))
+        return self._await_copy(found, region) if wait else found
+
+    def delete_dataset(self, dataset: Dataset | str, *, region: str | None = None, force: bool = False) -> None:
+        """Deletes a version, all versions of a plain name, or only the copy in `region`.
+
+        `force` deletes it even if a task that has not ended reads it.
+        """
+        if region:
+            self._connection.call("DELETE", f"{_path(dataset)}/copies/{quote(region, safe='')}")
+        else:
+            self._connection.call("DELETE", _path(dataset), params={"force": force})
+
+    def _await_copy(self, dataset: Dataset, region: str) -> Dataset:
+        while found := self.datasets(dataset.reference):
+            copy: Json = next((one for one in found[0].raw["copying"] if one["region"] == region), {})
+            if not copy and region in found[0].stored_in:
+                return found[0]
+            if not copy or copy["failed"]:
+                why = copy.get("detail", "the copy was withdrawn")
+                raise CausewayError(f"failed to copy {dataset.reference} to {region}: {why}")
+            time.sleep(POLL_SECONDS)
+        raise CausewayError(f"{dataset.reference} was deleted")
+
+    def _parts(self, dataset: Dataset) -> list[Artifact]:
+        """The files come first, because the archives carry their modes."""
+        whole = Artifact(dataset.reference, dataset.raw["digest"], dataset.raw["size_bytes"], False, ".")
+        chunks, head = self._connection.download(whole.digest), b""
+        while len(head) < 512 and (chunk := next(chunks, None)) is not None:
+            head += chunk
+        # A task's output is one archive, and a tar header contains NUL.
+        if b"\0" in head[:512]:
+            return [whole]
+        manifest = json.loads(b"".join(chain([head], chunks)))
+        archives = ({"path": dataset.reference, "unpack_into": ".", **part} for part in manifest.get("archives", []))
+        return [Artifact.parse(part) for part in chain(manifest.get("files", []), archives)]
+
+
+def _path(dataset: Dataset | str) -> str:
+    return "/v1/datasets/" + quote(dataset.reference if isinstance(dataset, Dataset) else dataset, safe="")
