@@ -7,7 +7,7 @@ use crate::evidence::{Citation, Evidence, Kind, Subject};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{
-    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, TaskEvent,
+    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, SpotHistory, SpotTerms, TaskEvent,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -86,8 +86,17 @@ impl Observer {
                 None
             }
             Record::Event(event) => self.of_event(event, rows),
-            Record::EndedRun(run) => self.of_abandoned_run(run),
-            Record::Custody(custody) => self.of_custody(custody),
+            // A preemption keeps the terms of spot capacity.
+            Record::EndedRun(run) => {
+                let preempted = SpotHistory::of(&rows.get(Row::Task(run.task))).last_preempted;
+                self.of_abandoned_run(run).filter(|_| preempted != Some(run.fence))
+            }
+            Record::Lease(lease) if SpotTerms::is_preempted(&rows.get(Row::Lease(lease.attempt))) => None,
+            Record::Custody(custody) => {
+                let preempted = SpotHistory::of(&rows.get(Row::Task(custody.task))).last_preempted;
+                let is_preempted = custody.binding.as_deref().is_some_and(|binding| Some(binding.fence) == preempted);
+                self.of_custody(custody).filter(|_| !is_preempted)
+            }
             Record::Unseated(custody) => self.of_custody(custody),
             Record::Lease(lease) => of_lease(now, lease, &partner_of),
             _ => None,

@@ -4,6 +4,7 @@
 
 mod datasets;
 mod features;
+mod flexibility;
 mod json;
 mod models;
 mod notify;
@@ -15,6 +16,7 @@ pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, Pinn
 pub use features::JobFeatures;
 pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
+pub use flexibility::{CapacityKind, ParseStartError, StartTime};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
@@ -86,6 +88,16 @@ pub struct JobOptions {
     /// A booking of the project. The task runs only on its servers, and at no charge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub booking: Option<String>,
+    /// Whether the provider may take the capacity back, in return for a discount. Default `guaranteed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<CapacityKind>,
+    /// When the first run may be placed. Default `now`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<StartTime>,
+    /// What a tonne of CO2 adds to a run's price when places and times are compared, in whole units of the pool's
+    /// currency. It is not charged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub price_per_tonne: Option<u32>,
     /// Runs the task once for each index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub array: Option<TaskArray>,

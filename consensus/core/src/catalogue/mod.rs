@@ -24,5 +24,5 @@ mod wire;
 pub use publisher::Publisher;
 pub use subscriber::{FETCH_TIMEOUT_MS, Subscriber, Update};
 pub use supply::{Catalogue, Listing, PoolDetails, PoolTerms, Supply};
-pub(crate) use supply::{ClassEntry, ClassStatus, PoolEntry, PoolStatus, ShapePlace, ShapeStatus};
+pub(crate) use supply::{ClassEntry, ClassStatus, PoolEntry, PoolStatus, Reclaimable, Room, ShapePlace, ShapeStatus};
 pub use wire::{CatalogueError, FETCH_BYTES_MAX, REPORT_BYTES_MAX, Report};

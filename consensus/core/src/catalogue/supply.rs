@@ -1,6 +1,6 @@
 //! What a region offers: the static facts of its pools, and their free capacity.
 
-use crate::negotiation::{BestPlace, ClassPrice, Digest, Shape};
+use crate::negotiation::{BestPlace, ClassPrice, Digest, Outlook, Shape, SpotTerms};
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ChipModel, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -49,6 +49,12 @@ pub struct PoolDetails {
     /// Its server classes whose runs get no device for their chips. Peers learn this from each offer's terms.
     #[serde(skip)]
     pub declared_chips: BTreeSet<String>,
+    /// The terms on which it sells spot capacity, unless a tariff has any. Peers receive them in [`PoolTerms`].
+    #[serde(skip)]
+    pub spot: Option<SpotTerms>,
+    /// For the server classes that have several networks, the servers in each. A gang runs within one.
+    #[serde(skip)]
+    pub domains: BTreeMap<String, Vec<BTreeSet<u32>>>,
 }
 
 /// The terms of sale that a pool's one price list cannot state. Peers receive them by position.
@@ -63,6 +69,10 @@ pub struct PoolTerms {
     pub class_prices: BTreeMap<SmolStr, ClassPrice>,
     /// The price of one GiB of results that leave its region, in millionths.
     pub egress_gib_micro: u64,
+    /// `None` if it sells no spot capacity.
+    pub spot: Option<SpotTerms>,
+    /// `None` if neither its prices nor its carbon intensity are expected to change.
+    pub outlook: Option<Arc<Outlook>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +126,27 @@ pub(crate) struct ClassStatus {
     pub whole_chips: u32,
     /// Bit n is set if some chip has at least n and fewer than n + 1 tenths free.
     pub chip_tenths: u16,
+    /// What would be free without the spot runs, if it has any.
+    pub reclaimable: Option<Room>,
 }
+
+/// The free capacity of a server class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Room {
+    pub free: Quantity,
+    /// The most of each resource on any one server.
+    pub largest_fit: Quantity,
+}
+
+impl Room {
+    /// Whether a task may fit that needs `each` on each of its servers and `total` in all.
+    pub fn may_fit(&self, each: &Quantity, total: &Quantity) -> bool {
+        self.largest_fit.fits(each) && self.free.fits(total)
+    }
+}
+
+/// [`ClassStatus::reclaimable`] by pool and class.
+pub(crate) type Reclaimable = BTreeMap<(SmolStr, SmolStr), Room>;
 
 /// A task shape, how often the region's own tasks requested it, and its best placement if it fits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,11 +191,19 @@ pub struct Listing {
     pub catalogue: Arc<Catalogue>,
     /// For each of the digest's shapes, the position of its best class.
     pub(crate) best_classes: Arc<[u32]>,
+    pub(crate) reclaimable: Arc<Reclaimable>,
 }
 
 impl Listing {
     pub(crate) fn new(member: MemberId, version: (u64, u64), ttl_ms: u64, supply: &Supply) -> Self {
+        let reclaimable = supply.catalogue.pools.iter().zip(&supply.pools).flat_map(|(pool, status)| {
+            let classes = pool.classes.iter().zip(&status.classes);
+            classes.filter_map(move |(class, it)| {
+                it.reclaimable.map(|room| ((pool.name.clone(), class.name.clone()), room))
+            })
+        });
         Self {
+            reclaimable: Arc::new(reclaimable.collect()),
             digest: Arc::new(crate::legacy::digest::pack(member, version, ttl_ms, supply)),
             catalogue: Arc::clone(&supply.catalogue),
             best_classes: supply.shapes.iter().map(|shape| shape.best.map_or(0, |best| best.class)).collect(),

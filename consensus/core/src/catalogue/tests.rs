@@ -37,7 +37,14 @@ fn supply(pools: usize) -> Supply {
         details: PoolDetails::default(),
         terms: PoolTerms { requires_chips: number == 1, ..PoolTerms::default() },
     };
-    let class = ClassStatus { servers: 1, free: SERVER, largest_fit: SERVER, whole_chips: 1 << 8, chip_tenths: 5 };
+    let class = ClassStatus {
+        servers: 1,
+        free: SERVER,
+        largest_fit: SERVER,
+        whole_chips: 1 << 8,
+        chip_tenths: 5,
+        reclaimable: None,
+    };
     let status = PoolStatus { cordoned: false, down: false, waiting: 3, ready_in_s: Some(60), classes: vec![class] };
     let shape = |asked| ShapeStatus {
         shape: Shape::of(&SERVER),

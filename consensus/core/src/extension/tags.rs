@@ -67,6 +67,18 @@ tags! {
     /// On a task and on a lease: the booking that it runs on.
     pub(crate) BOOKING: cpi::ids::TaskId = optional(255);
 
+    // Spot capacity and deferred starts: from 270.
+    /// On an offer, an acceptance and its lease: the provider may preempt the run on these terms.
+    pub(crate) SPOT: crate::negotiation::SpotTerms = optional(270);
+    /// On a task: its spot terms and preemptions.
+    pub(crate) SPOT_HISTORY: crate::negotiation::SpotHistory = optional(271);
+    /// On a spot lease: when its program started.
+    pub(crate) SPOT_BEGAN: crate::time::Timestamp = optional(272);
+    /// On a task: its document has `capacity`, `start` or `price_per_tonne`, which earlier releases cannot read.
+    pub(crate) FLEXIBILITY_FIELDS: bool = critical(273);
+    /// A notice: the work that waits for its best start at the sender, without and with chips.
+    pub(crate) DEFERRED_WORK: [u64; 2] = optional(274);
+
     // Charging: from 96.
     /// On an offer, an acceptance and its lease: the terms by which the run is charged.
     pub(crate) CHARGING: crate::negotiation::ChargingTerms = optional(96);

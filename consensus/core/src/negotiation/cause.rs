@@ -33,6 +33,8 @@ pub enum Cause {
     Promised,
     /// The run was stopped because its booking ended.
     BookingEnd,
+    /// The run had spot capacity, which a guaranteed task needed.
+    Preemption,
 }
 
 impl Cause {

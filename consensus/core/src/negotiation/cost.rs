@@ -20,6 +20,13 @@ pub fn price_of(price_hour_micro: u64, ms: u64) -> u64 {
     u64::try_from((u128::from(price_hour_micro) * u128::from(ms)).div_ceil(HOUR_MS)).unwrap_or(u64::MAX)
 }
 
+/// The time from SIGTERM to SIGKILL when a run of the task is stopped.
+pub(super) fn grace_ms(task: &TaskDocument) -> u64 {
+    let has_chips = task.all_resources().any(|it| it.chips.is_some() || it.compute.is_some());
+    let default_ms = DEFAULT_GRACE_MS[usize::from(has_chips || task.job.checkpoint.is_some())];
+    task.job.grace_period.map_or(default_ms, |grace| grace.ms.min(GRACE_PERIOD_MS_MAX))
+}
+
 /// How long one run of a task can be charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -33,11 +40,8 @@ pub struct RunTime {
 impl RunTime {
     /// That of a task.
     pub fn of(task: &TaskDocument) -> Self {
-        let has_chips = task.all_resources().any(|it| it.chips.is_some() || it.compute.is_some());
-        let default_ms = DEFAULT_GRACE_MS[usize::from(has_chips || task.job.checkpoint.is_some())];
-        let grace_ms = task.job.grace_period.map_or(default_ms, |grace| grace.ms.min(GRACE_PERIOD_MS_MAX));
         let upload_ms = if task.job.uploads.is_empty() { 0 } else { UPLOAD_MS };
-        Self { limit_ms: task.max_runtime.ms, stop_ms: grace_ms + upload_ms + SIGNAL_MS }
+        Self { limit_ms: task.max_runtime.ms, stop_ms: grace_ms(task) + upload_ms + SIGNAL_MS }
     }
 
     /// Like [`Self::of`], but parses `document` only if it may matter.

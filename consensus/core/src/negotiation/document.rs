@@ -1,7 +1,9 @@
 //! Reads the task document that records and messages carry as JSON text.
 
+use bytes::Bytes;
 use cpi::task::job::{Amount, TaskDocument};
 use cpi::task::{Resources, TaskSpec};
+use serde_json::{Map, Value};
 
 /// Parses a stored or received task document.
 ///
@@ -15,6 +17,13 @@ pub fn read_document(json: &[u8]) -> serde_json::Result<TaskDocument> {
         Ok(spec) if spec.inputs.iter().all(|input| input.from.is_none()) && !may_omit_amounts(&spec) => Ok(spec.into()),
         _ => serde_json::from_str(text),
     }
+}
+
+/// A document with its top-level fields changed. One that cannot be parsed stays as it is.
+pub(super) fn edit_document(json: &[u8], edit: impl FnOnce(&mut Map<String, Value>)) -> Bytes {
+    let Ok(mut fields) = serde_json::from_slice(json) else { return Bytes::copy_from_slice(json) };
+    edit(&mut fields);
+    Value::Object(fields).to_string().into()
 }
 
 /// Whether a variant with chips has a default amount. Only a [`TaskDocument`] records whether it was written.

@@ -11,7 +11,7 @@ use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 
 /// A document without any of these texts needs no feature. Inputs, outputs and checkpoints all have a `path`.
-const MARKERS: [&str; 5] = ["\"path\"", "secret", "\"grace_period\"", "\"args\"", "\"user\""];
+const MARKERS: [&str; 6] = ["\"capacity\"", "\"path\"", "secret", "\"grace_period\"", "\"args\"", "\"user\""];
 
 /// The features that a task document needs; none if it cannot be parsed.
 pub fn features_of(document: &[u8]) -> JobFeatures {

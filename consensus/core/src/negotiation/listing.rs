@@ -128,6 +128,7 @@ fn status(provider: &Provider, pool: u16, spec: &PoolSpec) -> PoolStatus {
             largest_fit: if_open(capacity.largest_fit(pool, class)),
             whole_chips,
             chip_tenths,
+            reclaimable: provider.reclaimable(pool, class).filter(|_| !is_closed),
         }
     });
     PoolStatus {

@@ -41,6 +41,7 @@ mod document;
 mod event;
 mod external;
 mod features;
+mod forecast;
 mod frame;
 mod funds;
 mod input;
@@ -68,6 +69,7 @@ mod region;
 mod rows;
 mod shape;
 mod share;
+mod spot;
 mod start_failure;
 mod stay;
 mod target;
@@ -98,6 +100,7 @@ pub use event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
 pub use external::{External, Pin, Scores};
 pub(crate) use features::JobNeeds;
 pub use features::features_of;
+pub use forecast::{ClassOutlook, HISTORY_HOURS, HOUR_MS, Outlook, Series};
 pub use frame::{
     FRAME_BYTES_MAX, OpenFrameError, Opened, Received, SignedStatement, StatementBatch, notice_frame,
     open_extended_frame, open_frame, seal_extended_frames, seal_frames,
@@ -114,6 +117,7 @@ pub use origin::OriginStats;
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
+pub use origin::starts::{StartComparison, StartOption};
 pub use origin::task::Expected;
 pub use outcome::{EndedRun, FileRef, RunOutcome};
 pub use pace::DigestPace;
@@ -131,6 +135,7 @@ pub use record::{LeasePhase, LeaseRecord, Record, Restored, RestoredTask, RunGra
 pub use region::Region;
 pub use rows::{Output, Row, RowExtensions};
 pub use shape::{BestPlace, SHAPES_MAX, Shape, ShapeDigest};
+pub use spot::{SpotHistory, SpotTerms, SpotTermsError};
 pub use start_failure::start_failure;
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;

@@ -10,6 +10,7 @@ use super::input::{Input, RunNotice};
 use super::keeping::CustodyBridge;
 use super::message::Message;
 use super::need::Need;
+use super::origin::flexibility::Flexibility;
 use super::origin::queueing::QueuePlace;
 use super::origin::{Origin, OriginStats};
 use super::outbox::Outbox;
@@ -110,6 +111,7 @@ impl Negotiator {
         self.handle_stop_notice(now, from, notice);
         self.handle_funds_notice(now, from, notice);
         self.handle_queue_notice(now, from, notice);
+        self.origin.note_backlog(now, from, notice);
         self.settle(now);
     }
 
@@ -131,7 +133,7 @@ impl Negotiator {
             Input::Submit(submission) => {
                 let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
                 let features = features_of(&submission.document);
-                let mut extensions = tag_task(features, extensions);
+                let mut extensions = Flexibility::tag_task(&submission.document, tag_task(features, extensions));
                 if let Some(name) = super::booking::booking_of(&submission.document) {
                     extensions.set(tags::BOOKING_NAME, &name);
                 }
@@ -244,9 +246,17 @@ impl Negotiator {
             self.provider.set_shapes(shapes);
         }
         self.provider.settle_loans(now, &mut self.out);
-        self.provider.review_changes(now, &mut self.out);
+        self.settle_provider(now);
         self.origin.pump(now, &mut self.out);
         self.settle_custody(now);
+    }
+
+    fn settle_provider(&mut self, now: Now) {
+        self.provider.settle_outlooks(now);
+        self.provider.settle_spot(now, &mut self.out);
+        self.provider.review_changes(now, &mut self.out);
+        // A call that has expired gives its room back to the spot runs there.
+        self.provider.settle_spot(now, &mut self.out);
     }
 
     /// Updates the fair-share averages with the use up to `now`, and the planned stops.
@@ -306,7 +316,7 @@ impl Negotiator {
     pub fn handle_timeout(&mut self, now: Now) {
         self.sample(now);
         self.provider.handle_timeout(now, &mut self.out);
-        self.provider.review_changes(now, &mut self.out);
+        self.settle_provider(now);
         self.origin.handle_timeout(now, &mut self.out);
         self.settle_custody(now);
         self.keeping.custodian.handle_timeout(now);

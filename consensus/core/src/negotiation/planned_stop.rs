@@ -55,6 +55,7 @@ impl Negotiator {
     /// Notes that a checkpoint of `run` is saved, so that less work is at stake if its provider becomes unreachable.
     pub fn note_checkpoint(&mut self, now: Now, run: Attempt) {
         self.origin.note_checkpoint(now, run);
+        self.provider.note_saved(now.wall, &run);
     }
 
     /// Makes this origin give a run up as soon as its lease expires, and count that as an attempt, as releases before

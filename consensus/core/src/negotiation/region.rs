@@ -10,8 +10,9 @@ use super::message::ClassUpdate;
 use super::need::{Need, Preferences, VariantNeed};
 use super::peer::{AnswerTimes, Breaker, Learned};
 use super::shape::Shape;
+use super::spot::SpotTerms;
 use super::target::Target;
-use crate::catalogue::{Catalogue, Listing, PoolTerms};
+use crate::catalogue::{Catalogue, Listing, PoolTerms, Reclaimable, Room};
 use crate::time::Monotonic;
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, IdentifierSource, StatusSource};
@@ -35,6 +36,7 @@ pub(super) struct Listed {
     /// The position of each pool, by name.
     positions: BTreeMap<SmolStr, usize>,
     best_classes: Arc<[u32]>,
+    reclaimable: Arc<Reclaimable>,
     /// Whether any pool has terms. Ranking otherwise skips looking them up.
     has_terms: bool,
 }
@@ -50,11 +52,15 @@ pub struct Wanted<'a> {
     pub way: &'a VariantNeed,
     /// The class's list prices.
     pub price: ClassPrice,
+    /// What it has for guaranteed tasks, if it has spot runs.
+    pub(crate) reclaimable: Option<Room>,
 }
 
 impl<'a> Wanted<'a> {
     pub(super) fn new(region: &Region, pool: &'a PoolDigest, class: &'a ClassDigest, way: &'a VariantNeed) -> Self {
-        Self { pool, class, way, price: region.price(pool, class) }
+        let listed = region.listed.as_ref().filter(|listed| !listed.reclaimable.is_empty());
+        let reclaimable = listed.and_then(|it| it.reclaimable.get(&(pool.name.clone(), class.name.clone()))).copied();
+        Self { pool, class, way, price: region.price(pool, class), reclaimable }
     }
 
     /// The hourly list price of the variant with the allocated total `quantity`.
@@ -127,11 +133,14 @@ impl Region {
         }
     }
 
-    /// Stores what a listing adds to its digest. Returns whether the catalogue changed.
-    pub(super) fn list(&mut self, Listing { catalogue, best_classes, .. }: Listing) -> bool {
+    /// Stores what a listing adds to its digest. Returns whether the catalogue changed, or more can be reclaimed.
+    pub(super) fn list(&mut self, Listing { catalogue, best_classes, reclaimable, .. }: Listing) -> bool {
         if let Some(listed) = self.listed.as_mut().filter(|listed| listed.catalogue == catalogue) {
-            listed.best_classes = best_classes;
-            return false;
+            let has_grown = reclaimable.iter().any(|(class, room)| {
+                listed.reclaimable.get(class).is_none_or(|before| !before.may_fit(&room.largest_fit, &room.free))
+            });
+            (listed.best_classes, listed.reclaimable) = (best_classes, reclaimable);
+            return has_grown;
         }
         let keys: BTreeSet<StableKey> = catalogue.identifiers().collect();
         if self.identifiers.len() > keys.len() + UNLISTED_MAX {
@@ -139,7 +148,7 @@ impl Region {
         }
         let positions = catalogue.pools.iter().enumerate().map(|(at, pool)| (pool.name.clone(), at)).collect();
         let has_terms = catalogue.terms().any(|(_, terms)| *terms != PoolTerms::default());
-        self.listed = Some(Box::new(Listed { catalogue, positions, best_classes, has_terms }));
+        self.listed = Some(Box::new(Listed { catalogue, positions, best_classes, reclaimable, has_terms }));
         true
     }
 
@@ -149,8 +158,22 @@ impl Region {
     }
 
     pub(super) fn terms(&self, pool: &PoolDigest) -> Option<&PoolTerms> {
+        self.terms_of(&pool.name)
+    }
+
+    fn terms_of(&self, pool: &str) -> Option<&PoolTerms> {
         let listed = self.listed.as_ref().filter(|listed| listed.has_terms)?;
-        Some(&listed.catalogue.pools.get(*listed.positions.get(&pool.name)?)?.terms)
+        Some(&listed.catalogue.pools.get(*listed.positions.get(pool)?)?.terms)
+    }
+
+    fn spot_terms(&self, pool: &str) -> Option<SpotTerms> {
+        self.terms_of(pool)?.spot
+    }
+
+    /// A pool's list price for a task with these features.
+    pub(super) fn price_for(&self, pool: &str, features: JobFeatures, guaranteed_micro: u64) -> u64 {
+        let terms = if features.contains(JobFeatures::SPOT) { self.spot_terms(pool) } else { None };
+        terms.map_or(guaranteed_micro, |terms| terms.discounted(guaranteed_micro))
     }
 
     /// The list prices of a server class.
@@ -192,6 +215,8 @@ impl Region {
         class: &ClassDigest,
         features: JobFeatures,
     ) -> JobFeatures {
+        let sells_spot = features.contains(JobFeatures::SPOT) && self.spot_terms(&pool.name).is_some();
+        let features = if sells_spot { features.without(JobFeatures::SPOT) } else { features };
         if features == JobFeatures::NONE || !class.has_job_features() {
             return features;
         }

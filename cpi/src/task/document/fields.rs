@@ -1,6 +1,7 @@
 //! The table of a task document's fields. A test checks it against the JSON Schema.
 
 use crate::ids::{ContentDigest, RegionName};
+use crate::task::job::StartTime;
 use crate::units::{ComputeAmount, CpuAmount, DurationText};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -108,6 +109,9 @@ pub(super) const TASK: &[Field] = &[
     optional("max_runtime", DURATION, "1h30m"),
     optional("grace_period", DURATION, "30s"),
     optional("budget", Shape::Map(BUDGET), "{ amount_minor: 5000, currency: CNY }"),
+    optional("capacity", Shape::Choice(&["guaranteed", "spot", "auto"]), "spot"),
+    optional("start", Shape::Name(convert::<StartTime>), "best"),
+    optional("price_per_tonne", U32, "100"),
     optional("objective", Shape::Choice(&["balanced", "cost", "start", "carbon"]), "cost"),
     optional("retry", Shape::Map(RETRY), "{ max_attempts: 3 }"),
     optional("on_partition", Shape::Choice(&["stop", "finish", "must_stop"]), "stop"),

@@ -19,6 +19,8 @@ impl JobFeatures {
     pub const SECRETS: Self = Self(1 << 2);
     /// Checkpoints.
     pub const CHECKPOINTS: Self = Self(1 << 3);
+    /// Capacity that can be taken back. It depends on the pool's terms of sale, not on its backend.
+    pub const SPOT: Self = Self(1 << 20);
     /// A grace period of the task's choice.
     pub const GRACE_PERIOD: Self = Self(1 << 4);
     /// Credentials for the image's registry.
@@ -45,6 +47,7 @@ impl JobFeatures {
         (Self::URLS, "URLs"),
         (Self::SECRETS, "secrets"),
         (Self::CHECKPOINTS, "checkpoints"),
+        (Self::SPOT, "capacity: spot"),
         (Self::GRACE_PERIOD, "grace_period"),
         (Self::IMAGE_PULL_SECRET, "image_pull_secret"),
         (Self::ARGS, "args"),
@@ -96,6 +99,7 @@ impl TaskDocument {
             (!job.lasting_volumes.is_empty(), JobFeatures::LASTING_VOLUMES),
             (!job.secrets.is_empty(), JobFeatures::SECRETS),
             (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
+            (job.capacity == Some(super::CapacityKind::Spot), JobFeatures::SPOT),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
             (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),
             (job.args.is_some(), JobFeatures::ARGS),

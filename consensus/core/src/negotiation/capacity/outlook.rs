@@ -18,6 +18,26 @@ impl Outlook {
         self.free.give_back(each, chips);
     }
 
+    /// Undoes [`Self::release`], unless `need` would then no longer fit. Returns whether it did.
+    pub fn keep_beside(&mut self, need: &Quantity, each: &Quantity, chips: ChipSet) -> bool {
+        let mut after = self.clone();
+        let is_kept = after.free.take(each, chips) && after.fits(need);
+        if is_kept {
+            *self = after;
+        }
+        is_kept
+    }
+
+    /// The total that is not allocated.
+    pub fn unallocated(&self) -> Quantity {
+        self.free.sum
+    }
+
+    /// The chips that `need` would take.
+    pub fn chips_for(&self, need: &Quantity) -> Option<ChipSet> {
+        self.free.choose(need.chip_milli, None)
+    }
+
     /// The most that one run could take.
     pub fn largest(&self) -> Quantity {
         if self.withheld == 0 { self.free.largest() } else { self.free.shape_without(self.withheld).largest() }

@@ -80,6 +80,7 @@ impl Origin {
             task.extensions.set(tags::LEASE_PLACEMENT, &placement);
         }
         task.begin_charged(charging);
+        task.begin_spot(extensions);
         let Phase::Placing(round) = &mut task.phase else { return };
         round.note(from, Answer::Chosen);
         let mut start_in_ms = None;
@@ -157,6 +158,7 @@ impl Origin {
         task.phase = Phase::Binding(Box::new(bound), task.custody.revision);
         self.charge(id, Some(accepted.quantity));
         self.withdraw(id, out);
+        self.end_deferral(now, id);
         self.by_provider.entry(from).or_default().insert(id);
         if let Some(region) = self.directory.get_mut(from) {
             region.keeps();

@@ -187,6 +187,7 @@ impl Origin {
             self.close_charge(task.charge);
         }
         self.hindsight.left(now.mono, id);
+        self.end_deferral(now, id);
         self.timers.disarm(Due::Task(id));
     }
 }

@@ -66,6 +66,11 @@ impl Queued {
         Self { kinship, predicted_ms, earlier_ms, work: None, full: 0, listings: Vec::new() }
     }
 
+    /// Whether it waits for capacity.
+    pub fn is_waiting(&self) -> bool {
+        self.work.is_some()
+    }
+
     /// Whether every region that it waits for will call it.
     pub fn will_be_called(&self) -> bool {
         self.listings.len() >= self.full.clamp(1, 2) && self.listings.iter().all(|listing| listing.is_confirmed)

@@ -120,7 +120,9 @@ impl Origin {
         let task = self.tasks.get(&id).filter(|task| task.booking().is_none())?;
         let payer = Some(task.payer(&self.projects.all[task.charge.project])).filter(Payer::is_limited)?;
         let best = ranking.candidates.first().and_then(|best| payer.shortage(&best.currency, best.price_hour_micro));
-        keep_payable((&self.directory, &task.need), ranking, |currency, price| payer.shortage(currency, price));
+        keep_payable((&self.directory, &task.need, task.features), ranking, |currency, price| {
+            payer.shortage(currency, price)
+        });
         ranking.candidates.is_empty().then(|| best.unwrap_or_else(|| ReasonCode::BudgetExceeded.into()))
     }
 

@@ -1,6 +1,7 @@
 //! Accepting new submissions, and resuming tasks after a restart or an adoption.
 
 use super::enlisting::Queued;
+use super::flexibility::Flexibility;
 use super::prediction::Kinship;
 use super::sizing::Sizing;
 use super::task::{Bound, Phase, Task};
@@ -45,6 +46,7 @@ impl Origin {
             submission.need.variants.iter_mut().zip(planned).for_each(|(way, planned)| way.base = planned.base);
         }
         let sizing = Sizing::of(&submission.need, &submission.document);
+        let flexibility = Flexibility::read(&submission.document, now.wall);
         let refusal = if self.tasks.len() >= self.config.tasks_max {
             Some(Reason::new(
                 ReasonCode::Busy,
@@ -53,9 +55,11 @@ impl Origin {
         } else if self.tasks.contains_key(&id) {
             Some(Reason::new(ReasonCode::InvalidTask, "the task already exists"))
         } else {
+            let of_start =
+                flexibility.as_ref().and_then(|it| it.refusal(submission.deadline_ms, submission.plan.is_some()));
             let (project, booking) =
                 (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
-            booking.and_then(|name| self.booking_refusal(project, &name)).or_else(|| self.quota_refusal(&submission))
+            of_start.or_else(|| self.booking_refusal(project, &booking?)).or_else(|| self.quota_refusal(&submission))
         };
         if let Some(reason) = refusal {
             out.push(Action::Admitted { task: id, result: Err(reason) });
@@ -114,6 +118,7 @@ impl Origin {
             need: submission.need,
             wishes: submission.wishes,
             document: submission.document,
+            flexibility,
             features,
             activity: (0, now.mono),
             retry: submission.retry,
@@ -128,6 +133,7 @@ impl Origin {
             submitted: now.wall,
         };
         task.unwritten.push(Record::Task(Arc::new(record)));
+        task.hide_flexibility();
         let actor = Actor::Principal(submission.principal);
         task.record_event(
             now,
@@ -204,6 +210,7 @@ impl Origin {
             need_digest,
             wishes: preferences,
             features: features_of(&record.document),
+            flexibility: Flexibility::read(&record.document, record.submitted),
             activity: (0, now.mono),
             document: record.document,
             retry,
@@ -238,6 +245,7 @@ impl Origin {
             stopped_by: None,
             extensions,
         });
+        task.hide_flexibility();
         let me = self.me;
         if task.custody.end.is_some() {
             self.tasks.insert(id, task);

@@ -204,7 +204,8 @@ impl Origin {
                     stopped.is_none()
                 });
                 let Some((size, prices)) = first else { return false };
-                (candidate.quantity, candidate.price_hour_micro) = (size, prices.hour_micro(&size));
+                let price = region.price_for(&candidate.targets[0].pool, task.features, prices.hour_micro(&size));
+                (candidate.quantity, candidate.price_hour_micro) = (size, price);
                 candidate.currency = prices.currency.into();
                 true
             });

@@ -6,14 +6,17 @@
 //! counts each project's use, `limiting` enforces its quota, and `fair_queue` shares capacity between projects.
 //! `enlisting` lists waiting tasks at providers, and `prediction` predicts their run times.
 //! `spending` applies their hard budgets, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
-//! `overdue` keeps them until they are replaced.
+//! `overdue` keeps them until they are replaced. `flexibility` chooses between spot and guaranteed capacity, `starts`
+//! compares starting times, and `deferral` holds tasks back until theirs.
 
 mod binding;
 mod booked;
 mod charging;
+mod deferral;
 mod ending;
 mod enlisting;
 mod fair_queue;
+pub(super) mod flexibility;
 mod funding;
 mod hindsight;
 mod intake;
@@ -35,6 +38,7 @@ mod seeking;
 mod sizing;
 pub(crate) mod spending;
 mod spread;
+pub(super) mod starts;
 pub(crate) mod task;
 
 use super::config::NegotiationConfig;
@@ -82,6 +86,8 @@ pub(super) enum Due {
     Task(TaskId),
     /// A plan's next deadline.
     Plan(PlanId),
+    /// Announce the work that waits for its best start.
+    Backlog,
 }
 
 /// The origin's counters, for status output and metrics.
@@ -120,6 +126,7 @@ pub struct Origin {
     projects: Projects,
     waitlists: Waitlists,
     bought: booked::Bought,
+    deferrals: deferral::Deferrals,
     pub(super) predictor: Predictor,
     egress_prices: charging::EgressPrices,
     pub(super) placing: usize,
@@ -148,6 +155,7 @@ impl Origin {
             projects: Projects::default(),
             waitlists: Waitlists::default(),
             bought: Default::default(),
+            deferrals: Default::default(),
             predictor: Predictor::default(),
             egress_prices: Default::default(),
             placing: 0,
@@ -200,6 +208,7 @@ impl Origin {
                 Due::Pump => {}
                 Due::Task(id) => self.task_due(now, id, out),
                 Due::Plan(id) => self.plan_due(now, id, out),
+                Due::Backlog => self.announce_backlog(now, out),
             }
         }
         self.pump(now, out);
@@ -348,7 +357,7 @@ impl Origin {
         task.backoff_ms = (task.backoff_ms * 2).min(most);
         let jitter = self.rng.random_range(0..=pause / 2);
         let mut at = now.mono.plus_ms(pause / 2 + jitter + 1);
-        if let Some(deadline) = task.deadline_at {
+        if let Some(deadline) = task.spot_until().filter(|until| *until > now.mono).or(task.deadline_at) {
             at = at.min(deadline);
         }
         if reason.code == ReasonCode::QuotaExceeded {

@@ -5,6 +5,7 @@ use super::queueing::is_full;
 use super::round::{AskStatus, Asked, Round};
 use super::spending::keep_payable;
 use super::spread::Spreader;
+use super::starts::add_carbon_price;
 use super::task::{Phase, Task};
 use super::{Due, Origin, ranking_request};
 use crate::negotiation::amount::price_in_words;
@@ -36,14 +37,18 @@ impl Origin {
     pub(crate) fn begin_round(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
         self.probe_overdue(now, id, out);
         self.follow_booking(id);
-        if self.seek_inputs(now, id, out) {
+        if self.defer_until_start(now, id, out) || self.seek_inputs(now, id, out) {
             return;
         }
+        self.choose_capacity(now, id, out);
         self.size_round(now, id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let fence = task.next_fence();
         let mut ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
         task.stopped_by.take_if(|reason| !is_full(reason.code));
+        if self.defer_for_best(now, id, &mut ranking, out) {
+            return;
+        }
         if ranking.candidates.is_empty() {
             self.on_no_candidates(now, id, ranking, out);
             return;
@@ -383,11 +388,14 @@ pub(super) fn ranked(
     now: Now,
     verbose: bool,
 ) -> Ranking {
-    let mut ranking =
-        rank_with(&ranking_request(directory, config, me, task, now, verbose), task.features, directory.iter());
+    let request = ranking_request(directory, config, me, task, now, verbose);
+    let mut ranking = rank_with(&request, task.features, directory.iter());
+    add_carbon_price(&request, &mut ranking, task.flexibility.as_deref());
     let payer = task.payer(&projects.all[task.charge.project]);
     if payer.is_limited() && task.booking().is_none() {
-        keep_payable((directory, &task.need), &mut ranking, |currency, price| payer.refusal(currency, price));
+        keep_payable((directory, &task.need, task.features), &mut ranking, |currency, price| {
+            payer.refusal(currency, price)
+        });
     }
     keep_in_time(directory, task.deadline_at.map(|at| at.since_ms(now.mono)), &mut ranking);
     task.spare_overdue(now.mono, &mut ranking);

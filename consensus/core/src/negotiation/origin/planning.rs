@@ -1,11 +1,13 @@
 //! Planning: asks every suitable region for a quote, then holds the best offer under a separate fence.
 
+use super::flexibility::Flexibility;
 use super::funding::Payer;
 use super::placing::in_place;
 use super::plan::Plan;
 use super::round::{AskStatus, Asked, Round};
 use super::seeking::seek;
 use super::spending::keep_payable;
+use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
 use crate::extension::{Extended, Extensions, tags};
@@ -66,11 +68,13 @@ impl Origin {
             egress_gib_micro: self.config.egress_gib_micro,
             verbose: true,
         };
-        let mut ranking = rank_with(&ranking_input, features_of(&request.document), self.directory.iter());
+        let features = features_of(&request.document);
+        let mut ranking = rank_with(&ranking_input, features, self.directory.iter());
+        add_carbon_price(&ranking_input, &mut ranking, Flexibility::read(&request.document, now.wall).as_deref());
         let project = project.and_then(|name| self.projects.find(name)).map(|id| &self.projects.all[id]);
         let payer = Payer { project, ..payer_of(&request) };
         if payer.is_limited() {
-            keep_payable((&self.directory, &request.need), &mut ranking, |currency, price| {
+            keep_payable((&self.directory, &request.need, features), &mut ranking, |currency, price| {
                 payer.objection(currency, price)
             });
         }

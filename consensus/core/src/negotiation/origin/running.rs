@@ -261,8 +261,9 @@ impl Origin {
         };
         bound.acknowledged = true;
         let outcome = ended.outcome;
-        task.cause = cause;
-        if outcome.exit_code.is_some() || outcome.is_success() {
+        task.cause = task.accepted_cause(cause);
+        let is_preempted = task.cause == Cause::Preemption;
+        if (outcome.exit_code.is_some() && !is_preempted) || outcome.is_success() {
             self.predictor.learn(&task.queue.kinship, outcome.wall_ms, task.need.max_runtime_ms);
         }
         if let Some(region) = self.directory.get_mut(from) {
@@ -270,7 +271,7 @@ impl Origin {
                 region.learned.ran(outcome.wall_ms, task.need.max_runtime_ms);
             }
             let theirs = outcome.reason.as_ref().is_some_and(|reason| reason.code.fault() == Fault::Provider);
-            region.learned.failure.learn(!theirs);
+            region.learned.failure.learn(!theirs || is_preempted);
             // Its outputs may be the next task's inputs.
             for (digest, _) in long_contents(outcome.outputs.iter().map(|file| (file.digest, file.size_bytes))) {
                 region.contents.note(digest, now.mono);
@@ -278,7 +279,7 @@ impl Origin {
             // A shared platform's offer is an estimate. Losing the capacity to other users counts as a broken
             // commitment.
             let taken = |reason: &Reason| matches!(reason.code, ReasonCode::NoCapacityNow | ReasonCode::HoldLost);
-            if outcome.reason.as_ref().is_some_and(taken) {
+            if outcome.reason.as_ref().is_some_and(taken) && !is_preempted {
                 region.breaks();
             }
         }
@@ -390,7 +391,9 @@ impl Origin {
         let is_shrunk = !bound.started && outcome.reason.as_ref().is_some_and(|reason| task.shrink_after(reason));
         let is_providers = matches!(task.cause, Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure)
             || (task.cause == Cause::StartFailure && !bound.started);
-        if is_shrunk
+        if task.cause == Cause::Preemption {
+            task.count_preemption(bound.fence, outcome.wall_ms, bound.saved_ms);
+        } else if is_shrunk
             || outcome
                 .reason
                 .as_ref()

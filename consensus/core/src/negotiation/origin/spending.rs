@@ -6,7 +6,10 @@ use crate::negotiation::decision::{Clause, Refused};
 use crate::negotiation::directory::Directory;
 use crate::negotiation::need::Need;
 use crate::negotiation::ranking::rank::Ranking;
+use crate::negotiation::target::Target;
+use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
 
 /// Starts the principal of a cancellation by a budget. No user's name contains a space.
 pub const BUDGET_PRINCIPAL: &str = "budget of ";
@@ -38,28 +41,38 @@ impl Project {
 
 /// Drops the targets at whose currency and listed price `refuse` objects. A region that has no other becomes a refusal.
 pub(super) fn keep_payable(
-    (directory, need): (&Directory, &Need),
+    task: (&Directory, &Need, JobFeatures),
     ranking: &mut Ranking,
     refuse: impl Fn(&str, u64) -> Option<Reason>,
+) {
+    keep_targets(task, ranking, |_, _, currency, price| refuse(currency, price));
+}
+
+/// Like [`keep_payable`], but `refuse` also gets the region and the target.
+pub(super) fn keep_targets(
+    (directory, need, features): (&Directory, &Need, JobFeatures),
+    ranking: &mut Ranking,
+    refuse: impl Fn(MemberId, &Target, &str, u64) -> Option<Reason>,
 ) {
     let Ranking { candidates, refusals } = ranking;
     candidates.retain_mut(|candidate| {
         let Some(region) = directory.get(candidate.member) else { return false };
-        let (mut first, mut refusal) = (None, None);
+        let (member, mut first, mut refusal) = (candidate.member, None, None);
         candidate.targets.retain(|target| {
             let Some((size, (_, prices))) = size_at(region, need, target).zip(class_at(region, target)) else {
                 return false;
             };
-            refusal = refuse(prices.currency, prices.hour_micro(&size));
-            first = first.or(refusal.is_none().then_some((size, prices)));
+            let price = region.price_for(&target.pool, features, prices.hour_micro(&size));
+            refusal = refuse(member, target, prices.currency, price);
+            first = first.or(refusal.is_none().then_some((size, price, prices.currency)));
             refusal.is_none()
         });
-        let Some((size, prices)) = first else {
+        let Some((size, price, currency)) = first else {
             refusals.extend(refusal.map(|reason| Refused { member: candidate.member, reason, clause: Clause::Budget }));
             return false;
         };
-        (candidate.quantity, candidate.price_hour_micro) = (size, prices.hour_micro(&size));
-        candidate.currency = prices.currency.into();
+        (candidate.quantity, candidate.price_hour_micro) = (size, price);
+        candidate.currency = currency.into();
         true
     });
     refusals.sort_by_key(|refused| refused.member);

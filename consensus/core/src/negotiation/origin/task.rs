@@ -17,6 +17,7 @@ use crate::negotiation::outage::interruptions_max;
 use crate::negotiation::outcome::{EndedRun, RunOutcome};
 use crate::negotiation::record::Record;
 use crate::negotiation::rows::{Batch, Row, RowExtensions};
+use crate::negotiation::spot::SpotHistory;
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now};
 use bytes::Bytes;
@@ -104,6 +105,8 @@ pub struct Task {
     pub wishes: Preferences,
     /// The document as JSON text.
     pub document: Bytes,
+    /// Its `capacity`, `start` and `price_per_tonne`, which `document` lacks.
+    pub flexibility: Option<Box<super::flexibility::Flexibility>>,
     /// The job features that the document needs.
     pub features: JobFeatures,
     /// How many activity reports of its runs were recorded, and when the next may be.
@@ -192,7 +195,8 @@ impl Task {
 
     /// Whether the retry policy allows another run. Interrupted runs do not count.
     pub fn has_attempts_left(&self) -> bool {
-        self.custody.runs.saturating_sub(self.evictions) < self.retry.max_attempts
+        let exempt = self.evictions.saturating_add(SpotHistory::of(&self.extensions).exempt);
+        self.custody.runs.saturating_sub(exempt) < self.retry.max_attempts
     }
 
     /// Whether one more interruption would use no attempt.
@@ -218,7 +222,9 @@ impl Task {
 
     /// Clears the binding of a run that is given up, and records why.
     pub fn end_attempt(&mut self, now: Now, me: MemberId, provider: MemberId, why: Reason) {
-        self.failed_at.extend((why.code.fault() != Fault::Submitter).then_some(provider));
+        let preempted = SpotHistory::of(&self.extensions).last_preempted;
+        let is_preempted = self.custody.binding.as_ref().is_some_and(|binding| Some(binding.fence) == preempted);
+        self.failed_at.extend((why.code.fault() != Fault::Submitter && !is_preempted).then_some(provider));
         self.last_failure = Some(why.clone());
         self.custody.unbind();
         let (actor, kind) = (Actor::Origin(me), EventKind::AttemptEnded);

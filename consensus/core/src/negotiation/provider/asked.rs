@@ -19,6 +19,7 @@ use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::volumes::{HostKey, host_of};
 use crate::time::Now;
 use bytes::Bytes;
@@ -44,8 +45,8 @@ fn is_covered(need: &Need, document: &[u8]) -> Result<JobFeatures, Refusal> {
     }
 }
 
-fn offer_message(offer: Offer, charging: Option<&ChargingTerms>) -> Extended<Message> {
-    Extended::new(Message::Offer(Box::new(offer)), ChargingTerms::tag(charging))
+fn offer_message(offer: Offer, charging: Option<&ChargingTerms>, spot: Option<SpotTerms>) -> Extended<Message> {
+    Extended::new(Message::Offer(Box::new(offer)), SpotTerms::tag(spot, ChargingTerms::tag(charging)))
 }
 
 impl Provider {
@@ -69,6 +70,7 @@ impl Provider {
         if let Some(terms) = &terms {
             self.note_load(from, terms);
         }
+        self.unlist_other_kind(from, ask.task, JobFeatures(needs.features).contains(JobFeatures::SPOT));
         if ask.mode != AskMode::Quote {
             self.suspend_call(from, ask.task);
         }
@@ -79,7 +81,7 @@ impl Provider {
 
     /// Checks that a pool supports `features`.
     fn supports(&self, pool: &str, features: JobFeatures) -> Result<(), Refusal> {
-        match features.without(self.job_features(pool)) {
+        match features.without(self.job_features(pool)).without(JobFeatures::SPOT) {
             JobFeatures::NONE => Ok(()),
             missing => Err(refuse(ReasonCode::BackendUnsupported, unsupported(format_args!("pool {pool}"), missing))),
         }
@@ -95,7 +97,7 @@ impl Provider {
         match first {
             Err(why) if ask.targets.is_empty() => {
                 // The origin names only pools with free capacity, so another pool may take the task later.
-                let is_elsewhere = self.capacity.specs().any(|pool| self.job_features(&pool.name).contains(features));
+                let is_elsewhere = self.capacity.specs().any(|pool| self.supports(&pool.name, features).is_ok());
                 let detail = format!("{}, and the pools that do cannot take the task now", why.reason.detail);
                 Err(if is_elsewhere { Refusal::new(Reason::new(ReasonCode::Busy, detail), 1_000) } else { why })
             }
@@ -124,7 +126,8 @@ impl Provider {
             self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
             return;
         }
-        let commit = ask.mode == AskMode::CommitIf;
+        let (commit, is_spot) =
+            (ask.mode == AskMode::CommitIf, JobFeatures(needs.features).contains(JobFeatures::SPOT));
         let wanted = FitRequest {
             from,
             task: ask.task,
@@ -134,7 +137,7 @@ impl Provider {
             round: ask.round,
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
-            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()).on_host(host),
+            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()).on_host(host).with_spot(is_spot),
         };
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
         let is_admitted = checked.is_ok();
@@ -160,15 +163,17 @@ impl Provider {
             }
         };
         let charging = self.charging_terms(now.wall, from, &ask.need, &fit, out);
+        let spot = fit.spot;
         match ask.mode {
             AskMode::Quote => {
                 let offer = self.offer(from, &ask, fit, 0, rng);
                 self.stats.offers += 1;
-                out.send(from, offer_message(offer, charging.as_ref()));
+                out.send(from, offer_message(offer, charging.as_ref(), spot));
             }
             AskMode::Hold { ttl_ms } => {
                 let slot = fit.chance.slot;
                 let others = fit.others.clone();
+                self.make_room(attempt, &fit.victims);
                 assert!(self.capacity.take_all(slot, &others, &fit.quantity), "it was found to fit");
                 let span = wanted.claim.span;
                 self.note_taken(&wanted.claim, slot, &others, &share_of(&fit.quantity, 1 + others.len() as u32));
@@ -177,9 +182,9 @@ impl Provider {
                 self.partners.charge(attempt, Some(fit.quantity), ask.need.input_bytes);
                 let offer = self.offer(from, &ask, fit, hold_ms, rng);
                 let until = now.mono.plus_ms(hold_ms);
-                out.send(from, offer_message(offer.clone(), charging.as_ref()));
+                out.send(from, offer_message(offer.clone(), charging.as_ref(), spot));
                 let offer = Box::new(offer);
-                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, charging, until, span });
+                self.holds.insert(attempt, Hold { origin: from, slot, others, offer, charging, spot, until, span });
                 *self.holds_of_class.entry((slot.pool, slot.class)).or_default() += 1;
                 self.accounts.entry(from).or_default().holds += 1;
                 self.timers.arm(Due::Hold(attempt), until);
@@ -228,10 +233,11 @@ impl Provider {
         out: &mut Outbox,
     ) {
         let slot = fit.chance.slot;
+        self.make_room(attempt, &fit.victims);
         assert!(self.capacity.take_all(slot, &fit.others, &fit.quantity), "it was found to fit");
         self.note_taken(claim, slot, &fit.others, &share_of(&fit.quantity, 1 + fit.others.len() as u32));
-        let Fit { target, others, quantity, price, .. } = fit;
-        let terms = Terms { target, others, quantity, price, charging, span: claim.span };
+        let Fit { target, others, quantity, price, spot, .. } = fit;
+        let terms = Terms { target, others, quantity, price, charging, spot, span: claim.span };
         self.commit(claim.now, claim.origin, attempt, need, slot, terms, papers, rng, out);
     }
 
@@ -254,6 +260,7 @@ impl Provider {
             return;
         }
         let features = is_covered(&award.need, &award.document);
+        let is_spot = features.as_ref().is_ok_and(|features| features.contains(JobFeatures::SPOT));
         let supported = features.and_then(|features| self.supports(&award.target.pool, features));
         let price = self.holds.get(&attempt).map(|hold| hold.offer.price_hour_micro);
         let price = price.max(award.limits.price_hour_micro_max).unwrap_or(0);
@@ -264,10 +271,10 @@ impl Provider {
             return;
         }
         // A hold is valid only for the need that was evaluated. A different need is checked as if there were no hold.
-        let held = self
-            .holds
-            .get(&attempt)
-            .is_some_and(|h| h.origin == from && h.offer.offer == award.offer && h.offer.need == award.need.digest());
+        let held =
+            self.holds.get(&attempt).filter(|hold| hold.spot.is_some() == is_spot).is_some_and(|h| {
+                h.origin == from && h.offer.offer == award.offer && h.offer.need == award.need.digest()
+            });
         if held && award.incarnation == self.incarnation && !self.disk_full {
             let hold = self.remove_hold(&attempt, true).expect("it was just found");
             let offer = hold.offer;
@@ -278,6 +285,7 @@ impl Provider {
                 quantity: offer.quantity,
                 price: offer.price_hour_micro,
                 charging,
+                spot: hold.spot,
                 span: hold.span,
             };
             let papers = (award.document, award.custodians);
@@ -299,7 +307,7 @@ impl Provider {
             round: ROUNDS_MAX,
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
-            claim: self.claim(now, from, award.task, &award.need, None).on_host(host_of(&award.document)),
+            claim: self.claim(now, from, award.task, &award.need, None).on_host(host_of(&award.document)).with_spot(is_spot),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {
@@ -364,7 +372,7 @@ impl Provider {
             if hold.origin == from {
                 let left = hold.until.since_ms(now.mono);
                 let offer = Offer { hold_ms: left, ..(*hold.offer).clone() };
-                out.send(from, offer_message(offer, hold.charging.as_ref()));
+                out.send(from, offer_message(offer, hold.charging.as_ref(), hold.spot));
             }
             return true;
         }

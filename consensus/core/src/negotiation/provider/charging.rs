@@ -31,12 +31,13 @@ impl Provider {
         let is_declared = fit.quantity.chip_milli > 0
             && self.details.get(&pool.name).is_some_and(|it| it.declared_chips.contains(fit.target.class.as_str()));
         let terms = ChargingTerms::new(now).with_declared_chips(is_declared);
-        let Some(schedule) = self.schedule_of(&pool.name) else {
+        let (schedule, has_series) = (self.schedule_of(&pool.name), self.has_price_series(&pool.name));
+        if schedule.is_none() && !has_series {
             return (fit.price > 0 || is_declared).then_some(terms);
-        };
+        }
         let place = self.accounts.get(&holder).and_then(|account| account.place.as_ref());
         let partner = place.map_or("", |place| place.region.as_str());
-        let egress = if holder == self.me { 0 } else { schedule.egress_gib_micro(partner, now) };
+        let egress = schedule.filter(|_| holder != self.me).map_or(0, |it| it.egress_gib_micro(partner, now));
         let mut terms = terms.with_egress(egress, fit.quantity.storage_bytes);
         // Staging, a platform's queue and frozen time delay the run beyond what the offer expects.
         let expected_ms = fit.start_in_ms.saturating_add(need.max_runtime_ms);
@@ -46,8 +47,10 @@ impl Provider {
         let quantity = need.variants[usize::from(fit.target.variant)].charged(&fit.quantity, volumes);
         let mut at = now;
         for _ in 0..STEPS_MAX {
-            let ms = schedule.rate_at(at).1.0.min(end).saturating_sub(at.0);
-            let rate = self.scheduled_price(pool, class, holder, &quantity, (at, ms)).unwrap_or(fit.price);
+            let changes = [schedule.map(|it| it.rate_at(at).1), has_series.then(|| self.signal_at(&pool.name, at).1)];
+            let ms = changes.into_iter().flatten().fold(end, |first, change| first.min(change.0)).saturating_sub(at.0);
+            let rate = self.scheduled_price(pool, class, holder, &quantity, (at, ms));
+            let rate = rate.map_or(fit.price, |rate| fit.spot.map_or(rate, |spot| spot.discounted(rate)));
             if ms == 0 || !terms.push_period(ms, rate.min(fit.price)) {
                 break;
             }

@@ -76,12 +76,13 @@ impl Provider {
         self.run(now, attempt, RunNotice::Activity(text), out);
     }
 
-    /// A shared platform or a work order keeps no chips idle for a run that was not submitted.
+    /// A shared platform or a work order keeps no chips idle for a run that was not submitted. Spot room can be reclaimed.
     fn may_lend(&self, attempt: &Attempt) -> bool {
         self.leases.get(attempt).is_some_and(|lease| {
             let record = &lease.record;
             let is_kept = record.firmness != Firmness::Estimate && self.ready_in_ms(&record.target.pool).is_none();
-            is_kept && record.phase == LeasePhase::Started && lease.slot.is_some() && lease.left.is_none()
+            let is_spot = self.spot.runs.contains_key(attempt);
+            is_kept && !is_spot && record.phase == LeasePhase::Started && lease.slot.is_some() && lease.left.is_none()
         })
     }
 

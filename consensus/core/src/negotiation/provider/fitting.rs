@@ -1,6 +1,7 @@
 //! The provider's admission checks: policy, residency and quota, then the choice of a target that fits.
 
 use super::calendar::Claim;
+use super::reclaim::Victims;
 use super::{Provider, Refusal, refuse};
 use crate::negotiation::amount::{elapsed_in_words, price_in_words};
 use crate::negotiation::capacity::{Placement, Seat};
@@ -9,6 +10,7 @@ use crate::negotiation::counter::{Counter, price_in_round};
 use crate::negotiation::features::EntryPoints;
 use crate::negotiation::message::{AskMode, ClassUpdate, Limits, TARGETS_MAX};
 use crate::negotiation::need::Need;
+use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::start_failure::over_runtime;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::too_late;
@@ -35,6 +37,10 @@ pub(super) struct Fit {
     /// Per hour, in millionths.
     pub price: u64,
     pub start_in_ms: u64,
+    /// Its terms, if it is spot capacity.
+    pub spot: Option<SpotTerms>,
+    /// The spot runs that must stop first.
+    pub victims: Victims,
 }
 
 /// The request that a target is checked against.
@@ -166,7 +172,13 @@ impl Provider {
                     let waste = |fit: &Fit| (fit.chance.cost, self.leaves_chips_idle(fit));
                     let packs_better =
                         |best: &Fit| same(best) && waste(&fit) < waste(best) && !self.wins_on_credit(best, &fit);
-                    if best.as_ref().is_none_or(|best| packs_better(best) || self.wins_on_credit(&fit, best)) {
+                    let is_better = |best: &Fit| match (best.victims.is_empty(), fit.victims.is_empty()) {
+                        (true, false) => false,
+                        // Idle capacity is used before any is reclaimed, unless it costs more.
+                        (false, true) => fit.price <= best.price,
+                        _ => packs_better(best) || self.wins_on_credit(&fit, best),
+                    };
+                    if best.as_ref().is_none_or(is_better) {
                         best = Some(fit);
                     }
                 }
@@ -217,6 +229,11 @@ impl Provider {
         if let Some(reason) = self.failed_orders.get(&task).and_then(|pools| pools.get(&spec.name)) {
             return Err(Refusal::new(reason.clone(), 60_000).because(Cause::OrderFailure));
         }
+        let spot = wanted.claim.is_preemptible.then(|| {
+            let none = || refuse(ReasonCode::PolicyRefused, format!("pool {} sells no spot capacity", spec.name));
+            self.spot_terms(&spec.name, at).ok_or_else(none)
+        });
+        let spot = spot.transpose()?;
         let (commands, images) = self.runs_what[usize::from(pool)];
         if if way.image { !images } else { !commands } {
             return Err(refuse(
@@ -263,6 +280,7 @@ impl Provider {
             let detail = format!("{} has {servers} servers for {} ranks", target.class, way.ranks);
             return Err(refuse(ReasonCode::ShapeTooLarge, detail));
         }
+        self.check_domains((pool, class), way.ranks)?;
         self.check_platform(wanted, target, way.ranks, &each)?;
         let quantity = way.in_all(&each);
         let ready_in_ms = self.ready_in_ms(&spec.name);
@@ -278,6 +296,7 @@ impl Provider {
         let charged = way.charged(&quantity, volumes);
         let scheduled = self.scheduled_price(spec, &spec.classes[usize::from(class)], from, &charged, span);
         let list = if is_booked { 0 } else { scheduled.unwrap_or_else(|| spec.price.hour_micro(&quantity)) };
+        let list = spot.map_or(list, |terms| terms.discounted(list));
         let floor = price_in_round(list, round, self.config.provider.discount_permille_max);
         let price = limits.price_hour_micro_max.map_or(list, |max| list.min(max).max(floor));
         if limits.price_hour_micro_max.is_some_and(|max| price > max) {
@@ -295,7 +314,7 @@ impl Provider {
         if let Some(why) = self.excluded_pools.get(&spec.name) {
             return Err(Refusal::new(Reason::new(ReasonCode::PoolCordoned, why.clone()), 60_000));
         }
-        self.check_quota(from, &if is_booked { Quantity::default() } else { quantity }, need.input_bytes)?;
+        let mut victims = self.claim_quota(&wanted.claim, &if is_booked { Quantity::default() } else { quantity }, need.input_bytes)?;
         self.check_funds(from, &spec.price.currency, price.min(1))?;
         if limits.start_in_ms_max.is_some_and(|max| start_in_ms > max) {
             let detail = format!("runs in pool {} take about {} to start", spec.name, elapsed_in_words(start_in_ms));
@@ -303,7 +322,9 @@ impl Provider {
         }
         let retry_ms = 250 + rng.random_range(0..500);
         let held = self.holds_of_class.get(&(pool, class)).copied().unwrap_or(0);
-        let Some((chance, others)) = self.find_room((pool, class), &each, way.ranks, &wanted.claim) else {
+        let room = self.find_room((pool, class), &each, way.ranks, &wanted.claim);
+        let room = room.or_else(|| self.reclaim((pool, class), (&each, way.ranks), &wanted.claim, &mut victims));
+        let Some((chance, others)) = room else {
             return Err(self.lack_of_room((pool, class), &each, way.ranks, &wanted.claim, retry_ms));
         };
         if commit && held > 0 && self.is_last(pool, class, &quantity) {
@@ -315,7 +336,13 @@ impl Provider {
                 ));
             }
         }
-        Ok(Fit { target: target.clone(), chance, others, quantity, price, start_in_ms })
+        victims.earlier = self.yielding_on(chance.slot, &others);
+        let start_in_ms = start_in_ms.saturating_add(self.reclaim_delay_ms(at, &victims));
+        if commit && !victims.is_empty() {
+            // The origin then compares offers, and this one states the delay.
+            return Err(refuse(ReasonCode::Contended, format!("spot runs in pool {} must stop first", spec.name)));
+        }
+        Ok(Fit { target: target.clone(), chance, others, quantity, price, start_in_ms, spot, victims })
     }
 
     /// Whether no second such task would fit after this one.

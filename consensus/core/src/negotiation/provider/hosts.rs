@@ -51,6 +51,8 @@ pub enum HostInput {
     },
     /// The files of a waiting run have arrived.
     Fetched(Attempt),
+    /// The program of a run has exited. Its end follows once its files are collected.
+    Exited(Attempt),
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +126,7 @@ impl Provider {
                 self.hosts.workers = workers.into_iter().map(|(name, server)| (host_key(&name), server)).collect();
                 self.changes += 1;
             }
+            HostInput::Exited(attempt) => self.spot.note_exited(&attempt),
             HostInput::Withhold(withheld) => {
                 self.hosts.withheld = withheld;
                 self.withhold_chips();

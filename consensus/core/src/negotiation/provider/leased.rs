@@ -21,6 +21,7 @@ use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord, Record};
 use crate::negotiation::rows::{Batch, Row};
+use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::target::Target;
 use crate::negotiation::work_order::ORDER_BARRED_MS;
 use crate::time::Now;
@@ -43,6 +44,7 @@ pub(super) struct Terms {
     pub quantity: Quantity,
     pub price: u64,
     pub charging: Option<ChargingTerms>,
+    pub spot: Option<SpotTerms>,
     pub span: Span,
 }
 
@@ -60,7 +62,9 @@ impl Provider {
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
+        self.open_spot(attempt, terms.spot);
         let spec = self.capacity.pool(slot.pool);
+        let document = self.with_notice(document, &spec.name, terms.spot);
         let record = Arc::new(LeaseRecord {
             attempt,
             lease: LeaseId(random_id(rng)),
@@ -83,7 +87,7 @@ impl Provider {
         self.partners.charge(attempt, Some(record.quantity), need.input_bytes);
         self.unlist(origin, attempt.task);
         let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
-        let mut extensions = ChargingTerms::tag(charging.as_ref());
+        let mut extensions = SpotTerms::tag(terms.spot, ChargingTerms::tag(charging.as_ref()));
         if let Some(booking) = &terms.span.booking {
             extensions.set(tags::BOOKING, booking);
         }
@@ -141,6 +145,7 @@ impl Provider {
         match lease.record.phase {
             // The origin may be about to replace the run. It repeats the binding until the run starts.
             LeasePhase::Accepted if !lease.is_confirmed && lease.must_stop() => {}
+            LeasePhase::Accepted if self.spot.delays_start(attempt) => {}
             LeasePhase::Accepted => {
                 // Do not extend the lease: the origin measures it from the acceptance, however late this message
                 // arrives.
@@ -199,8 +204,12 @@ impl Provider {
             loan.note_staged();
         }
         match notice {
-            RunNotice::Staged => out.send(origin, Message::Progress(attempt, Progress::Staged)),
+            RunNotice::Staged => {
+                self.spot.note_staged(&attempt);
+                out.send(origin, Message::Progress(attempt, Progress::Staged));
+            }
             RunNotice::Started => {
+                self.spot.note_started(now.wall, lease, out);
                 if !std::mem::replace(&mut lease.running, true) {
                     self.changes += 1;
                 }
@@ -252,6 +261,7 @@ impl Provider {
         };
         let charging = ChargingTerms::tag(ChargingTerms::of(&lease.extensions).as_ref());
         let extensions = charging.with(tags::LEASE_PLACEMENT, &record.as_ref().into());
+        let extensions = SpotTerms::tag(SpotTerms::of(&lease.extensions), extensions);
         out.send_after(lease.persist, record.origin, Extended::new(Message::Accepted(Box::new(accepted)), extensions));
     }
 
@@ -308,6 +318,7 @@ impl Provider {
             self.note_run(now.mono, slot, &size, outcome.wall_ms);
         }
         self.free(&attempt);
+        self.close_spot(&attempt);
         self.stats.ended += 1;
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
         self.stats.ended_for_others += u64::from(lease.record.origin != self.me);
@@ -347,6 +358,7 @@ impl Provider {
     /// Deletes the lease, releases its run and leaves a tombstone.
     pub(super) fn settle(&mut self, now: Now, attempt: Attempt, out: &mut Outbox) {
         self.free(&attempt);
+        self.close_spot(&attempt);
         let Some(lease) = self.leases.remove(&attempt) else { return };
         self.partners.charge(attempt, None, 0);
         if let Some(account) = self.accounts.get_mut(&lease.record.origin) {

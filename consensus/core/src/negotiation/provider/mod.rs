@@ -6,6 +6,8 @@
 //! origin, `eviction` ends runs for the operator, and `signal` applies price and carbon updates.
 //! `pricing` applies tariffs, `partners` enforces each origin's quota, and `calendar` orders the waiting tasks.
 //! `platform` declines what a pool's platform would not start, and `absence` keeps runs through outages.
+//! `reclaim` chooses the spot runs that give way, `preemption` stops them, `outlook` applies series of prices and carbon
+//! intensity, and `domains` keeps gangs within one network.
 
 pub(super) mod absence;
 mod account;
@@ -15,6 +17,7 @@ mod asked;
 mod calendar;
 mod charging;
 mod credit;
+mod domains;
 mod eviction;
 mod fetching;
 mod fitting;
@@ -23,10 +26,13 @@ mod hold;
 mod hosts;
 mod lease;
 mod leased;
+mod outlook;
 mod partners;
 mod platform;
+mod preemption;
 mod prepaid;
 mod pricing;
+mod reclaim;
 mod renewing;
 mod restrictions;
 mod shared;
@@ -97,6 +103,9 @@ pub(super) enum Due {
     Review,
     Bookings,
     Relist,
+    /// These two only wake the provider.
+    Preempt,
+    Outlook,
     FailedStarts(TaskId),
 }
 
@@ -134,6 +143,10 @@ pub struct Provider {
     pub(super) signals: BTreeMap<String, Signal>,
     /// Each pool's price without its tariffs and signal.
     declared: BTreeMap<String, PriceList>,
+    /// Each pool's carbon intensity without its series and signal.
+    declared_carbon: BTreeMap<String, u32>,
+    outlooks: outlook::Outlooks,
+    spot: preemption::SpotState,
     /// The tariffs of each pool that has any.
     schedules: BTreeMap<String, Scheduled>,
     /// Pools whose backend is not responding, with the error.
@@ -212,6 +225,9 @@ impl Provider {
             details: BTreeMap::new(),
             signals: BTreeMap::new(),
             declared: BTreeMap::new(),
+            declared_carbon: BTreeMap::new(),
+            outlooks: Default::default(),
+            spot: Default::default(),
             schedules: BTreeMap::new(),
             down: BTreeMap::new(),
             restrictions: Restrictions::default(),
@@ -351,6 +367,9 @@ impl Provider {
     /// their cordon state.
     pub fn set_pools(&mut self, mut pools: Vec<OwnPool>) {
         self.declared = pools.iter().map(|pool| (pool.spec.name.clone(), pool.spec.price.clone())).collect();
+        let carbon = pools.iter().filter_map(|pool| Some((pool.spec.name.clone(), pool.spec.carbon_g_per_kwh?)));
+        self.declared_carbon = carbon.collect();
+        self.outlooks.stale.extend(self.declared.keys().cloned());
         let known: BTreeMap<&str, _> = self.capacity.specs().map(|spec| (spec.name.as_str(), spec)).collect();
         for pool in &mut pools {
             if let Some(known) = known.get(pool.spec.name.as_str()) {
@@ -387,7 +406,8 @@ impl Provider {
             let record = &lease.record;
             let slot =
                 place.map(|(pool, class)| Slot { pool, class, server: record.server, chips: record.seats.chips });
-            let running = !self.loans.contains_key(attempt) && record.phase != LeasePhase::Ended;
+            let has_room = !self.loans.contains_key(attempt) && !self.spot.yielding.contains_key(attempt);
+            let running = has_room && record.phase != LeasePhase::Ended;
             let (capacity, others) = (&mut self.capacity, &record.seats.others);
             lease.left = None;
             lease.slot = slot.filter(|slot| running && capacity.take_all(*slot, others, &record.quantity));
@@ -558,6 +578,7 @@ impl Provider {
                 },
             );
         }
+        self.restore_spot();
     }
 
     /// Runs the timers that are due.
@@ -573,6 +594,7 @@ impl Provider {
                 Due::Review => self.review(now, out),
                 Due::Bookings => self.check_bookings(now, out),
                 Due::Relist => self.relist(now),
+                Due::Preempt | Due::Outlook => {}
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
                 Due::Reorder(task) => drop(self.failed_orders.remove(&task)),
                 Due::FailedStarts(task) => self.expire_start_failures(now, task),

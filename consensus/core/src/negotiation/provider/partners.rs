@@ -86,6 +86,23 @@ impl Provider {
         }
     }
 
+    /// Whether an origin's quota would have room for a run after the end of `runs`.
+    pub(super) fn has_quota_without(
+        &self,
+        origin: MemberId,
+        runs: &[Attempt],
+        (size, bytes): (&Quantity, u64),
+    ) -> bool {
+        let Some(account) = self.partners.accounts.get(&origin) else { return true };
+        let mut usage = account.usage;
+        for size in runs.iter().filter_map(|run| self.partners.charges.get(run)?.0) {
+            usage.running_tasks = usage.running_tasks.saturating_sub(1);
+            usage.cpu_milli = usage.cpu_milli.saturating_sub(size.cpu_milli);
+            usage.chip_milli = usage.chip_milli.saturating_sub(size.chip_milli);
+        }
+        account.quota.exceeded(&usage, &Usage { stored_bytes: bytes, ..Usage::of_run(size) }).is_none()
+    }
+
     /// Checks that an origin's quota has room for a run.
     pub(super) fn check_quota(&self, origin: MemberId, size: &Quantity, input_bytes: u64) -> Result<(), Refusal> {
         let Some(Account { quota, usage, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };

@@ -8,6 +8,7 @@
 use super::{Due, Provider, Signal};
 use crate::catalogue::PoolTerms;
 use crate::negotiation::class_price::{ClassPrice, dominant_part, is_priced};
+use crate::negotiation::spot::SpotTerms;
 use crate::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::resource::{GIB, PoolSpec, PriceList, Quantity, ServerClass};
@@ -38,6 +39,10 @@ pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
     /// Like [`Self::quote`], on the class with this name, whose servers have the size `server`.
     fn quote_class(&self, request: &QuoteRequest<'_>, _class: &str, _server: &Quantity) -> u64 {
         self.quote(request)
+    }
+    /// The terms on which it sells spot capacity at `at`. They override the pool's own.
+    fn spot_terms(&self, _at: Timestamp) -> Option<SpotTerms> {
+        None
     }
     /// The first time from `at` for which it has no rate.
     fn next_gap(&self, at: Timestamp) -> Option<Timestamp> {
@@ -75,6 +80,7 @@ impl Provider {
         if let Some(signal) = self.signals.get_mut(&pool) {
             *signal = Signal { carbon_g_per_kwh: signal.carbon_g_per_kwh, ..Signal::default() };
         }
+        self.outlooks.stale.insert(pool.clone());
         match schedule {
             Some(schedule) => {
                 let (_, until) = schedule.rate_at(now.wall);
@@ -137,7 +143,14 @@ impl Provider {
     /// A pool's terms, as the catalogue lists them.
     pub fn terms(&self, pool: &str) -> PoolTerms {
         let listed = self.schedules.get(pool).map(|scheduled| scheduled.terms.clone()).unwrap_or_default();
-        PoolTerms { requires_chips: self.requires_chips(pool), ..listed }
+        let spot = listed.spot.or_else(|| self.details.get(pool)?.spot);
+        let outlook = self.outlooks.listed.get(pool).cloned();
+        PoolTerms { requires_chips: self.requires_chips(pool), spot, outlook, ..listed }
+    }
+
+    /// The terms on which a pool sells spot capacity at `at`, if it does.
+    pub fn spot_terms(&self, pool: &str, at: Timestamp) -> Option<SpotTerms> {
+        self.schedule_of(pool).and_then(|schedule| schedule.spot_terms(at)).or_else(|| self.details.get(pool)?.spot)
     }
 
     pub(super) fn requires_chips(&self, pool: &str) -> bool {
@@ -195,7 +208,7 @@ impl Provider {
     /// If the classes' prices differ, the pool lists the highest of each unit, so that it never looks cheaper than it is.
     fn listed_prices(&self, pool: &PoolSpec) -> Option<(PriceList, PoolTerms)> {
         let (mut price, mut terms) = (self.declared.get(&pool.name)?.clone(), PoolTerms::default());
-        let signal = self.signals.get(&pool.name).copied().unwrap_or_default();
+        let signal = self.current_signal(&pool.name);
         if let Some(Scheduled { listed_at: at, .. }) = self.schedules.get(&pool.name) {
             terms.is_unpriced = self.unpriced_from(pool, *at) == Some(*at);
         }
@@ -214,10 +227,12 @@ impl Provider {
         let differing = classes.into_iter().filter(|(_, own)| *own != ClassPrice::from(&price));
         terms.class_prices = differing.map(|(class, own)| (class.name.as_str().into(), own)).collect();
         terms.egress_gib_micro = schedule.egress_gib_micro("", *at);
+        terms.spot = schedule.spot_terms(*at);
         Some((price, terms))
     }
 
-    /// The hourly price for `origin` of a run that may last `span.1` ms from `span.0`, if the pool has a schedule.
+    /// The hourly price for `origin` of a run that may last `span.1` ms from `span.0`, if the pool has a schedule or a
+    /// series of prices.
     pub(super) fn scheduled_price(
         &self,
         pool: &PoolSpec,
@@ -237,12 +252,28 @@ impl Provider {
         quantity: &Quantity,
         (from, duration_ms): (Timestamp, u64),
     ) -> Option<u64> {
-        let (scheduled, declared) = self.scheduled(&pool.name)?;
+        let (schedule, has_series) = (self.schedule_of(&pool.name), self.has_price_series(&pool.name));
+        let declared = self.declared.get(&pool.name).filter(|_| schedule.is_some() || has_series)?;
         let place = self.accounts.get(&origin).and_then(|account| account.place.as_ref());
         let partner = place.map_or("", |place| place.region.as_str());
-        let signal = self.signals.get(&pool.name).copied().unwrap_or_default();
-        let request = QuoteRequest { declared, signal, partner, quantity, from, duration_ms };
-        Some(scheduled.schedule.quote_class(&request, class, server))
+        let (end, mut from, mut highest) = (from.0.saturating_add(duration_ms), from, 0);
+        loop {
+            let (signal, until) = self.signal_at(&pool.name, from);
+            let until = if has_series { until.0.min(end) } else { end };
+            let request = QuoteRequest { declared, signal, partner, quantity, from, duration_ms: until - from.0 };
+            highest = highest.max(match schedule {
+                Some(schedule) => schedule.quote_class(&request, class, server),
+                None => {
+                    let mut price = declared.clone();
+                    signal.apply_to_price(&mut price);
+                    price.hour_micro(quantity)
+                }
+            });
+            if until == end {
+                return Some(highest);
+            }
+            from = Timestamp(until);
+        }
     }
 }
 

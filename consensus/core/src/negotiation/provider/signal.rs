@@ -18,7 +18,7 @@ pub struct Signal {
 
 impl Signal {
     /// Merges two signals; values in `self` take precedence.
-    fn after(self, before: Self) -> Self {
+    pub(super) fn after(self, before: Self) -> Self {
         Self {
             carbon_g_per_kwh: self.carbon_g_per_kwh.or(before.carbon_g_per_kwh),
             cpu_core_hour_micro: self.cpu_core_hour_micro.or(before.cpu_core_hour_micro),
@@ -47,6 +47,7 @@ impl Provider {
             signal.apply(spec);
             let all = self.signals.entry(pool.to_owned()).or_default();
             *all = signal.after(*all);
+            self.outlooks.stale.insert(pool.to_owned());
             self.changes += 1;
             self.update_prices();
         }

@@ -327,7 +327,7 @@ pub(crate) fn fit(
         }));
     }
     let quantity = way.in_all(&each);
-    let price = wanted.hour_micro(&quantity);
+    let price = region.price_for(&pool.name, features, wanted.hour_micro(&quantity));
     if let Some(budget) = &request.wishes.budget {
         let cost_micro = u128::from(price) * u128::from(request.need.max_runtime_ms) / 3_600_000;
         if budget.currency != pool.price.currency || cost_micro > u128::from(budget.amount_minor) * 10_000 {
@@ -373,7 +373,9 @@ pub(crate) fn fit(
         // Only the provider knows whether enough distinct servers fit, so ask it if the total suffices.
         _ => class.largest_fit.fits(&each) && (way.ranks == 1 || class.free.fits(&quantity)),
     };
-    if !room {
+    let may_preempt =
+        || !features.contains(JobFeatures::SPOT) && wanted.reclaimable.is_some_and(|it| it.may_fit(&each, &quantity));
+    if !room && !may_preempt() {
         let code = if class.free.fits(&quantity) { ReasonCode::Fragmented } else { ReasonCode::NoCapacityNow };
         return Err(refuse(request, Clause::Capacity, code, || {
             let has = in_words_for(&class.largest_fit, &each);

@@ -119,6 +119,15 @@ pub(crate) fn offered(terms: &Terms, offer: &Offer, listed_hour_micro: u64) -> T
     }
 }
 
+/// The share of a class's chips that is in use, or of its cores if it has none.
+pub(crate) fn busy_permille(whole: &Quantity, free: &Quantity) -> u32 {
+    if whole.chip_milli > 0 {
+        permille(whole.chip_milli.saturating_sub(free.chip_milli), whole.chip_milli)
+    } else {
+        permille(whole.cpu_milli.saturating_sub(free.cpu_milli), whole.cpu_milli)
+    }
+}
+
 /// The terms that do not depend on other candidates.
 pub(crate) fn raw_terms(
     request: &RankingRequest<'_>,
@@ -129,12 +138,7 @@ pub(crate) fn raw_terms(
 ) -> Terms {
     let Wanted { pool, class, .. } = wanted;
     let own = member == request.me;
-    let whole = class.total();
-    let scarce = if whole.chip_milli > 0 {
-        permille(whole.chip_milli.saturating_sub(class.free.chip_milli), whole.chip_milli)
-    } else {
-        permille(whole.cpu_milli.saturating_sub(class.free.cpu_milli), whole.cpu_milli)
-    };
+    let scarce = busy_permille(&class.total(), &class.free);
     let queued = pool.waiting().min(1000);
     let rtt = if own { 0 } else { region.rtt_ms.unwrap_or(1000) };
     Terms {

@@ -2,6 +2,7 @@
 
 use super::amounts::{share, within_price};
 use super::{Range, Sizing, chosen_amounts, with_bases};
+use crate::catalogue::Room;
 use crate::negotiation::Negotiator;
 use crate::negotiation::amount::most;
 use crate::negotiation::capacity::least;
@@ -46,9 +47,12 @@ impl Wanted<'_> {
     /// The most of `range` that the class has room for now, leaving its other free chips as much.
     fn available(&self, range: &Range, request: &RankingRequest<'_>) -> Quantity {
         let part = |capacity| share(capacity, self.floor().chip_milli);
-        let mut free = part(&self.class.largest_fit);
+        let idle = Room { free: self.class.free, largest_fit: self.class.largest_fit };
+        let must_preempt = !idle.may_fit(&self.floor(), &self.way.in_all(&self.floor()));
+        let room = self.reclaimable.filter(|_| must_preempt).unwrap_or(idle);
+        let mut free = part(&room.largest_fit);
         if self.way.ranks > 1 {
-            free = least(&free, &part(&self.class.free));
+            free = least(&free, &part(&room.free));
         }
         let size = least(&least(&most(&free, &range.kept), &part(&self.class.per_server)), &range.limit);
         self.within_price(&size, affordable(request.wishes, range.time, &self.pool.price.currency).unwrap_or(0))

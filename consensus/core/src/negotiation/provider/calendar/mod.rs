@@ -223,6 +223,13 @@ impl Provider {
         }
     }
 
+    /// Removes a task that is listed for spot capacity and asks for guaranteed capacity, or the reverse.
+    pub(super) fn unlist_other_kind(&mut self, origin: MemberId, task: TaskId, is_spot: bool) {
+        if self.calendar.listed.get(&task).is_some_and(|listed| listed.claim.is_preemptible != is_spot) {
+            self.unlist(origin, task);
+        }
+    }
+
     fn end_call(&mut self, task: TaskId) {
         if let Some(call) = self.calendar.calls.remove(&task) {
             self.capacity.give_back_all(call.slot, &call.others, &call.quantity);

@@ -6,12 +6,13 @@ use crate::extension::tags;
 use crate::negotiation::amount::most;
 use crate::negotiation::capacity::{Seat, Slot};
 use crate::negotiation::outbox::Outbox;
+use crate::negotiation::provider::reclaim::Victims;
 use crate::negotiation::provider::{Due, Provider};
 use crate::negotiation::queueing::Called;
 use crate::time::{Monotonic, Now};
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long room is kept for one call, in ms, and how many calls an origin may miss.
 const CALL_MS: u64 = 2_000;
@@ -39,6 +40,8 @@ impl Provider {
         self.expire(now.mono);
         let held: BTreeSet<TaskId> = self.holds.keys().map(|attempt| attempt.task).collect();
         self.calendar.tenants.clear();
+        // Calls only reduce it.
+        let mut reclaimable = BTreeMap::new();
         for (_, task) in self.queue(now.mono) {
             let Some(listed) = self.calendar.listed.get(&task) else { continue };
             let (claim, is_callable, reserves) = (Claim { now, ..listed.claim }, listed.is_callable, listed.reserves);
@@ -49,7 +52,15 @@ impl Provider {
                 continue;
             }
             let room = |way: &Way| Some((*way, self.find_room(way.place, &way.each, way.ranks, &claim)?));
-            if let Some((way, (chance, others))) = ways.iter().filter(|_| is_callable).find_map(room) {
+            let (callable, mut victims) = (|| ways.iter().filter(|_| is_callable), Victims::default());
+            let reclaim = |way: &Way| {
+                let most = *reclaimable.entry(way.place).or_insert_with(|| self.reclaimable(way.place.0, way.place.1));
+                most.filter(|most| most.may_fit(&way.each, &way.size()))?;
+                Some((*way, self.reclaim(way.place, (&way.each, way.ranks), &claim, &mut victims)?))
+            };
+            let found = callable().find_map(room).or_else(|| callable().find_map(reclaim));
+            if let Some((way, (chance, others))) = found {
+                self.make_yield(&victims);
                 self.call(&claim, &way, chance.slot, others, out);
             } else if reserves && !claim.is_preemptible {
                 self.reserve(&claim, &ways, firm);
@@ -103,7 +114,7 @@ impl Provider {
 
     /// Whether only capacity keeps a task from starting this way. One that a quota stops must keep no server idle.
     fn is_open(&self, claim: &Claim, way: &Way) -> bool {
-        let has_quota = claim.span.booking.is_some() || self.check_quota(claim.origin, &way.size(), 0).is_ok();
+        let has_quota = claim.span.booking.is_some() || self.claim_quota(claim, &way.size(), 0).is_ok();
         has_quota && !self.is_closed(way.place)
     }
 
@@ -144,7 +155,8 @@ impl Provider {
             let half = self.capacity.open_servers(way.place.0, way.place.1) as usize / 2;
             let is_allowed = count < self.calendar.policy.reservations_max
                 && (count == 0 || reserved.len() + way.ranks as usize <= half)
-                && is_useful(&self.capacity.free(way.place.0, way.place.1), &way.each);
+                && (is_useful(&self.capacity.free(way.place.0, way.place.1), &way.each)
+                    || self.has_spot(way.place, |_| true));
             if !was_firm && !is_allowed {
                 continue;
             }
@@ -164,6 +176,7 @@ impl Provider {
             let outlook = self.capacity.outlook(way.place.0, way.place.1, *server);
             outlook.is_some_and(|outlook| is_useful(&outlook.largest(), &way.each))
         });
+        let is_draining = is_draining || self.has_spot(way.place, |server| servers.contains(&server));
         let is_firm = was_firm || (is_draining && self.turn(now, claim, &way).work.is_none());
         let tenants = &self.calendar.tenants[&way.place];
         let spare = servers.into_iter().map(|server| (server, self.spare_at(start, &way, tenants, server))).collect();

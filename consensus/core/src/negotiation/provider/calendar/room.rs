@@ -34,6 +34,11 @@ pub(in crate::negotiation::provider) struct Claim {
 }
 
 impl Claim {
+    /// The claim for spot capacity, or for guaranteed capacity.
+    pub fn with_spot(self, is_preemptible: bool) -> Self {
+        Self { is_preemptible, span: Span { is_preemptible, ..self.span }, ..self }
+    }
+
     /// The same claim, limited to one worker if `host` names one.
     pub fn on_host(self, host: Option<HostKey>) -> Self {
         Self { host, ..self }
@@ -136,11 +141,11 @@ impl Provider {
             let is_kept = |server: u32| {
                 servers_of(call.slot, &call.others).any(|it| it == server) && !self.is_shut(place, server, claim)
             };
-            self.capacity.would_take_among(place.0, place.1, each, ranks, &is_kept)
+            self.would_take(place, (each, ranks), &is_kept)
         });
         called.or_else(|| {
             let allowed = self.servers_for(place, each, ranks, claim);
-            self.capacity.would_take_among(place.0, place.1, each, ranks, &allowed)
+            self.would_take(place, (each, ranks), &allowed)
         })
     }
 
@@ -163,6 +168,7 @@ impl Provider {
     /// Whether a server is closed to this task whatever it has free.
     pub(super) fn is_shut(&self, place: Place, server: u32, claim: &Claim) -> bool {
         claim.host.is_some_and(|host| !self.is_worker(host, place, server)) || self.is_booked_away(place, server, claim)
+            || (claim.is_preemptible && self.is_contested(place, server))
     }
 
     /// Counts a new allocation of `each` on each of its servers against the reservations there.
@@ -200,7 +206,7 @@ impl Provider {
     ) -> Refusal {
         let (way, now, pool) = (Way { place, each: *each, ranks }, claim.now.mono, self.capacity.pool(place.0));
         let name = format!("{}/{}", pool.name, pool.classes[usize::from(place.1)].name);
-        let is_free = self.capacity.would_take_among(place.0, place.1, each, ranks, &|_| true).is_some();
+        let is_free = self.would_take(place, (each, ranks), &|_| true).is_some();
         let code = if is_free {
             ReasonCode::NoCapacityNow
         } else if self.holds_of_class.contains_key(&place) {

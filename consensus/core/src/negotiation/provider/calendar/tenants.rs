@@ -35,6 +35,8 @@ pub struct Span {
     pub(super) likely_ms: u64,
     /// The booking that it runs on.
     pub booking: Option<TaskId>,
+    /// Whether the run can be stopped for another.
+    pub(super) is_preemptible: bool,
 }
 
 impl Span {
@@ -46,6 +48,7 @@ impl Span {
             stop_ms,
             booking: terms.and_then(|terms| terms.booking),
             likely_ms: terms.map_or(need.max_runtime_ms / 2, |terms| terms.predicted_ms.min(need.max_runtime_ms)),
+            is_preemptible: false,
         }
     }
 
@@ -59,6 +62,7 @@ impl Span {
             limit_ms,
             stop_ms: time.stop_ms,
             likely_ms: limit_ms / 2,
+            is_preemptible: false,
             booking: extensions.get(tags::BOOKING),
         }
     }
@@ -101,8 +105,9 @@ fn ends(now: Monotonic, start: Monotonic, span: &Span) -> (Monotonic, Monotonic)
 
 impl Provider {
     /// How long it would take to end a lease for another task, if it may be ended.
-    fn reclaim_ms(&self, _now: Monotonic, _lease: &Lease) -> Option<u64> {
-        None
+    fn reclaim_ms(&self, now: Monotonic, lease: &Lease) -> Option<u64> {
+        let terms = self.spot.runs.get(&lease.record.attempt)?.terms;
+        Some(terms.notice_ms + lease.began.map_or(0, |began| terms.min_runtime_ms.saturating_sub(now.since_ms(began))))
     }
 
     /// Learns the run time of a run that has ended.
@@ -162,7 +167,8 @@ impl Provider {
         let calls = self.calendar.calls.values().map(|call| (call.slot, &call.others, &call.quantity, &call.span));
         for (slot, others, quantity, span) in holds.chain(calls).filter(|(slot, ..)| (slot.pool, slot.class) == place) {
             let each = share_of(quantity, 1 + others.len() as u32);
-            add(slot, others, each, ends(now, now.plus_ms(span.lead_ms), span), (false, span.booking.is_some()));
+            let ends = if span.is_preemptible { (now, now) } else { ends(now, now.plus_ms(span.lead_ms), span) };
+            add(slot, others, each, ends, (span.is_preemptible, span.booking.is_some()));
         }
         tenants.sort_by_key(|tenant: &Tenant| (tenant.server, tenant.end));
         tenants
@@ -191,7 +197,7 @@ impl Provider {
         let servers = 0..self.capacity.pool(pool).classes[usize::from(class)].servers;
         let mut times: Vec<(Monotonic, u32)> = servers.filter(|it| allowed(*it)).filter_map(when_free).collect();
         times.sort_unstable();
-        let first = times.get(..way.ranks as usize)?;
+        let first = self.first_together(way.place, way.ranks, times, |(_, server)| *server)?;
         Some((first.last()?.0, first.iter().map(|(_, server)| *server).collect()))
     }
 

@@ -1,0 +1,182 @@
+//! Chooses the spot runs whose capacity or quota a guaranteed task takes. Nothing here changes any state.
+//!
+//! On each server, all spot runs are released and then as many as possible are kept, those with the most unsaved work
+//! first, as in the preemption of Kubernetes' scheduler.
+
+use super::calendar::Claim;
+use super::preemption::Yield;
+use super::{Provider, Refusal};
+use crate::catalogue::Room;
+use crate::negotiation::amount::most;
+use crate::negotiation::capacity::{ChipSet, Cost, Placement, Seat, Slot};
+use crate::negotiation::message::Attempt;
+use crate::negotiation::share::cost;
+use crate::time::Timestamp;
+use cpi::resource::Quantity;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The spot runs that give way to one task.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Victims {
+    /// Those that have its servers.
+    pub for_room: BTreeSet<Attempt>,
+    /// Those that have its origin's quota.
+    pub for_quota: BTreeSet<Attempt>,
+    /// Those on its servers that already give way to another task.
+    pub earlier: BTreeSet<Attempt>,
+}
+
+impl Victims {
+    pub fn all(&self) -> impl Iterator<Item = &Attempt> {
+        self.for_room.union(&self.for_quota).chain(&self.earlier)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all().next().is_none()
+    }
+}
+
+/// What preempting costs; lower is better.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Harm {
+    /// The rest of the minimum run time.
+    wait_ms: u64,
+    /// The unsaved running time, weighted by the run's size. It is never 0 for a run.
+    work: u128,
+}
+
+/// One rank of a spot run.
+struct Tenant {
+    attempt: Attempt,
+    each: Quantity,
+    chips: ChipSet,
+}
+
+/// A server on which a task fits without some of its tenants.
+struct Vacancy {
+    /// Servers without guaranteed runs come after the others, so that small tasks do not end up on every server.
+    order: (u64, bool, bool, u128),
+    seat: Seat,
+    victims: Vec<Attempt>,
+}
+
+impl Provider {
+    fn harm(&self, now: Timestamp, attempt: &Attempt) -> Harm {
+        let Some((run, lease)) = self.spot.runs.get(attempt).zip(self.leases.get(attempt)) else {
+            return Harm::default();
+        };
+        let work = u128::from(run.unsaved_ms(now) + 1) * cost(&lease.record.quantity).max(1);
+        Harm { wait_ms: run.protected_ms(now), work }
+    }
+
+    /// The spot runs that are allocated in a class, by server.
+    fn spot_tenants(&self, place: (u16, u16)) -> BTreeMap<u32, Vec<Tenant>> {
+        let mut tenants: BTreeMap<u32, Vec<Tenant>> = BTreeMap::new();
+        for lease in self.spot.runs.keys().filter_map(|attempt| self.leases.get(attempt)) {
+            let Some(slot) = lease.slot.filter(|slot| (slot.pool, slot.class) == place && lease.left.is_none()) else {
+                continue;
+            };
+            let (attempt, each) = (lease.record.attempt, lease.record.each());
+            for seat in [Seat { server: slot.server, chips: slot.chips }].iter().chain(&lease.record.seats.others) {
+                tenants.entry(seat.server).or_default().push(Tenant { attempt, each, chips: seat.chips });
+            }
+        }
+        tenants
+    }
+
+    /// Whether a spot run is allocated on a server of the class for which `is_meant` holds.
+    pub(super) fn has_spot(&self, place: (u16, u16), is_meant: impl Fn(u32) -> bool) -> bool {
+        let mut leases = self.spot.runs.keys().filter_map(|attempt| self.leases.get(attempt));
+        leases.any(|it| {
+            it.slot.is_some_and(|slot| (slot.pool, slot.class) == place) && it.record.servers().any(&is_meant)
+        })
+    }
+
+    /// What guaranteed tasks can get in a class, if it has spot runs.
+    pub(in crate::negotiation) fn reclaimable(&self, pool: u16, class: u16) -> Option<Room> {
+        let tenants = Some(self.spot_tenants((pool, class))).filter(|tenants| !tenants.is_empty())?;
+        let mut room =
+            Room { free: self.capacity.free(pool, class), largest_fit: self.capacity.largest_fit(pool, class) };
+        for (server, tenants) in tenants {
+            let Some(mut outlook) = self.capacity.outlook(pool, class, server) else { continue };
+            for tenant in tenants {
+                outlook.release(&tenant.each, tenant.chips);
+                room.free = room.free.saturating_add(&tenant.each);
+            }
+            room.largest_fit = most(&room.largest_fit, &outlook.largest());
+        }
+        Some(room)
+    }
+
+    /// Places `each` on `ranks` servers, in the room of spot runs, and adds those to `victims`.
+    pub(super) fn reclaim(
+        &self,
+        (pool, class): (u16, u16),
+        (each, ranks): (&Quantity, u32),
+        claim: &Claim,
+        victims: &mut Victims,
+    ) -> Option<(Placement, Vec<Seat>)> {
+        let tenants = (!claim.is_preemptible).then(|| self.spot_tenants((pool, class))).filter(|it| !it.is_empty())?;
+        let (now, allows) = (claim.now.wall, self.servers_for((pool, class), each, ranks, claim));
+        let spec = &self.capacity.pool(pool).classes[usize::from(class)];
+        let harm = |attempt: &Attempt| match victims.for_quota.contains(attempt) {
+            true => Harm::default(),
+            false => self.harm(now, attempt),
+        };
+        let vacancy = |server: u32| {
+            let mut outlook = self.capacity.outlook(pool, class, server)?;
+            let mut here: Vec<&Tenant> = tenants.get(&server).into_iter().flatten().collect();
+            here.iter().for_each(|tenant| outlook.release(&tenant.each, tenant.chips));
+            if !outlook.fits(each) || !allows(server) {
+                return None;
+            }
+            let has_only_spot = outlook.unallocated() == spec.per_server;
+            here.sort_by_cached_key(|tenant| Reverse(harm(&tenant.attempt)));
+            here.retain(|tenant| !outlook.keep_beside(each, &tenant.each, tenant.chips));
+            let harms = here.iter().map(|tenant| harm(&tenant.attempt));
+            let (wait_ms, work) = harms.fold((0_u64, 0_u128), |sum, it| (sum.0.max(it.wait_ms), sum.1 + it.work));
+            Some(Vacancy {
+                order: (wait_ms, work > 0, has_only_spot, work),
+                seat: Seat { server, chips: outlook.chips_for(each)? },
+                victims: here.iter().map(|tenant| tenant.attempt).collect(),
+            })
+        };
+        let mut found: Vec<Vacancy> = match ranks {
+            1 => tenants.keys().copied().filter_map(vacancy).collect(),
+            _ => (0..spec.servers).filter_map(vacancy).collect(),
+        };
+        found.sort_by_key(|vacancy| vacancy.order);
+        let chosen = self.first_together((pool, class), ranks, found, |vacancy| vacancy.seat.server)?;
+        let (Vacancy { seat: Seat { server, chips }, .. }, others) = chosen.split_first()?;
+        victims.for_room.extend(chosen.iter().flat_map(|vacancy| &vacancy.victims));
+        let slot = Slot { pool, class, server: *server, chips: *chips };
+        let placement = Placement { slot, fragmentation: 0, cost: Cost { steps: i64::MAX, left: 0 } };
+        Some((placement, others.iter().map(|vacancy| vacancy.seat).collect()))
+    }
+
+    /// Checks the origin's quota. If a guaranteed task lacks only what its origin's spot runs use, those give way.
+    pub(super) fn claim_quota(&self, claim: &Claim, size: &Quantity, input_bytes: u64) -> Result<Victims, Refusal> {
+        let from = claim.origin;
+        let Err(refusal) = self.check_quota(from, size, input_bytes) else { return Ok(Victims::default()) };
+        let own = self.spot.runs.keys().filter(|attempt| !claim.is_preemptible && attempt.fence.epoch.member == from);
+        // A run that already yields its quota to another task counts as gone, and cannot yield it again.
+        let is_gone = |attempt: &Attempt| self.spot.yielding.get(attempt).is_some_and(|why| *why != Yield::Room);
+        let (mut gone, mut others): (Vec<Attempt>, Vec<Attempt>) = own.copied().partition(is_gone);
+        others.sort_by_cached_key(|attempt| Reverse(self.harm(claim.now.wall, attempt)));
+        let mut victims = Victims::default();
+        while !self.has_quota_without(from, &gone, (size, input_bytes)) {
+            let Some(next) = others.pop() else { return Err(refusal) };
+            gone.push(next);
+            victims.for_quota.insert(next);
+        }
+        Ok(victims)
+    }
+
+    /// The longest that `victims` take to stop, in ms.
+    pub(super) fn reclaim_delay_ms(&self, now: Timestamp, victims: &Victims) -> u64 {
+        let runs = || victims.all().filter_map(|attempt| self.spot.runs.get(attempt));
+        let protected_ms = runs().map(|run| run.protected_ms(now)).max().unwrap_or(0);
+        protected_ms + runs().map(|run| run.terms.notice_ms).max().unwrap_or(0)
+    }
+}
