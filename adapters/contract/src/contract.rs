@@ -387,6 +387,13 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("keep lasting volumes"))
     }
 
+    /// Returns whether one rank of a [gang](crate::gang) is ready for its command. With `release`, lets that start.
+    /// Idempotent, and only called with the job feature `RANKS`.
+    async fn barrier(&self, key: RunKey, release: bool) -> Result<bool, AdapterError> {
+        let _ = (key, release);
+        Err(AdapterError::unsupported("run one rank of a gang"))
+    }
+
     /// Describes what a starting run is doing, such as pulling its image or downloading an input.
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
         let _ = key;

@@ -5,6 +5,7 @@ pub mod attach;
 pub mod bootstrap;
 pub mod chips;
 pub mod contract;
+pub mod gang;
 pub mod host;
 pub mod job;
 pub mod limits;

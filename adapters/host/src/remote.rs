@@ -209,6 +209,13 @@ impl Adapter for PluginAdapter {
         self.plugin_checkpoint(key, after).await
     }
 
+    async fn barrier(&self, key: RunKey, release: bool) -> Result<bool, AdapterError> {
+        let call = |mut client: Client, request| async move { or_default(client.host.barrier(request).await) };
+        let reply: proto::BarrierReply =
+            self.call("barrier", proto::BarrierRequest { key: Some(key.into()), release }, call).await?;
+        Ok(reply.reached)
+    }
+
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
         if let Some((gateway, _)) = self.gateway_view(&key) {
             return Ok(gateway.progress(&key));

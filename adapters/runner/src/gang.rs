@@ -5,8 +5,8 @@
 //! server bypass this module.
 
 use crate::proto;
-use adapter_contract::contract::{RunEnd, Usage};
-use cpi::reason::{Reason, ReasonCode};
+use adapter_contract::contract::RunEnd;
+use adapter_contract::gang::combine;
 use std::time::{Duration, Instant};
 
 /// The gateway's state for one rank.
@@ -109,35 +109,17 @@ impl Gang {
         }
     }
 
-    /// The combined result, available as soon as one rank fails or once all have ended. A cancelled rank does not count
-    /// as failed, so every rank gets its full grace period.
+    /// The combined result, available as soon as one rank fails or once all have ended.
     pub fn whole(&self) -> Option<RunEnd> {
-        let ends: Vec<(usize, &RunEnd)> =
-            self.ranks.iter().enumerate().filter_map(|(rank, one)| Some((rank, one.end.as_ref()?))).collect();
-        let code = |end: &RunEnd| end.reason.as_ref().map(|reason| reason.code);
-        let failed = ends.iter().find(|(_, end)| !matches!(code(end), None | Some(ReasonCode::Cancelled)));
-        let (rank, of) = match failed {
-            Some(first) => first,
-            None if ends.len() < self.ranks.len() => return None,
-            None => ends.iter().find(|(_, end)| code(end).is_some()).or(ends.first())?,
-        };
-        let reason = of.reason.as_ref().map(|reason| match reason.code {
-            ReasonCode::Cancelled => reason.clone(),
-            code => Reason::new(code, format!("rank {rank}: {}", reason.detail)),
-        });
-        let usage = ends.iter().fold(Usage::default(), |sum, (_, end)| Usage {
-            wall_ms: sum.wall_ms.max(end.usage.wall_ms),
-            cpu_ms: sum.cpu_ms.saturating_add(end.usage.cpu_ms),
-            memory_peak_bytes: sum.memory_peak_bytes.max(end.usage.memory_peak_bytes),
-        });
-        let outputs = self.ranks.first().and_then(|one| one.end.as_ref()).map(|end| end.outputs.clone());
-        Some(RunEnd { exit_code: of.exit_code, signal: of.signal, reason, usage, outputs: outputs.unwrap_or_default() })
+        combine(&self.ranks.iter().map(|one| one.end.as_ref()).collect::<Vec<_>>())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use adapter_contract::contract::Usage;
+    use cpi::reason::{Reason, ReasonCode};
 
     fn ended(code: i32) -> RunEnd {
         let reason = (code != 0).then(|| Reason::new(ReasonCode::ExitNonzero, "it says"));

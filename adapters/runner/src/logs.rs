@@ -29,7 +29,7 @@ pub(super) fn read_logs(
     for rank in 0..ranks {
         let path = run.rank(rank).log(Part::Stream(stream));
         let length = log::length(&path)?;
-        let heading = if rank > 0 && length > 0 { format!("\n==> rank {rank} <==\n") } else { String::new() };
+        let heading = adapter_contract::gang::log_heading(rank as usize, length);
         let start = at.saturating_add(heading.len() as u64);
         let end = start.saturating_add(length);
         if (at..start).contains(&offset) {

@@ -222,6 +222,7 @@ pub(super) fn request(
     let mut env = spec.env.clone();
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
+    env.remove(adapter_contract::gang::RANKS_VARIABLE);
     env.extend(spec.job.grace_period.map(|grace| (GRACE_VARIABLE.to_owned(), grace.ms.to_string())));
     env.remove(ARGS_VARIABLE);
     env.extend(spec.job.args.as_ref().map(|args| (ARGS_VARIABLE.to_owned(), serde_json::json!(args).to_string())));

@@ -2,7 +2,9 @@
 
 use super::port::Port;
 use adapter_contract::contract::{RunRequest, chips};
+use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, OWN_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// An environment. Values need not be UTF-8.
@@ -92,6 +94,43 @@ pub fn add_defaults(variables: &mut Variables, command: &[String], port: &Port) 
     for (name, value) in defaults {
         variables.entry(name.to_owned()).or_insert_with(|| value.to_string().into_bytes());
     }
+    add_gang_defaults(variables);
+}
+
+/// Sets what torchrun needs to find the other ranks, so that it takes no options.
+fn add_gang_defaults(variables: &mut Variables) {
+    if number::<u32>(variables, RANKS_VARIABLE).is_none_or(|ranks| ranks < 2) {
+        return;
+    }
+    let copy = |name: &str| variables.get(name).cloned();
+    let chips = number::<f64>(variables, CHIPS).map(|chips| chips as u32).filter(|chips| *chips > 0);
+    // Gloo would use the address of the host name, which is often a loopback address.
+    let interface = number::<IpAddr>(variables, OWN_ADDRESS_VARIABLE).and_then(interface_of);
+    let defaults = [
+        (&["NNODES", "PET_NNODES"][..], copy(RANKS_VARIABLE)),
+        (&["NODE_RANK", "PET_NODE_RANK"][..], copy(RANK_VARIABLE)),
+        (&["MASTER_ADDR", "PET_MASTER_ADDR"][..], copy("MASTER_ADDR").or(copy(FIRST_ADDRESS_VARIABLE))),
+        (&["PET_NPROC_PER_NODE"][..], chips.map(|chips| chips.to_string().into_bytes())),
+        (&["GLOO_SOCKET_IFNAME"][..], interface.clone().map(String::into_bytes)),
+        (&["NCCL_SOCKET_IFNAME"][..], interface.map(|name| format!("={name}").into_bytes())),
+    ];
+    for (names, value) in defaults {
+        let Some(value) = value else { continue };
+        for name in names {
+            variables.entry((*name).to_owned()).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+/// The name of the network interface that has `address`.
+fn interface_of(address: IpAddr) -> Option<String> {
+    let found = nix::ifaddrs::getifaddrs().ok()?.find(|interface| {
+        interface.address.is_some_and(|own| match address {
+            IpAddr::V4(address) => own.as_sockaddr_in().is_some_and(|own| own.ip() == address),
+            IpAddr::V6(address) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == address),
+        })
+    });
+    found.map(|interface| interface.interface_name)
 }
 
 /// The threads of one process, assuming a process for each chip. Without chips, torchrun's own default is kept.
@@ -141,6 +180,14 @@ mod tests {
         let value_of = with_task(&[("MASTER_PORT", "1234"), ("OMP_NUM_THREADS", "7"), ("PYTHONUNBUFFERED", "")]);
         let values = ["PET_MASTER_PORT", "OMP_NUM_THREADS", "PYTHONUNBUFFERED", "MAX_JOBS"].map(value_of);
         assert_eq!(values, ["1234", "7", "", "1"]);
+    }
+
+    #[test]
+    fn a_rank_gets_the_options_of_torchrun() {
+        let addresses = [(FIRST_ADDRESS_VARIABLE, "192.0.2.1"), (OWN_ADDRESS_VARIABLE, "127.0.0.1")];
+        let value_of = with_task(&[[(RANKS_VARIABLE, "4"), (RANK_VARIABLE, "3")], addresses, [(CHIPS, "8"); 2]].concat());
+        let names = ["PET_NNODES", "PET_NODE_RANK", "PET_MASTER_ADDR", "PET_NPROC_PER_NODE", "GLOO_SOCKET_IFNAME"];
+        assert_eq!(names.map(value_of), ["4", "3", "192.0.2.1", "8", "lo"]);
     }
 
     #[test]

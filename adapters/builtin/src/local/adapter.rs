@@ -348,6 +348,9 @@ impl Adapter for LocalAdapter {
         let has_root = owns_images && !self.inner.launcher.options.images.root_pools.is_empty();
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
         let images = JobFeatures::IMAGE_PULL_SECRET.with(JobFeatures::ARGS).with(root);
+        // Ranks must reach each other.
+        let has_host_network = self.inner.launcher.options.networks.values().all(|network| *network == Network::Host);
+        let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
         files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images)
     }
 
@@ -364,6 +367,17 @@ impl Adapter for LocalAdapter {
             Ok(done) => done.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string()))),
             Err(_) => Err(AdapterError::passing(ReasonCode::Busy, "the machine's disk is still working on it")),
         }
+    }
+
+    async fn barrier(&self, key: RunKey, release: bool) -> Result<bool, AdapterError> {
+        let has_reached = self.folder(key).join(folder::BARRIER).exists();
+        if has_reached && release {
+            std::fs::write(self.folder(key).join(folder::RELEASED), "")
+                .map_err(|error| AdapterError::passing(ReasonCode::DiskFull, format!("releasing the rank: {error}")))?;
+            // The supervisor also looks for the file at each renewal.
+            let _ = self.inner.send(&folder::name_of(&key), Control::Release);
+        }
+        Ok(has_reached)
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {

@@ -12,6 +12,7 @@
 //!   preparing          exists until the command starts, if slow steps come before it
 //!   progress           what such a step is doing
 //!   usage.json         the latest sample of its cores, memory and disk
+//!   barrier released   a rank of a gang is ready for its command; all ranks are
 //!   checkpoint*        saved checkpoints
 //!   outputs/           archives of folders and patterns
 //!   image.json overlay/  the id of the run's image, and its changes to it
@@ -41,6 +42,8 @@ pub(crate) const TMP: &str = "tmp";
 pub(crate) const VAR_TMP: &str = "var-tmp";
 pub(crate) const OUTPUTS: &str = "outputs";
 pub(crate) const PREPARING: &str = "preparing";
+pub(crate) const BARRIER: &str = "barrier";
+pub(crate) const RELEASED: &str = "released";
 /// Exists while the run is frozen because its lease has lapsed.
 pub(crate) const LAPSED: &str = "lapsed";
 pub(crate) const PROGRESS: &str = "progress";
@@ -80,7 +83,12 @@ pub(crate) struct RunRecord {
 impl RunRecord {
     /// Whether steps that report progress come before the command.
     pub fn is_slow_to_start(&self) -> bool {
-        !self.options.downloads.is_empty() || self.request.image.is_some()
+        !self.options.downloads.is_empty() || self.request.image.is_some() || self.is_rank()
+    }
+
+    /// Whether it is one rank of a gang.
+    pub fn is_rank(&self) -> bool {
+        self.request.env.contains_key(adapter_contract::gang::RANKS_VARIABLE)
     }
 }
 
@@ -111,6 +119,8 @@ impl SupervisorId {
 pub(crate) enum Control {
     Renew { ttl_ms: u64 },
     Cancel { grace_ms: u64 },
+    /// The node has written [`RELEASED`].
+    Release,
 }
 
 /// A message from a supervisor to the node.

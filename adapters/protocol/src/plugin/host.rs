@@ -1,6 +1,6 @@
 //! The gRPC service `Host`, which forwards to the adapter.
 
-use super::service::{Answer, Service};
+use super::service::{Answer, Service, key};
 use crate::wire::{proto, status_of};
 use tonic::{Request, Response};
 
@@ -9,5 +9,12 @@ impl proto::host_server::Host for Service {
     async fn check_host(&self, request: Request<proto::HostRequest>) -> Answer<proto::HostReport> {
         let report = self.adapter()?.check_host(request.into_inner().into()).await;
         Ok(Response::new(report.map_err(|error| status_of(&error))?.into()))
+    }
+
+    async fn barrier(&self, request: Request<proto::BarrierRequest>) -> Answer<proto::BarrierReply> {
+        let (adapter, asked) = (self.adapter()?, request.into_inner());
+        let key = key(asked.key)?;
+        let reached = adapter.barrier(key, asked.release).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::BarrierReply { reached }))
     }
 }

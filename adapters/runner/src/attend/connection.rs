@@ -83,7 +83,7 @@ impl Connection {
                 let why = "the run ended before all its ranks connected".to_owned();
                 return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
             };
-            order::specialize(&mut record.request, self.hello.rank, address);
+            adapter_contract::gang::specialize(&mut record.request, self.hello.rank, address);
         }
         if self.hello.rank > 0 {
             (record.options.uploads, record.options.checkpoint) = (Vec::new(), None);

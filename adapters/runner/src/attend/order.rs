@@ -3,20 +3,7 @@
 use crate::config::GatewayConfig;
 use crate::proto;
 use crate::record::GatewayRecord;
-use adapter_contract::contract::RunRequest;
 use std::collections::BTreeMap;
-
-/// Specializes the request for one rank of a gang.
-pub(super) fn specialize(request: &mut RunRequest, rank: u32, address: String) {
-    request.env.insert("CAUSEWAY_RANK".to_owned(), rank.to_string());
-    request.env.insert("CAUSEWAY_RANKS".to_owned(), request.ranks.to_string());
-    if !address.is_empty() {
-        request.env.insert("CAUSEWAY_RANK0_ADDRESS".to_owned(), address);
-    }
-    if rank > 0 {
-        request.outputs.clear();
-    }
-}
 
 pub(super) fn build(record: &GatewayRecord, config: &GatewayConfig) -> proto::Order {
     let request = &record.request;

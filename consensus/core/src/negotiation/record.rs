@@ -203,6 +203,11 @@ impl LeaseRecord {
         }
     }
 
+    /// The server of each rank.
+    pub fn servers(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(self.server).chain(self.seats.others.iter().map(|seat| seat.server))
+    }
+
     /// The capacity leased on each server.
     pub fn each(&self) -> Quantity {
         share_of(&self.quantity, 1 + self.seats.others.len() as u32)

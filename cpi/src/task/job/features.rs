@@ -21,6 +21,8 @@ impl JobFeatures {
     pub const CHECKPOINTS: Self = Self(1 << 3);
     /// Capacity that can be taken back. It depends on the pool's terms of sale, not on its backend.
     pub const SPOT: Self = Self(1 << 20);
+    /// The backend runs one rank of a gang, in its machine's network, and holds it at a barrier.
+    pub const RANKS: Self = Self(1 << 21);
     /// A grace period of the task's choice.
     pub const GRACE_PERIOD: Self = Self(1 << 4);
     /// Credentials for the image's registry.

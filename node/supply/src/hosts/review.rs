@@ -6,7 +6,7 @@ use super::streaks::Failure;
 use super::{Hosts, LOCAL, Machine, key_of, reason_of};
 use adapter_contract::host::{HostRequest, Severity};
 use adapter_contract::sync::lock;
-use consensus_core::negotiation::LeaseRecord;
+use consensus_core::negotiation::{Attempt, HostInput, LeaseRecord};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::hosts::{HostState, NODE_HOST};
@@ -16,9 +16,21 @@ use std::time::Instant;
 
 impl Hosts {
     pub(super) async fn review(&self, ending: RunEnding) -> Result<(), ApiError> {
-        let RunEnding { key, admitted, .. } = ending;
-        let own = || self.plugins.backends().pools_of(LOCAL).contains(&ending.pool).then(|| NODE_HOST.to_owned());
-        let Some(name) = self.plugins.workers().name_for(key).or_else(own) else { return Ok(()) };
+        if ending.failure.is_some() {
+            // A task that preempted the run need not wait until its last checkpoint is copied.
+            self.send(HostInput::Exited(Attempt { task: ending.key.task, fence: ending.key.fence })).await?;
+        }
+        let mut names = self.plugins.workers().names_for(ending.key);
+        if names.is_empty() && self.plugins.backends().pools_of(LOCAL).contains(&ending.pool) {
+            names.push(NODE_HOST.to_owned());
+        }
+        let is_gang = names.len() > 1;
+        let reviews: Vec<_> = names.into_iter().map(|name| self.review_host(name, &ending, is_gang)).collect();
+        futures::future::join_all(reviews).await.into_iter().collect()
+    }
+
+    async fn review_host(&self, name: String, ending: &RunEnding, is_gang: bool) -> Result<(), ApiError> {
+        let (key, admitted) = (ending.key, ending.admitted);
         let Some(failure) = &ending.failure else {
             // The latest report may be older than the run.
             if lock(&self.streaks).suspects_chips(&name) {
@@ -48,7 +60,9 @@ impl Hosts {
             let lacking = host.faults.iter().find(|fault| got_no_chips && fault.chip.is_some());
             host.cause_for(key, Severity::Transient).or(lacking).map(reason_of)
         });
-        let Some(reason) = cause.or_else(|| self.count_failure(&machine, &lease, admitted, failure)) else {
+        // Nothing shows on which machine a gang's unexplained failure began.
+        let count = || if is_gang { None } else { self.count_failure(&machine, &lease, admitted, failure) };
+        let Some(reason) = cause.or_else(count) else {
             return Ok(());
         };
         self.table.with(&name, |host| host.note_task(key));

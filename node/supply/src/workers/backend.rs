@@ -1,4 +1,4 @@
-//! The adapter of the worker pools. A run goes to the worker that its lease names, and so do all later calls.
+//! The adapter of the worker pools. A run goes to the workers that its lease names, and so do all later calls.
 
 use super::{Worker, Workers, key_of};
 use adapter_contract::attach::{AttachError, RunStream, Target};
@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
+use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,22 +28,24 @@ const LOST_AFTER: Duration = Duration::from_secs(24 * 3600);
 const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
 
 impl Workers {
-    /// Returns the worker that has the run, or that its lease names.
+    /// The names of the workers that have the run, or that its lease names, by rank.
+    pub(super) async fn names_of(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let known = self.names_for(key);
+        if known.is_empty() { Ok(self.remember(key, &self.leases().await?)) } else { Ok(known) }
+    }
+
+    /// Those of the run's workers that are still enrolled.
+    async fn workers_of(&self, key: RunKey) -> Result<Vec<Worker>, AdapterError> {
+        Ok(self.names_of(key).await?.iter().filter_map(|name| self.get(name)).collect())
+    }
+
+    /// Returns the worker of the run's first rank.
     async fn worker_of(&self, key: RunKey) -> Result<Option<Worker>, AdapterError> {
-        let known = lock(&self.runs).get(&key).cloned();
-        if let Some(name) = known {
-            return Ok(self.get(&name));
-        }
-        let lease: Vec<_> = self.leases().await?.into_iter().filter(|lease| key_of(lease) == key).collect();
-        let worker = self.all().into_iter().find(|worker| worker.leases(&lease).next().is_some());
-        if let Some(worker) = &worker {
-            lock(&self.runs).insert(key, worker.record.name.clone());
-        }
-        Ok(worker)
+        Ok(self.names_of(key).await?.first().and_then(|name| self.get(name)))
     }
 
     /// Like [`Self::worker_of`], for calls that need the run to exist.
-    async fn required_worker_of(&self, key: RunKey) -> Result<Worker, AdapterError> {
+    pub(super) async fn required_worker_of(&self, key: RunKey) -> Result<Worker, AdapterError> {
         self.worker_of(key).await?.ok_or_else(|| AdapterError::fatal(ReasonCode::RunLost, "no worker has the run"))
     }
 
@@ -53,7 +56,7 @@ impl Workers {
         let worker = workers
             .find(|worker| worker.record.pool == request.pool && in_class(worker) && worker.is_open(&self.hosts));
         let worker = worker.ok_or_else(|| AdapterError::passing(ReasonCode::AdapterDown, "no worker is ready"))?;
-        lock(&self.runs).insert(request.key, worker.record.name.clone());
+        lock(&self.runs).insert(request.key, vec![worker.record.name.clone()]);
         Ok(worker)
     }
 
@@ -63,7 +66,7 @@ impl Workers {
     }
 
     /// Fails at once if the run's worker is offline. The error is final if the run is not worth a longer wait.
-    fn reachable(&self, worker: &Worker, key: RunKey) -> Result<(), AdapterError> {
+    pub(super) fn reachable(&self, worker: &Worker, key: RunKey) -> Result<(), AdapterError> {
         let name = &worker.record.name;
         let limit = if lock(&self.abandoned).contains(&key) { ABANDONED_AFTER } else { LOST_AFTER };
         if worker.adapter.connection().is_some() {
@@ -79,12 +82,26 @@ impl Workers {
         }
     }
 
+    async fn cancel_on(&self, worker: &Worker, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
+        self.reachable(worker, key).inspect_err(|_| lock(&self.abandoned).extend([key]))?;
+        worker.adapter.cancel(key, grace_ms).await
+    }
+
     /// Reports the run of an offline worker as frozen if its lease there has lapsed.
     pub(crate) fn report_lapse(&self, key: RunKey) {
         if lock(&self.lapses).get(&key).is_some_and(|lapse| *lapse <= Instant::now()) {
             let _ = self.events.send(RunEvent { key, state: RunState::Frozen });
         }
     }
+}
+
+/// Holds a folder on one worker. Of a gang's workers, only those that lack it get its contents.
+async fn hold_on(worker: &Worker, key: RunKey, folder: &FolderHold, is_gang: bool) -> Result<bool, AdapterError> {
+    let question = FolderHold::new(folder.key, folder.size_bytes, None);
+    if is_gang && folder.parts.is_some() && worker.adapter.hold_folder(key, question).await? {
+        return Ok(true);
+    }
+    worker.adapter.hold_folder(key, folder.clone()).await
 }
 
 #[async_trait]
@@ -102,7 +119,8 @@ impl Adapter for Workers {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities { volumes: VolumePlace::Server, ..Capabilities::default() }
+        let gangs = self.placed().any(|worker| worker.record.features.contains(JobFeatures::RANKS));
+        Capabilities { volumes: VolumePlace::Server, gangs, ..Capabilities::default() }
     }
 
     fn job_features(&self) -> JobFeatures {
@@ -140,6 +158,14 @@ impl Adapter for Workers {
     }
 
     async fn submit_job(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {
+        if request.ranks > 1 {
+            let workers = self.workers_of(request.key).await?;
+            if workers.len() != request.ranks as usize {
+                let why = format!("its lease names {} workers for {} ranks", workers.len(), request.ranks);
+                return Err(AdapterError::fatal(ReasonCode::AdapterDown, why));
+            }
+            return self.submit_gang(request, options, &workers).await;
+        }
         let worker = match self.worker_of(request.key).await? {
             Some(worker) => worker,
             None if self.leases().await?.iter().any(|lease| key_of(lease) == request.key) => {
@@ -160,6 +186,10 @@ impl Adapter for Workers {
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
+        let names = self.names_of(key).await?;
+        if names.len() > 1 {
+            return self.gang_status(key, &names).await;
+        }
         match self.worker_of(key).await? {
             Some(worker) => {
                 self.reachable(&worker, key)?;
@@ -192,6 +222,10 @@ impl Adapter for Workers {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogChunk, AdapterError> {
+        let names = self.names_of(key).await?;
+        if names.len() > 1 {
+            return self.gang_logs(key, &names, (stream, offset, bytes_max)).await;
+        }
         self.required_worker_of(key).await?.adapter.logs(key, stream, offset, bytes_max).await
     }
 
@@ -205,13 +239,16 @@ impl Adapter for Workers {
         self.required_worker_of(key).await?.adapter.log_index(key, offset, bytes_max).await
     }
 
-    /// Does not wait for the worker: a pool's runs are renewed in turn, and one slow worker would freeze the others'.
+    /// Does not wait for the workers: a pool's runs are renewed in turn, and one slow worker would freeze the others'.
+    /// The ranks of a gang are renewed only together, so that they also freeze together.
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {
-        let worker = self.required_worker_of(key).await?;
-        if worker.adapter.connection().is_some() {
+        self.required_worker_of(key).await?;
+        let workers = self.workers_of(key).await?;
+        if workers.iter().all(|worker| worker.adapter.connection().is_some()) {
             let (lapses, lapse) = (Arc::clone(&self.lapses), Instant::now() + Duration::from_millis(ttl_ms));
             tokio::spawn(async move {
-                if let Err(error) = worker.adapter.renew(key, ttl_ms).await {
+                let renewals: Vec<_> = workers.iter().map(|worker| worker.adapter.renew(key, ttl_ms)).collect();
+                if let Some(error) = join_all(renewals).await.into_iter().find_map(Result::err) {
                     tracing::debug!(task_id = %key.task, %error, "failed to renew the lease of a run on a worker");
                 } else if let Some(known) = lock(&lapses).get_mut(&key) {
                     *known = lapse;
@@ -222,32 +259,39 @@ impl Adapter for Workers {
     }
 
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
-        let Some(worker) = self.worker_of(key).await? else { return Ok(()) };
-        self.reachable(&worker, key).inspect_err(|_| lock(&self.abandoned).extend([key]))?;
-        worker.adapter.cancel(key, grace_ms).await
+        let workers = self.workers_of(key).await?;
+        let cancellations: Vec<_> = workers.iter().map(|worker| self.cancel_on(worker, key, grace_ms)).collect();
+        join_all(cancellations).await.into_iter().collect()
     }
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
-        let worker = self.worker_of(key).await?;
+        let workers = self.workers_of(key).await?;
         lock(&self.lapses).remove(&key);
         lock(&self.abandoned).remove(&key);
-        if let Some(worker) = &worker {
+        let mut with_orphans = Vec::new();
+        for worker in &workers {
             match worker.adapter.remove(key).await {
                 Ok(()) => {}
-                // The run is an orphan from now on, and the worker's next check removes it.
-                Err(error) if error.retryable => {
-                    lock(&self.runs).remove(&key);
-                    self.update(&worker.record.name, |worker| worker.checked = None);
-                }
+                // A rank may have outlived its gang on a worker that was offline.
+                Err(error) if error.retryable || workers.len() > 1 => with_orphans.push(&worker.record.name),
                 Err(error) => return Err(error),
             }
         }
         lock(&self.runs).remove(&key);
+        lock(&self.gangs).remove(&key);
+        // The run is an orphan from now on, and the worker's next check removes it.
+        for name in with_orphans {
+            self.update(name, |worker| worker.checked = None);
+        }
         Ok(())
     }
 
     async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
-        self.required_worker_of(key).await?.adapter.hold_folder(key, folder).await
+        self.required_worker_of(key).await?;
+        let workers = self.workers_of(key).await?;
+        let holds: Vec<_> = workers.iter().map(|worker| hold_on(worker, key, &folder, workers.len() > 1)).collect();
+        let held: Vec<bool> = join_all(holds).await.into_iter().collect::<Result<_, _>>()?;
+        Ok(held.into_iter().all(|is_complete| is_complete))
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {

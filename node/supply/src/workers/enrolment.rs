@@ -93,6 +93,8 @@ impl Workers {
             slot: None,
             features: JobFeatures::NONE,
             runs_images: false,
+            domain: None,
+            rank_address: None,
         };
         super::WORKERS.store(self.rows.records(), name, &record).await.map_err(|error| error.to_string())?;
         lock(&self.invitations).remove(&digest);

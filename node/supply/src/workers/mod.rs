@@ -6,11 +6,13 @@
 //! - `enrolment` issues tokens and admits machines.
 //! - `monitor` follows each connection, and checks a worker before it gets work.
 //! - `backend` is the adapter of the pools: it routes each call to the run's worker.
+//! - `gang` runs one task on several workers.
 //! - `admin` lists, drains and removes workers.
 
 mod admin;
 mod backend;
 mod enrolment;
+mod gang;
 mod monitor;
 mod roster;
 mod volumes;
@@ -19,13 +21,16 @@ use crate::hosts::{HostTable, Machine};
 use crate::plugins::{PluginRows, PluginRowsError};
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey};
 use adapter_contract::sync::lock;
+use adapter_host::enrolment::worker_plugin;
 use adapter_host::{PluginAdapter, PluginHost};
 use cpi::reason::ReasonCode;
+use cpi::task::job::JobFeatures;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::{NegotiationHandle, ProviderRun};
 use node_telemetry::background;
 use roster::{Record, WorkerClass};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use tokio::sync::broadcast;
@@ -43,8 +48,9 @@ pub(crate) struct Workers {
     address: Option<String>,
     negotiation: OnceLock<NegotiationHandle>,
     workers: Mutex<BTreeMap<String, Worker>>,
-    /// The worker of each known run. The leases are the durable source.
-    runs: Mutex<BTreeMap<RunKey, String>>,
+    /// The workers of each known run, by rank. The leases are the durable source.
+    runs: Mutex<BTreeMap<RunKey, Vec<String>>>,
+    gangs: Mutex<BTreeMap<RunKey, gang::Gang>>,
     /// When each run freezes, by the last renewal that reached its worker.
     lapses: Arc<Mutex<BTreeMap<RunKey, Instant>>>,
     /// The runs that were cancelled while their worker was offline.
@@ -53,7 +59,9 @@ pub(crate) struct Workers {
     invitations: Mutex<enrolment::Invitations>,
     /// Serializes changes of the records.
     writing: tokio::sync::Mutex<()>,
+    /// The events of whole runs, and those that the workers report, which may concern one rank.
     events: broadcast::Sender<RunEvent>,
+    worker_events: broadcast::Sender<RunEvent>,
 }
 
 #[derive(Clone)]
@@ -104,12 +112,14 @@ impl Workers {
             negotiation: OnceLock::new(),
             workers: Mutex::default(),
             runs: Mutex::default(),
+            gangs: Mutex::default(),
             lapses: Arc::default(),
             abandoned: Mutex::default(),
             hosts: Arc::new(hosts),
             invitations: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
             events: broadcast::channel(EVENTS_KEPT).0,
+            worker_events: broadcast::channel(EVENTS_KEPT).0,
         };
         records.into_iter().for_each(|record| workers.add(record));
         Ok(Arc::new(workers))
@@ -123,13 +133,15 @@ impl Workers {
                 "worker_admission",
                 stop.clone().run_until_cancelled_owned(Arc::clone(self).admit_all(requests)),
             );
+            let forwarding = Arc::clone(self).forward_events(self.worker_events.subscribe());
+            background::spawn("worker_events", stop.clone().run_until_cancelled_owned(forwarding));
             background::spawn("worker_monitor", stop.clone().run_until_cancelled_owned(Arc::clone(self).monitor()));
         }
     }
 
     fn add(&self, record: Record) {
         self.hosts.add(&record.name);
-        let adapter = self.host.add_worker(&record.name, self.events.clone());
+        let adapter = self.host.add_worker(&record.name, self.worker_events.clone());
         let worker = Worker {
             record,
             adapter,
@@ -167,10 +179,25 @@ impl Workers {
         self.negotiation.get()
     }
 
-    /// All leases of this region.
+    /// All leases of this region, each once for every rank, in their order.
     async fn leases(&self) -> Result<Vec<ProviderRun>, AdapterError> {
         let busy = || AdapterError::passing(ReasonCode::Busy, "the negotiator is not available");
-        self.negotiation.get().ok_or_else(busy)?.runs().await.map_err(|_| busy())
+        let records = self.negotiation.get().ok_or_else(busy)?.inspect(|machine| {
+            machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect::<Vec<_>>()
+        });
+        let mut runs = Vec::new();
+        for lease in records.await.map_err(|_| busy())? {
+            runs.extend(lease.servers().map(|server| ProviderRun {
+                attempt: lease.attempt,
+                origin: lease.origin,
+                pool: lease.target.pool.to_string(),
+                class: lease.target.class.to_string(),
+                server,
+                quantity: lease.each(),
+                phase: lease.phase,
+            }));
+        }
+        Ok(runs)
     }
 
     /// The workers that have connected at least once, as hosts.
@@ -189,9 +216,44 @@ impl Workers {
         self.all().into_iter().filter_map(machine).collect()
     }
 
-    /// The name of a run's worker.
-    pub(crate) fn name_for(&self, key: RunKey) -> Option<String> {
-        lock(&self.runs).get(&key).cloned()
+    /// The names of a known run's workers, by rank.
+    pub(crate) fn names_for(&self, key: RunKey) -> Vec<String> {
+        lock(&self.runs).get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Records the workers that `leases` name for a run, and returns them by rank. A removed one has an empty name.
+    fn remember(&self, key: RunKey, leases: &[ProviderRun]) -> Vec<String> {
+        let all = self.all();
+        let name = |lease: &ProviderRun| {
+            let worker = all.iter().find(|worker| worker.record.is_server(&lease.pool, &lease.class, lease.server));
+            worker.map(|worker| worker.record.name.clone()).unwrap_or_default()
+        };
+        let names: Vec<String> = leases.iter().filter(|lease| key_of(lease) == key).map(name).collect();
+        if names.iter().all(String::is_empty) {
+            return Vec::new();
+        }
+        lock(&self.runs).entry(key).or_insert(names).clone()
+    }
+
+    /// The address that a worker is connected from.
+    fn peer_address(&self, name: &str) -> Option<IpAddr> {
+        let plugin = self.host.show(&worker_plugin(name)).ok()?;
+        // The address is the last word of the place.
+        let peer: SocketAddr = plugin.instances.first()?.place.rsplit(' ').next()?.parse().ok()?;
+        Some(peer.ip().to_canonical())
+    }
+
+    /// For each class of a pool, the sets of servers within which a gang may be placed.
+    pub(crate) fn domains(&self, pool: &str) -> BTreeMap<String, Vec<BTreeSet<u32>>> {
+        let mut classes: BTreeMap<String, BTreeMap<Option<String>, BTreeSet<u32>>> = BTreeMap::new();
+        for Worker { record, .. } in self.all().into_iter().filter(|worker| worker.record.pool == pool) {
+            let Some(slot) = record.slot else { continue };
+            let domains = classes.entry(slot.class).or_default();
+            if record.features.contains(JobFeatures::RANKS) {
+                domains.entry(record.domain).or_default().insert(slot.server);
+            }
+        }
+        classes.into_iter().map(|(class, domains)| (class, domains.into_values().collect())).collect()
     }
 
     /// The server classes of a pool.

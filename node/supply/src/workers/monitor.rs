@@ -60,7 +60,7 @@ impl Workers {
         let mut orphans = 0;
         for run in runs {
             if worker.leases(&leases).any(|lease| key_of(lease) == run.key) {
-                lock(&self.runs).insert(run.key, worker.record.name.clone());
+                self.remember(run.key, &leases);
                 if run.state == RunState::Running {
                     lock(&self.lapses).entry(run.key).or_insert_with(Instant::now);
                 }

@@ -22,6 +22,12 @@ pub(super) struct Record {
     /// What it supported at its last connection.
     pub features: JobFeatures,
     pub runs_images: bool,
+    /// The operator's name for the workers with which it may share a gang.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<String>,
+    /// Where other ranks reach it, if not at the address that it connects from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rank_address: Option<std::net::IpAddr>,
 }
 
 /// A worker's place in its pool.

@@ -24,7 +24,7 @@ impl Supervision<'_> {
         self.step = Step::Command;
         self.begin_checkpoints();
         let output = self.logs.connect(self.record.uid)?;
-        let port = Port::choose(self.name, false);
+        let port = Port::choose(self.name, self.record.is_rank());
         match self.start_process(output, &port)? {
             Ok(main) => self.child = Some(main),
             Err(reason) => {

@@ -2,6 +2,7 @@
 //!
 //! A run is a sequence of steps. Each is one child process, for which the event loop in `watch` waits.
 
+mod barrier;
 mod checkpoint;
 mod command;
 mod end;
@@ -72,6 +73,7 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
         }
     };
     supervision.download()?;
+    supervision.wait_at_barrier()?;
     if supervision.cause.is_none() {
         supervision.ending().record_inputs();
         supervision.run_command()?;

@@ -115,7 +115,7 @@ impl Supervision<'_> {
                     self.cancelled = true;
                     self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace_ms);
                 }
-                Err(_) => {}
+                Ok(Control::Release) | Err(_) => {}
             }
         }
     }
