@@ -35,9 +35,12 @@ pub fn is_failure(end: &RunEnd) -> bool {
 /// When one rank dies, the others usually exit with an error. So a machine's fault is reported before a limit or a signal,
 /// and those before an exit code.
 pub fn combine(ranks: &[Option<&RunEnd>]) -> Option<RunEnd> {
-    let ends: Vec<(usize, &RunEnd)> = ranks.iter().enumerate().filter_map(|(rank, end)| Some((rank, (*end)?))).collect();
+    let ends: Vec<(usize, &RunEnd)> =
+        ranks.iter().enumerate().filter_map(|(rank, end)| Some((rank, (*end)?))).collect();
     let order = |end: &RunEnd| {
-        end.reason.as_ref().map(|reason| (reason.code.fault() == Fault::Submitter, reason.code == ReasonCode::ExitNonzero))
+        end.reason
+            .as_ref()
+            .map(|reason| (reason.code.fault() == Fault::Submitter, reason.code == ReasonCode::ExitNonzero))
     };
     let (rank, of) = match ends.iter().filter(|(_, end)| is_failure(end)).min_by_key(|(_, end)| order(end)) {
         Some(first) => first,

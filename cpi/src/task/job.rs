@@ -14,9 +14,9 @@ mod volumes;
 
 pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, PinnedDataset};
 pub use features::JobFeatures;
+pub use flexibility::{CapacityKind, ParseStartError, StartTime};
 pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
-pub use flexibility::{CapacityKind, ParseStartError, StartTime};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};

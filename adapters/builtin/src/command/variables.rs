@@ -185,7 +185,8 @@ mod tests {
     #[test]
     fn a_rank_gets_the_options_of_torchrun() {
         let addresses = [(FIRST_ADDRESS_VARIABLE, "192.0.2.1"), (OWN_ADDRESS_VARIABLE, "127.0.0.1")];
-        let value_of = with_task(&[[(RANKS_VARIABLE, "4"), (RANK_VARIABLE, "3")], addresses, [(CHIPS, "8"); 2]].concat());
+        let value_of =
+            with_task(&[[(RANKS_VARIABLE, "4"), (RANK_VARIABLE, "3")], addresses, [(CHIPS, "8"); 2]].concat());
         let names = ["PET_NNODES", "PET_NODE_RANK", "PET_MASTER_ADDR", "PET_NPROC_PER_NODE", "GLOO_SOCKET_IFNAME"];
         assert_eq!(names.map(value_of), ["4", "3", "192.0.2.1", "8", "lo"]);
     }

@@ -117,8 +117,12 @@ impl SupervisorId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub(crate) enum Control {
-    Renew { ttl_ms: u64 },
-    Cancel { grace_ms: u64 },
+    Renew {
+        ttl_ms: u64,
+    },
+    Cancel {
+        grace_ms: u64,
+    },
     /// The node has written [`RELEASED`].
     Release,
 }

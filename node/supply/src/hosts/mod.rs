@@ -60,7 +60,9 @@ pub(crate) struct Machine {
 
 impl Machine {
     fn has(&self, lease: &LeaseRecord) -> bool {
-        self.server.as_ref().is_none_or(|(class, server)| *class == lease.target.class && lease.servers().any(|it| it == *server))
+        self.server
+            .as_ref()
+            .is_none_or(|(class, server)| *class == lease.target.class && lease.servers().any(|it| it == *server))
             && self.pools.iter().any(|pool| *pool == lease.target.pool)
     }
 }

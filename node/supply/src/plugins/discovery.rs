@@ -80,6 +80,8 @@ impl Plugins {
     pub fn pool_details(&self) -> BTreeMap<String, PoolDetails> {
         let is_automatic = lock(&self.config).identifiers.automatic;
         let (modes, stored) = (self.access_modes(usize::MAX), self.stored());
+        let mut domains: BTreeMap<String, _> =
+            modes.iter().map(|(pool, _)| (pool.clone(), self.workers.domains(pool))).collect();
         let seen = lock(&self.seen);
         let details = modes.into_iter().map(|(pool, mode)| {
             let mut details = PoolDetails::default();
@@ -88,6 +90,7 @@ impl Plugins {
             details.requires_chips = self.requires_chips(&pool);
             let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));
             details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
+            details.domains = domains.remove(&pool).unwrap_or_default();
             details.is_ended = stored.ended.contains(&pool);
             details.derives_identifiers = (is_automatic || stored.pools.contains_key(&pool))
                 && seen.derived.get(&pool).is_none_or(|derived| !derived.is_empty());

@@ -139,9 +139,15 @@ impl Adapter for Workers {
     }
 
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
-        let worker = self.required_worker_of(key).await?;
-        self.reachable(&worker, key)?;
-        worker.adapter.usage(key).await
+        self.required_worker_of(key).await?;
+        let mut all = Vec::new();
+        for (rank, worker) in (0_u32..).zip(self.workers_of(key).await?) {
+            self.reachable(&worker, key)?;
+            let mut samples = worker.adapter.usage(key).await?;
+            samples.iter_mut().for_each(|sample| sample.rank = rank);
+            all.extend(samples);
+        }
+        Ok(all)
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
@@ -230,9 +236,10 @@ impl Adapter for Workers {
     }
 
     async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
-        let worker = self.required_worker_of(key).await?;
+        let worker = self.names_of(key).await?.get(rank as usize).and_then(|name| self.get(name));
+        let worker = worker.ok_or_else(|| AttachError::no_rank(rank))?;
         self.reachable(&worker, key)?;
-        worker.adapter.attach(key, rank, target).await
+        worker.adapter.attach(key, 0, target).await
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

@@ -149,14 +149,17 @@ impl Workers {
     /// The address at which the other ranks reach each of `workers`.
     fn rank_addresses(&self, workers: &[Worker]) -> Result<Vec<IpAddr>, AdapterError> {
         let address = |worker: &Worker| {
-            let offline = || AdapterError::passing(ReasonCode::AdapterDown, format!("worker {} is offline", worker.record.name));
+            let offline =
+                || AdapterError::passing(ReasonCode::AdapterDown, format!("worker {} is offline", worker.record.name));
             worker.record.rank_address.or_else(|| self.peer_address(&worker.record.name)).ok_or_else(offline)
         };
         let addresses: Vec<IpAddr> = workers.iter().map(address).collect::<Result<_, _>>()?;
         match workers.iter().zip(&addresses).find(|(_, address)| address.is_loopback()) {
             Some((worker, _)) if !addresses.iter().all(IpAddr::is_loopback) => {
                 let name = &worker.record.name;
-                let why = format!("the other ranks cannot reach worker {name}; run `causeway worker change {name} --address IP`");
+                let why = format!(
+                    "the other ranks cannot reach worker {name}; run `causeway worker change {name} --address IP`"
+                );
                 Err(AdapterError::fatal(ReasonCode::AdapterDown, why))
             }
             _ => Ok(addresses),
@@ -206,7 +209,12 @@ impl Workers {
             });
         }
         let workers_in = |is_selected: fn(&RunState) -> bool| -> Vec<Worker> {
-            names.iter().zip(&states).filter(|(_, state)| is_selected(state)).filter_map(|(name, _)| self.get(name)).collect()
+            names
+                .iter()
+                .zip(&states)
+                .filter(|(_, state)| is_selected(state))
+                .filter_map(|(name, _)| self.get(name))
+                .collect()
         };
         let ends: Vec<Option<&RunEnd>> =
             states.iter().map(|state| if let RunState::Ended(end) = state { Some(end) } else { None }).collect();
@@ -261,7 +269,8 @@ impl Workers {
                 chunk.bytes = heading.bytes().skip((offset - at) as usize).take(bytes_max).collect();
             } else if (start..end).contains(&offset) {
                 let removed = || AdapterError::fatal(ReasonCode::RunLost, "the rank's worker was removed");
-                chunk = worker.as_ref().ok_or_else(removed)?.adapter.logs(key, stream, offset - start, bytes_max).await?;
+                chunk =
+                    worker.as_ref().ok_or_else(removed)?.adapter.logs(key, stream, offset - start, bytes_max).await?;
                 chunk.offset = chunk.offset.saturating_add(start);
             }
             at = end;

@@ -182,9 +182,10 @@ impl Workers {
     /// All leases of this region, each once for every rank, in their order.
     async fn leases(&self) -> Result<Vec<ProviderRun>, AdapterError> {
         let busy = || AdapterError::passing(ReasonCode::Busy, "the negotiator is not available");
-        let records = self.negotiation.get().ok_or_else(busy)?.inspect(|machine| {
-            machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect::<Vec<_>>()
-        });
+        let records =
+            self.negotiation.get().ok_or_else(busy)?.inspect(|machine| {
+                machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect::<Vec<_>>()
+            });
         let mut runs = Vec::new();
         for lease in records.await.map_err(|_| busy())? {
             runs.extend(lease.servers().map(|server| ProviderRun {

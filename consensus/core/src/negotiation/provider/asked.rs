@@ -307,7 +307,10 @@ impl Provider {
             round: ROUNDS_MAX,
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
-            claim: self.claim(now, from, award.task, &award.need, None).on_host(host_of(&award.document)).with_spot(is_spot),
+            claim: self
+                .claim(now, from, award.task, &award.need, None)
+                .on_host(host_of(&award.document))
+                .with_spot(is_spot),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {

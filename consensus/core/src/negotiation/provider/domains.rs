@@ -11,12 +11,12 @@ impl Provider {
     /// The sets of servers of which a task must use only one, if there is such a limit.
     fn domains(&self, (pool, class): (u16, u16), ranks: u32) -> Option<&[BTreeSet<u32>]> {
         let pool = Some(self.capacity.pool(pool)).filter(|_| ranks > 1)?;
-        Some(self.details.get(&pool.name)?.domains.get(&pool.classes[usize::from(class)].name)?)
+        self.details.get(&pool.name)?.domains.get(&pool.classes[usize::from(class)].name).map(Vec::as_slice)
     }
 
     /// Refuses a gang that is larger than every domain.
     pub(super) fn check_domains(&self, place: (u16, u16), ranks: u32) -> Result<(), Refusal> {
-        let largest = self.domains(place, ranks).and_then(|domains| domains.iter().map(BTreeSet::len).max());
+        let largest = self.domains(place, ranks).map(|domains| domains.iter().map(BTreeSet::len).max().unwrap_or(0));
         let Some(servers) = largest.filter(|servers| *servers < ranks as usize) else { return Ok(()) };
         let pool = &self.capacity.pool(place.0).name;
         let detail = format!("the largest network domain of pool {pool} has {servers} servers for {ranks} ranks");

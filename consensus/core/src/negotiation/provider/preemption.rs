@@ -150,8 +150,7 @@ impl Provider {
     pub(super) fn is_contested(&self, place: (u16, u16), server: u32) -> bool {
         let undecided = self.spot.yielding.iter().filter(|(_, why)| matches!(why, Yield::Room | Yield::Quota));
         undecided.filter_map(|(attempt, _)| self.leases.get(attempt)).any(|lease| {
-            lease.record.servers().any(|own| own == server)
-                && self.capacity.find(&lease.record.target) == Some(place)
+            lease.record.servers().any(|own| own == server) && self.capacity.find(&lease.record.target) == Some(place)
         })
     }
 
