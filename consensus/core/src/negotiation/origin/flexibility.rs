@@ -12,6 +12,7 @@ use crate::extension::{Extensions, tags};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::cost::RunTime;
 use crate::negotiation::document::{edit_document, read_document};
+use crate::negotiation::input::Submission;
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::spot::{SpotHistory, SpotTerms};
@@ -72,18 +73,22 @@ impl Flexibility {
         Some(Timestamp(u64::try_from(at.as_millisecond()).unwrap_or(0)))
     }
 
-    /// Why a submission with this `start` is refused.
-    pub(super) fn refusal(&self, deadline_ms: Option<u64>, has_plan: bool) -> Option<Reason> {
+    /// Why a submission with these fields is refused.
+    pub(super) fn refusal(&self, submission: &Submission, has_booking: bool) -> Option<Reason> {
+        let (deadline_ms, has_plan) = (submission.deadline_ms, submission.plan.is_some());
         let wait_ms = self.not_before().map_or(0, |at| at.0.saturating_sub(self.submitted.0));
-        let (code, detail) = if has_plan && (wait_ms > 0 || self.start == StartTime::Best) {
-            (ReasonCode::InvalidTask, "a plan places the task now; submit it without the plan, or without `start`")
-        } else if wait_ms > START_MS_MAX {
-            (ReasonCode::InvalidTask, "`start` is more than 90 days from now")
-        } else if wait_ms > 0 && deadline_ms.is_some_and(|deadline_ms| deadline_ms <= wait_ms) {
-            (ReasonCode::DeadlineTooSoon, "`start` is after the `deadline`, which counts from the submission")
-        } else {
-            return None;
-        };
+        let (code, detail) =
+            if has_booking && (self.capacity != CapacityKind::Guaranteed || self.start == StartTime::Best) {
+                (ReasonCode::InvalidTask, "a booking is guaranteed and paid for; remove `capacity` and `start: best`")
+            } else if has_plan && (wait_ms > 0 || self.start == StartTime::Best) {
+                (ReasonCode::InvalidTask, "a plan places the task now; submit it without the plan, or without `start`")
+            } else if wait_ms > START_MS_MAX {
+                (ReasonCode::InvalidTask, "`start` is more than 90 days from now")
+            } else if wait_ms > 0 && deadline_ms.is_some_and(|deadline_ms| deadline_ms <= wait_ms) {
+                (ReasonCode::DeadlineTooSoon, "`start` is after the `deadline`, which counts from the submission")
+            } else {
+                return None;
+            };
         Some(Reason::new(code, detail))
     }
 

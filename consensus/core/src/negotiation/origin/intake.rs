@@ -55,10 +55,9 @@ impl Origin {
         } else if self.tasks.contains_key(&id) {
             Some(Reason::new(ReasonCode::InvalidTask, "the task already exists"))
         } else {
-            let of_start =
-                flexibility.as_ref().and_then(|it| it.refusal(submission.deadline_ms, submission.plan.is_some()));
             let (project, booking) =
                 (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
+            let of_start = flexibility.as_ref().and_then(|it| it.refusal(&submission, booking.is_some()));
             of_start.or_else(|| self.booking_refusal(project, &booking?)).or_else(|| self.quota_refusal(&submission))
         };
         if let Some(reason) = refusal {

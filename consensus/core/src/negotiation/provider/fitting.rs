@@ -314,7 +314,8 @@ impl Provider {
         if let Some(why) = self.excluded_pools.get(&spec.name) {
             return Err(Refusal::new(Reason::new(ReasonCode::PoolCordoned, why.clone()), 60_000));
         }
-        let mut victims = self.claim_quota(&wanted.claim, &if is_booked { Quantity::default() } else { quantity }, need.input_bytes)?;
+        let mut victims =
+            self.claim_quota(&wanted.claim, &if is_booked { Quantity::default() } else { quantity }, need.input_bytes)?;
         self.check_funds(from, &spec.price.currency, price.min(1))?;
         if limits.start_in_ms_max.is_some_and(|max| start_in_ms > max) {
             let detail = format!("runs in pool {} take about {} to start", spec.name, elapsed_in_words(start_in_ms));

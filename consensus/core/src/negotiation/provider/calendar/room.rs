@@ -167,7 +167,8 @@ impl Provider {
 
     /// Whether a server is closed to this task whatever it has free.
     pub(super) fn is_shut(&self, place: Place, server: u32, claim: &Claim) -> bool {
-        claim.host.is_some_and(|host| !self.is_worker(host, place, server)) || self.is_booked_away(place, server, claim)
+        claim.host.is_some_and(|host| !self.is_worker(host, place, server))
+            || self.is_booked_away(place, server, claim)
             || (claim.is_preemptible && self.is_contested(place, server))
     }
 
