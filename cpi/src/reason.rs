@@ -118,7 +118,7 @@ reasons! {
     Internal, "internal", 99, Provider, true, "An internal error occurred.", "Send the trace id to the region's operator.";
     Queued, "queued", 53, None, true, "The task is queued at the region that accepted it.", "No action needed: `task explain` shows how many tasks are ahead of it.";
     ImageMissing, "image_missing", 54, Submitter, false, "The container image could not be pulled.", "Check the image's name and tag; a private registry needs `image_pull_secret`.";
-    ObjectMissing, "object_missing", 55, Submitter, false, "The URL of an input or output does not exist, or access to it was denied.", "Check the URL, and the project's storage credentials in `causeway secret list`.";
+    ObjectMissing, "object_missing", 55, Submitter, false, "The URL of an input or output does not exist, or access to it was denied.", "Check the URL and, for s3://, the project's credentials in `causeway secret list`. https:// sends no token: write a gated model as hf://OWNER/NAME.";
     SecretMissing, "secret_missing", 56, Submitter, false, "A secret that the task needs is not available.", "Store it with `causeway secret set NAME`, then submit the task again.";
     TransferFailed, "transfer_failed", 57, Network, true, "A transfer from or to a URL failed.", "Check that the region's runs can reach the server.";
     WaitingForTasks, "waiting_for_tasks", 58, None, true, "The task waits for the tasks in its `after`.", "No action needed: it starts when they have succeeded.";

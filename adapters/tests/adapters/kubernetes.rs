@@ -4,11 +4,12 @@
 mod outages;
 
 use crate::common;
+use adapter_contract::volume::{VOLUME_IDS_VARIABLE, VolumeAction, VolumeRequest};
 use adapters::contract::{Adapter as _, RunRequest, RunVolume};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::{GatewayConfig, RunnerGateway};
 use adapters::vault::{Secret, Vault};
-use cpi::ids::ContentDigest;
+use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::resource::VolumePlace;
 use k8s_openapi::api::batch::v1::Job;
@@ -133,6 +134,16 @@ impl SimulatedApiServer {
                 200,
                 json!({ "kind": "List", "apiVersion": "v1", "metadata": { "resourceVersion": "1" }, "items": [] }),
             ),
+            "GET" | "PATCH" if kind == "persistentvolumeclaims" => {
+                let mut done = self.done.lock().unwrap();
+                if verb == "PATCH" {
+                    done.push((verb.to_owned(), kind.to_owned(), body));
+                }
+                match done.iter().rfind(|(verb, of, _)| of == kind && verb != "PATCH") {
+                    Some((verb, _, claim)) if verb == "POST" => (200, claim.clone()),
+                    _ => (404, json!({ "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 })),
+                }
+            }
             "POST" if kind == "persistentvolumeclaims" && self.full => {
                 failure(403, "Failure", "persistentvolumeclaims \"x\" is forbidden: exceeded quota: disks")
             }
@@ -255,6 +266,36 @@ async fn a_run_whose_claims_are_refused_leaves_no_job_behind() {
     assert_eq!(refused.reason.code, ReasonCode::QuotaExceeded, "{refused}");
     let verbs: Vec<String> = server.done().into_iter().map(|(verb, kind, _)| format!("{verb} {kind}")).collect();
     assert_eq!(verbs, ["POST jobs", "DELETE jobs"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lasting_volume_is_a_claim_that_no_job_owns() {
+    let (server, url) = SimulatedApiServer::start("27", false).await;
+    let setting = plugin(&url, json!({ "lasting_volumes": { "storage_class": "nfs", "shared": true } })).await;
+    let id = TaskId([7; 16]);
+    let manage = async |action, gib: u64| {
+        setting.adapter.manage_volume(VolumeRequest::new(id, action, gib << 30, "main".to_owned())).await.unwrap()
+    };
+    assert!(!manage(VolumeAction::Check, 1).await.exists);
+    let created = manage(VolumeAction::Create, 1).await;
+    assert!(created.exists && created.is_shared && manage(VolumeAction::Create, 1).await == created);
+    let mut request = run();
+    request.env.insert(VOLUME_IDS_VARIABLE.to_owned(), id.to_string());
+    setting.adapter.submit(request).await.unwrap();
+    assert!(manage(VolumeAction::Grow, 2).await.exists);
+    assert!(!manage(VolumeAction::Delete, 2).await.exists && !manage(VolumeAction::Inspect, 2).await.exists);
+
+    let done = server.done();
+    assert_eq!(done.iter().map(|(verb, ..)| verb.as_str()).collect::<Vec<_>>(), ["POST", "POST", "PATCH", "DELETE"]);
+    let claim: PersistentVolumeClaim = serde_json::from_value(done[0].2.clone()).unwrap();
+    assert!(claim.metadata.owner_references.is_none());
+    assert_eq!(claim.spec.unwrap().storage_class_name.as_deref(), Some("nfs"));
+    assert_eq!(done[2].2["spec"]["resources"]["requests"]["storage"], (2_u64 << 30).to_string());
+    let pod = pod(&done[1].2);
+    let volume = pod.volumes.iter().flatten().find(|volume| volume.persistent_volume_claim.is_some()).unwrap();
+    assert_eq!(volume.persistent_volume_claim.as_ref().map(|of| &of.claim_name), claim.metadata.name.as_ref());
+    let mount = pod.containers[0].volume_mounts.iter().flatten().find(|mount| mount.name == volume.name).unwrap();
+    assert_eq!(PathBuf::from(&mount.mount_path), created.source);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -70,6 +70,11 @@ impl Backends {
         self.write(|inner| inner.folder_sources.push(source));
     }
 
+    /// How many lasting volumes exist only on the disk of this worker.
+    pub fn volumes_on(&self, worker: &str) -> usize {
+        self.folder_sources().iter().map(|source| source.kept_on(worker)).sum()
+    }
+
     pub(crate) fn folder_sources(&self) -> Vec<Arc<dyn FolderSource>> {
         self.read(|inner| inner.folder_sources.clone())
     }

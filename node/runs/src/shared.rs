@@ -62,6 +62,11 @@ pub trait FolderSource: Send + Sync {
         Ok(())
     }
 
+    /// How many of its folders exist only on the disk of this worker.
+    fn kept_on(&self, _worker: &str) -> usize {
+        0
+    }
+
     /// Called for every run once it is gone from its backend.
     async fn release(&self, _key: RunKey) {}
 }

@@ -161,6 +161,11 @@ impl Hosting {
     }
 
     async fn manage(&self, id: TaskId, hosted: &Hosted, action: VolumeAction) -> Result<VolumeReport, AdapterError> {
+        let is_removed = self.parts.backends.pools_of(&hosted.backend).is_empty();
+        if is_removed && action == VolumeAction::Inspect {
+            // No task can use it, so it counts as lost and is not charged.
+            return Ok(VolumeReport::default());
+        }
         let missing =
             || AdapterError::passing(ReasonCode::AdapterDown, format!("backend {} is not running", hosted.backend));
         let adapter = self.parts.backends.get(&hosted.backend).ok_or_else(missing)?;

@@ -112,6 +112,11 @@ impl FolderSource for Mounts {
         !spec.job.lasting_volumes.is_empty()
     }
 
+    fn kept_on(&self, worker: &str) -> usize {
+        let all = HOSTED_VOLUMES.rows(&self.records).flatten().map(|(_, hosted)| hosted.status);
+        all.filter(|status| status.state == VolumeState::Ready && status.host.as_deref() == Some(worker)).count()
+    }
+
     async fn stage(&self, run: &StagingRun) -> Result<Vec<Delivery>, Reason> {
         run.spec.job.lasting_volumes.iter().map(|volume| self.mount(run, volume)).collect()
     }

@@ -110,5 +110,10 @@ async fn a_task_waits_for_the_worker_that_has_its_volume() {
     assert_says(&ring, "default", &task("echo elsewhere > out", &[]), "elsewhere").await;
     b.start(&ring);
     assert_eq!(ended(&ring.client(0).unwrap(), &waiting, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    assert_says(&ring, "default", &count, "5").await;
+    assert_eq!(run(&ring, "default", &count, WAIT_TIMEOUT).await, "5\n");
+
+    prints(&ring, 0, "worker remove b --yes", 5, "the only copy of 2 lasting volumes");
+    prints(&ring, 0, "worker remove b --yes --force", 0, "");
+    prints(&ring, 0, "volume get data", 0, "lost");
+    assert_says(&ring, "default", &count, "has the state lost").await;
 }

@@ -54,7 +54,7 @@ pub struct CommandArgs {
     /// Start in an empty directory.
     #[arg(long, conflicts_with = "workdir")]
     no_workdir: bool,
-    /// Another input: a file, folder, pattern, URL or `task:TASK/OUTPUT`.
+    /// Another input: a file, folder, pattern, URL, `hf://OWNER/NAME` or `task:TASK/OUTPUT`.
     #[arg(long, value_name = "SOURCE")]
     input: Vec<String>,
     /// Mount this lasting volume of the project at a path in the run's directory.

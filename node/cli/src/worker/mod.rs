@@ -93,7 +93,7 @@ pub enum ManageCommand {
     Remove {
         /// The worker.
         worker: String,
-        /// Give up its runs, so that their tasks are placed again.
+        /// Give up its runs, so that their tasks are placed again, and its lasting volumes.
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation.

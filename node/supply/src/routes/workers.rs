@@ -6,7 +6,7 @@ use crate::plugins::Plugins;
 use axum::http::StatusCode;
 use node_api::hosts::DrainRequest;
 use node_api::page::{Page, PageQuery, PageRequest};
-use node_api::problem::ApiError;
+use node_api::problem::{ApiError, Code};
 use node_api::workers::{InviteWorker, WorkerInvitation, WorkerView};
 use node_http::extract::{Json, Path, Query, Service};
 use node_registry::routes::identifiers::Nothing;
@@ -87,11 +87,11 @@ async fn set_drained(plugins: &Plugins, name: &str, is_drained: bool) -> Result<
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveWorkerQuery {
-    /// Give up the worker's runs, so that their tasks are placed again.
+    /// Give up the worker's runs, so that their tasks are placed again, and its lasting volumes.
     pub force: Option<bool>,
 }
 
-/// Removes a worker and revokes its certificate. Refused while it has runs, unless `force` is set.
+/// Removes a worker and revokes its certificate. Refused while it has runs or lasting volumes, unless `force` is set.
 #[utoipa::path(delete, path = "/v1/workers/{worker}", tag = "workers",
     params(("worker" = String, Path, description = "The worker's name"), RemoveWorkerQuery),
     responses((status = 204, description = "Removed")))]
@@ -101,6 +101,12 @@ pub async fn remove(
     Query(query): Query<RemoveWorkerQuery>,
 ) -> Result<StatusCode, ApiError> {
     let plugins = plugins?.0;
+    let volumes = plugins.backends().volumes_on(&name);
+    if volumes > 0 && query.force != Some(true) {
+        let detail = format!("worker {name} has the only copy of {volumes} lasting volumes");
+        let hint = "See `causeway volume list --hosted`. Have their owners delete them, or give them up with --force.";
+        return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+    }
     crate::adapters::to_its_end(async move {
         plugins.workers().expel(&name, query.force.unwrap_or(false)).await?;
         plugins.announce_workers().await?;

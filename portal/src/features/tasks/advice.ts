@@ -34,8 +34,8 @@ const ADVICE: Partial<Record<string, Pair>> = {
   no_candidates: ['Relax the constraint that excludes the most regions.', '请放宽排除区域最多的那项约束。'],
   no_capacity_now: ['The task starts when a server is free.', '有空闲服务器后任务即会启动。'],
   object_missing: [
-    "Check the URL, and the storage credentials in the project's secrets.",
-    '请核对 URL 以及项目密钥中的存储凭据。',
+    "Check the URL, and the storage credentials in the project's secrets. Write a gated model as hf://OWNER/NAME.",
+    '请核对 URL 以及项目密钥中的存储凭据。受限模型请写作 hf://OWNER/NAME。',
   ],
   offer_expired: PLAN_AGAIN,
   oom: ['Request more memory.', '请申请更多内存。'],
