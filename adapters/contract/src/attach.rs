@@ -25,6 +25,11 @@ pub enum Target {
     Exec,
     /// An SSH server that asks for no credentials.
     Ssh,
+    /// Shows a line on the terminals of the run's sessions. The stream carries nothing.
+    Notice {
+        /// The line.
+        text: String,
+    },
     /// A folder. The stream carries its entries as JSON.
     Folder {
         /// Absolute, or relative to the run's folder.

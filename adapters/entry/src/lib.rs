@@ -13,7 +13,9 @@ mod ssh;
 
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +31,17 @@ pub struct Entry {
     variables: BTreeMap<String, Vec<u8>>,
     folder: PathBuf,
     ports: ports::Ports,
+    notices: tokio::sync::broadcast::Sender<String>,
 }
 
 impl Entry {
-    /// A server whose commands start in `folder` with `variables`.
-    pub fn new(variables: BTreeMap<String, Vec<u8>>, folder: PathBuf, listeners: Listeners) -> Arc<Self> {
-        Arc::new(Self { variables, folder, ports: ports::Ports::new(listeners) })
+    /// A server whose commands start with `variables`, in `folder` or in a home volume below it.
+    pub fn new(mut variables: BTreeMap<String, Vec<u8>>, folder: PathBuf, listeners: Listeners) -> Arc<Self> {
+        let home = variables.get("HOME").map(|home| PathBuf::from(OsStr::from_bytes(home)));
+        let folder = home.filter(|home| home.starts_with(&folder) && home.is_dir()).unwrap_or(folder);
+        variables.insert("PWD".to_owned(), folder.as_os_str().as_bytes().to_vec());
+        let notices = tokio::sync::broadcast::channel(4).0;
+        Arc::new(Self { variables, folder, ports: ports::Ports::new(listeners), notices })
     }
 
     /// Opens a stream to `target`.
@@ -43,6 +50,10 @@ impl Entry {
             Target::Port { port } => Ok(Box::new(self.ports.connect(port).await?)),
             Target::Exec => Ok(served_by(|stream| session::serve(self, stream))),
             Target::Ssh => Ok(served_by(|stream| ssh::serve(self, stream))),
+            Target::Notice { text } => {
+                let _ = self.notices.send(text.replace(char::is_control, " "));
+                Ok(Box::new(tokio::io::empty()))
+            }
             Target::Folder { path } => files::list(self.folder.join(path)).await,
             Target::File { path } => files::read(self.folder.join(path)).await,
             _ => Err(AttachError::unsupported()),

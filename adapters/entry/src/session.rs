@@ -81,6 +81,7 @@ pub(crate) async fn run(
         let status = tokio::select! {
             status = child.wait() => status.ok(),
             () = feed(input, stdin, terminal.as_ref(), group) => None,
+            () = show_notices(&entry, &output), if terminal.is_some() => None,
         };
         hang_up.disarm();
         exited.cancel();
@@ -92,6 +93,17 @@ pub(crate) async fn run(
         forward(stderr, Frame::Stderr, &output, &exited)
     );
     let _ = output.send(Frame::Exit(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(255))).await;
+}
+
+/// Never completes.
+async fn show_notices(entry: &Entry, output: &Sender<Frame>) {
+    let mut notices = entry.notices.subscribe();
+    loop {
+        // The channel stays open as long as `entry`, so an error only means that notices were missed.
+        if let Ok(text) = notices.recv().await {
+            let _ = output.send(Frame::Stdout(format!("\r\n[causeway: {text}]\r\n").into())).await;
+        }
+    }
 }
 
 /// Sends SIGHUP to a process group when it is dropped.

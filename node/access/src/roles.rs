@@ -37,6 +37,7 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
             Alerts,
         ],
     ),
+    ("run-exec", "Enters running tasks with exec, ssh and port-forward", &[View, Submit, Catalog]),
     (
         "submitter",
         "Runs tasks and fetches their results",
@@ -45,6 +46,26 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
     ("supplier", "Works for a partner, and manages its pools and documents", &[Catalog, Supply]),
     ("viewer", "Reads tasks and their logs", &[View, Logs, Catalog]),
 ];
+
+/// The roles whose holders may enter runs.
+const ENTERING: [&str; 3] = ["admin", "submitter", "run-exec"];
+
+impl crate::directory::Directory {
+    /// Whether a token may enter the runs of `project`. One that lists its permissions may not: the list cannot name this.
+    pub(crate) fn may_exec(&self, token: &crate::directory::Token, project: &str) -> bool {
+        let rights = self.rights_through(token, jiff::Timestamp::now());
+        if token.permissions.is_some() || !rights.is_ok_and(|rights| rights.in_project(project).has(Submit)) {
+            return false;
+        }
+        let groups = self.users.get(&token.user).into_iter().flat_map(|user| &user.groups);
+        let mut grants =
+            self.grants_of("user", &token.user).chain(groups.flat_map(|group| self.grants_of("group", group)));
+        token.user == node_api::auth::OPERATOR
+            || grants.any(|(_, grant)| {
+                ENTERING.contains(&grant.role.as_str()) && grant.project.as_deref().is_none_or(|only| only == project)
+            })
+    }
+}
 
 /// The permissions of a built-in role.
 pub(crate) fn built_in(name: &str) -> Option<Permissions> {

@@ -173,6 +173,11 @@ impl Authority for Access {
     fn has_project(&self, name: &str) -> bool {
         self.read().has_project(name)
     }
+
+    fn may_exec(&self, token_id: &str, project: &str) -> bool {
+        let directory = self.read();
+        directory.tokens.get(token_id).is_some_and(|token| directory.may_exec(token, project))
+    }
 }
 
 pub(crate) fn invalid(field: &str, message: impl Into<String>) -> ApiError {

@@ -42,3 +42,4 @@ pub mod tasks;
 pub mod time;
 pub mod volumes;
 pub mod workers;
+pub mod workspaces;

@@ -60,6 +60,7 @@ pub mod vault;
 pub mod volume;
 pub mod webhook;
 pub mod worker;
+pub mod workspace;
 
 pub use client::{Client, Extra, StreamEvent, encode};
 pub use exit::{CliError, Exit};

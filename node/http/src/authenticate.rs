@@ -5,6 +5,7 @@ use crate::state::AppState;
 use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
+use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use node_api::access::{CSRF_HEADER, Rights};
 use node_api::auth::bearer;
@@ -25,6 +26,11 @@ pub trait Authority: Send + Sync {
     fn changes(&self) -> watch::Receiver<()>;
     /// Whether a project exists.
     fn has_project(&self, name: &str) -> bool;
+    /// Whether the token with this id may enter the runs of a project. That right has no [`Rights`] entry, because older
+    /// clients cannot read a permission that they do not know.
+    fn may_exec(&self, _token_id: &str, _project: &str) -> bool {
+        false
+    }
 }
 
 /// The value of the session cookie, if the request has one.
@@ -98,12 +104,26 @@ pub(crate) fn end_on_revocation(state: &AppState, caller: &Caller, response: Res
     })
 }
 
-/// Completes once the caller's token expires, is revoked or loses a permission.
-pub fn until_revoked(state: &AppState, caller: &Caller) -> futures::future::BoxFuture<'static, ()> {
-    match state.authority() {
-        Some(authority) => revoked(Arc::clone(authority), caller.clone()).boxed(),
-        None => std::future::pending::<()>().boxed(),
+/// Fails with 403 unless the caller may enter the runs of `project`. The future completes once it no longer may.
+pub fn require_exec(state: &AppState, caller: &Caller, project: String) -> Result<BoxFuture<'static, ()>, ApiError> {
+    let Some(token) = caller.credential().map(|credential| credential.id.clone()) else {
+        return Ok(std::future::pending::<()>().boxed());
+    };
+    let Some(authority) = state.authority().filter(|authority| authority.may_exec(&token, &project)).cloned() else {
+        let detail = format!("{} may not enter the runs of project {project} with this token", caller.user());
+        let hint =
+            "That needs the role submitter, admin or run-exec, and a token that is not limited by --permissions.";
+        return Err(ApiError::new(Code::Denied, detail).hint(hint));
+    };
+    let (revoked, mut changes) = (revoked(Arc::clone(&authority), caller.clone()), authority.changes());
+    let withdrawn = async move { while authority.may_exec(&token, &project) && changes.changed().await.is_ok() {} };
+    Ok(async move {
+        tokio::select! {
+            () = revoked => {}
+            () = withdrawn => {}
+        }
     }
+    .boxed())
 }
 
 /// For a `GET` that acts, such as a WebSocket's: refuses a session cookie that comes without its CSRF token.

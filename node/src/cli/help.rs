@@ -10,7 +10,7 @@ const DESCRIBED: [&str; 13] =
 
 /// Commands that are in no group are listed under "Other".
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward"]),
+    ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward", "workspace"]),
     ("Your account", &["whoami", "logout", "context", "auth", "token"]),
     ("Manage people", &["project", "user", "group", "role", "quota", "budget", "audit"]),
     ("Offer capacity", &["pool", "worker", "host", "adapter", "resource", "partner", "order", "vault"]),

@@ -90,7 +90,7 @@ enum Command {
     Member(MemberCommand),
     /// Pools: list, add, change, import, cordon, drain, retire.
     #[command(subcommand)]
-    Pool(WithDeadline<pool::PoolCommand>),
+    Pool(PoolCommand),
     /// Plain machines that join a pool: invite, join, run, list, drain, remove.
     #[command(subcommand)]
     Worker(WithDeadline<node_cli::worker::WorkerCommand>),
@@ -147,6 +147,9 @@ enum Command {
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskVerb),
+    /// Interactive tasks with a lasting home: create, list, open, stop, start, delete.
+    #[command(subcommand)]
+    Workspace(node_cli::workspace::WorkspaceCommand),
     /// The stored outputs, logs and checkpoints of tasks: list by size, delete.
     #[command(subcommand)]
     Result(node_cli::results::ResultCommand),
@@ -230,6 +233,15 @@ enum Command {
     Version,
 }
 
+/// The `pool` subcommands.
+#[derive(Debug, Subcommand)]
+enum PoolCommand {
+    #[command(flatten)]
+    Other(Box<WithDeadline<pool::PoolCommand>>),
+    /// Shows or sets whether users may enter a pool's runs with exec, ssh and port-forward.
+    Exec(node_cli::enter::pool::PoolExecArgs),
+}
+
 /// The `member` subcommands: `join` writes a data folder, the others call a running node.
 #[derive(Debug, Subcommand)]
 enum MemberCommand {
@@ -303,7 +315,8 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Id(command) => block_on(id::run(command, context)),
         Command::Dict(command) => block_on(dict::run(command, context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
-        Command::Pool(command) => block_on(command.run(context)),
+        Command::Pool(PoolCommand::Other(command)) => block_on(command.run(context)),
+        Command::Pool(PoolCommand::Exec(arguments)) => block_on(node_cli::enter::pool::run(arguments, context)),
         Command::Worker(command) => command.run(context),
         Command::Host(arguments) => block_on(node_cli::host::run(arguments, context)),
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
@@ -322,6 +335,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),
         Command::Run(arguments) => block_on(task::command::run(*arguments, context)),
         Command::Task(command) => block_on(command.run(context)),
+        Command::Workspace(command) => block_on(node_cli::workspace::run(command, context)),
         Command::Result(command) => block_on(node_cli::results::run(command, context)),
         Command::Project(command) => block_on(project::run(command, context)),
         Command::User(command) => block_on(user::run(command, context)),

@@ -189,6 +189,10 @@ tables! {
     /// The pools whose runs cannot be entered.
     POOLS_REFUSING_EXEC = 0xfb;
 
+    // node-workspaces
+    /// Workspaces, and the task of each.
+    WORKSPACES = 0xfc;
+
     // node-datasets
     /// The versions of projects' datasets.
     DATASETS = 0xec;

@@ -7,6 +7,7 @@
 //! Only a task's origin opens streams, and only to the run that its custody record names. Nothing is stored on the way.
 //! Other features call [`Streams::open`] directly. `adapter-stream` carries the bytes, and `adapter-entry` serves them.
 
+mod activity;
 mod origin;
 mod provider;
 pub mod routes;
@@ -16,6 +17,7 @@ use adapter_contract::attach::Target;
 use adapter_contract::contract::RunKey;
 use serde::{Deserialize, Serialize};
 
+pub use activity::Activity;
 pub use origin::Streams;
 pub use provider::Provider;
 
@@ -35,6 +37,7 @@ fn describe(target: &Target) -> String {
         Target::Port { port } => format!("port {port}"),
         Target::Exec => "exec".to_owned(),
         Target::Ssh => "ssh".to_owned(),
+        Target::Notice { .. } => "notice".to_owned(),
         _ => "files".to_owned(),
     }
 }

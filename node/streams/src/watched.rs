@@ -1,4 +1,4 @@
-//! A stream whose output is counted, and that can be closed from outside.
+//! Streams whose input or output is counted.
 
 use adapter_contract::attach::RunStream;
 use futures::FutureExt as _;
@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Output is reported in steps of this size, and at the end.
 const REPORT_BYTES: u64 = 4 << 20;
 
+/// Reports its output, and can be closed from outside.
 pub(crate) struct Watched {
     stream: RunStream,
     /// Completes with the reason for closing, which then takes its place.
@@ -71,5 +72,31 @@ impl AsyncWrite for Watched {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
+    }
+}
+
+/// Calls its function with the length of each write.
+pub(crate) struct Counted(pub RunStream, pub Box<dyn FnMut(usize) + Send>);
+
+impl AsyncRead for Counted {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Counted {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let count = ready!(Pin::new(&mut this.0).poll_write(context, bytes))?;
+        (this.1)(count);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().0).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().0).poll_shutdown(context)
     }
 }

@@ -137,3 +137,33 @@ async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>) -> Result<u8,
         frame = signalled.unwrap_or_else(|| Frame::Stdin(buffer.freeze()));
     }
 }
+
+/// Runs a command without input. Returns its exit code, and the first 64 KiB of its standard output.
+pub(crate) async fn capture(client: &crate::Client, task: &str, command: &[&str]) -> Result<(u8, String), CliError> {
+    let socket = Socket::open(client, task, 0, "exec").await?;
+    let (mut start, mut request) = (Start::default(), BytesMut::new());
+    start.command = command.iter().map(|word| (*word).to_owned()).collect();
+    FrameCodec::default().encode(Frame::Start(start), &mut request)?;
+    // `_open` keeps the input from ending, which would hang up on the command.
+    let ((_open, silence), (from_run, output)) = (tokio::io::duplex(1), tokio::io::duplex(READ_BYTES));
+    let relayed = async {
+        socket.relay((&request[..]).chain(silence), output, Until::OutputEnds).await?;
+        std::future::pending::<Result<(u8, String), CliError>>().await
+    };
+    let collected = async {
+        let (mut frames, mut printed) = (FramedRead::new(from_run, FrameCodec::default()), Vec::<u8>::new());
+        while let Some(frame) = frames.next().await {
+            match frame? {
+                Frame::Stdout(bytes) if printed.len() < READ_BYTES => printed.extend_from_slice(&bytes),
+                Frame::Exit(code) => return Ok((code, String::from_utf8_lossy(&printed).into_owned())),
+                _ => {}
+            }
+        }
+        Err::<(u8, String), CliError>(lost("the run has ended"))
+    };
+    tokio::select! {
+        biased;
+        done = collected => done,
+        done = relayed => done,
+    }
+}

@@ -2,12 +2,14 @@
 
 mod exec;
 pub(crate) mod forward;
-pub(crate) mod socket;
+pub mod pool;
+mod socket;
 mod ssh;
 
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use clap::Subcommand;
+pub(crate) use exec::capture;
 
 /// A top-level command that enters a run.
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Variables given on the command line.
 #[derive(Debug, Default, Args)]
-pub(super) struct EnvArgs {
+pub(crate) struct EnvArgs {
     /// Set a variable, overriding the document. Without `=VALUE`, take the value from this shell. Other regions store
     /// it in clear: use `causeway secret` for credentials.
     #[arg(short, long = "env", value_name = "NAME[=VALUE]")]
@@ -15,7 +15,7 @@ pub(super) struct EnvArgs {
 
 impl EnvArgs {
     /// The variables and their values.
-    pub(super) fn variables(&self) -> Result<BTreeMap<String, String>, CliError> {
+    pub(crate) fn variables(&self) -> Result<BTreeMap<String, String>, CliError> {
         let variable = |text: &String| match text.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
             None => std::env::var(text).map(|value| (text.clone(), value)).map_err(|_| {

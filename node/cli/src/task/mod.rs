@@ -5,7 +5,7 @@ pub(crate) mod checkpoint;
 pub mod command;
 mod diff;
 mod document;
-mod env;
+pub(crate) mod env;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;

@@ -62,6 +62,7 @@ features! {
     supply::orders => node_orders::routes::router,
     money::billing => node_billing::routes::router,
     money::volumes => node_volumes::routes::router,
+    work::workspaces => node_workspaces::routes::router,
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
     restore::accounts,

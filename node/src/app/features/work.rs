@@ -129,6 +129,13 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn workspaces(app: &mut App) -> anyhow::Result<()> {
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let workspaces = node_workspaces::Workspaces::open(records, tasks, app.get()?, app.get()?, &app.stop);
+    app.provide(workspaces);
+    Ok(())
+}
+
 pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (members, store) = (placement.members.clone(), placement.artifacts.store.clone());

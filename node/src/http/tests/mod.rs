@@ -275,6 +275,10 @@ const REPEATABLE: &[&str] = &[
     // A name is created once; a second request gets 409.
     "/v1/projects",
     "/v1/volumes",
+    "/v1/workspaces",
+    "/v1/workspaces/{workspace}/start",
+    "/v1/workspaces/{workspace}/stop",
+    "/v1/pools/{pool}/exec",
     "/v1/users",
     "/v1/groups",
     "/v1/roles",

@@ -46,7 +46,7 @@ fn broken(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(Code::Unavailable, format!("failed to read from the run: {error}"))
 }
 
-/// Lists a folder of a running task. Needs the permission `exec`.
+/// Lists a folder of a running task. Needs the right to enter runs.
 #[utoipa::path(get, path = "/v1/tasks/{id}/folder", tag = "tasks",
     params(("id" = String, Path, description = "The task's id, short id or name"), FileQuery),
     responses((status = 200, description = "The entries", body = RunFolderView)))]
@@ -57,7 +57,7 @@ pub(super) async fn folder(
     Path(id): Path<String>,
     Query(query): Query<FileQuery>,
 ) -> Result<Json<RunFolderView>, ApiError> {
-    let stream = enter(&state, &streams, &caller, &id, query.rank, Target::Folder { path: query.path()? }).await?;
+    let (stream, _) = enter(&state, &streams, &caller, &id, query.rank, Target::Folder { path: query.path()? }).await?;
     let mut json = Vec::new();
     stream.take(LISTING_BYTES_MAX).read_to_end(&mut json).await.map_err(broken)?;
     let listing: Listing = serde_json::from_slice(&json).map_err(broken)?;
@@ -72,7 +72,7 @@ pub(super) async fn folder(
     Ok(Json(view))
 }
 
-/// Downloads a file of a running task, up to the length that it has now. Needs the permission `exec`.
+/// Downloads a file of a running task, up to the length that it has now. Needs the right to enter runs.
 #[utoipa::path(get, path = "/v1/tasks/{id}/file", tag = "tasks",
     params(("id" = String, Path, description = "The task's id, short id or name"), FileQuery),
     responses((status = 200, description = "The content", content_type = "application/octet-stream", body = String)))]
@@ -84,9 +84,10 @@ pub(super) async fn file(
     Query(query): Query<FileQuery>,
 ) -> Result<Response, ApiError> {
     let (path, permit) = (query.path()?, node_http::stream::permit(&state)?);
-    let mut stream = enter(&state, &streams, &caller, &id, query.rank, Target::File { path: path.clone() }).await?;
+    let (mut stream, revoked) =
+        enter(&state, &streams, &caller, &id, query.rank, Target::File { path: path.clone() }).await?;
     let length = stream.read_u64().await.map_err(broken)?;
-    let content = ReaderStream::with_capacity(stream, 64 << 10).map(move |piece| {
+    let content = ReaderStream::with_capacity(stream, 64 << 10).take_until(revoked).map(move |piece| {
         let _held = &permit;
         piece
     });

@@ -8,6 +8,7 @@ use crate::{Streams, describe};
 use adapter_contract::attach::{Refusal, RunStream, Target};
 use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
+use futures::future::BoxFuture;
 use node_api::problem::{ApiError, Code};
 use node_http::audited;
 use node_http::caller::Caller;
@@ -17,15 +18,16 @@ use utoipa_axum::router::OpenApiRouter;
 /// The routes of this feature.
 pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![
-        socket::stream => Task(View),
-        files::folder => Task(View),
-        files::file => Task(View),
+        socket::stream => Task(Submit),
+        files::folder => Task(Submit),
+        files::file => Task(Submit),
         pools::get_exec => Region(Inspect),
         pools::set_exec => Region(Pools),
     ]
 }
 
-/// Opens a stream for `caller`, who may view the task, and has the call recorded.
+/// Opens a stream for `caller`, and has the call recorded. Also returns a future that completes when the caller loses the
+/// right to it.
 async fn enter(
     state: &AppState,
     streams: &Streams,
@@ -33,7 +35,7 @@ async fn enter(
     id: &str,
     rank: Option<u32>,
     target: Target,
-) -> Result<RunStream, ApiError> {
+) -> Result<(RunStream, BoxFuture<'static, ()>), ApiError> {
     let id: TaskId =
         id.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))?;
     let rank = rank.unwrap_or(0);
@@ -45,8 +47,8 @@ async fn enter(
     }
     let project = state.services().tasks()?.get(id).await?.project.clone();
     audited::note_project(&project);
-    caller.require(node_api::access::Permission::Submit, Some(&project))?;
-    let stream = streams.open(id, rank, target, caller.user()).await.map_err(|error| {
+    let revoked = node_http::authenticate::require_exec(state, caller, project)?;
+    let stream = streams.enter(id, rank, target, caller.user()).await.map_err(|error| {
         let problem = |code| ApiError::new(code, error.message.clone());
         match error.refusal {
             Refusal::Unsupported => problem(Code::Refused).reason(ReasonCode::BackendUnsupported),
@@ -57,5 +59,5 @@ async fn enter(
         }
     })?;
     audited::note_access();
-    Ok(stream)
+    Ok((stream, revoked))
 }

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
 use node_api::problem::ApiError;
-use node_http::authenticate::{require_csrf_token, until_revoked};
+use node_http::authenticate::require_csrf_token;
 use node_http::caller::Caller;
 use node_http::extract::{Path, Query, Service};
 use node_http::state::AppState;
@@ -34,7 +34,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StreamQuery {
-    /// `exec`, `ssh`, or the number of a TCP port on which the run listens.
+    /// `exec` (the default), `ssh`, or the number of a TCP port on which the run listens.
     target: Option<String>,
     /// The rank of a task on several servers. Default 0.
     rank: Option<u32>,
@@ -42,7 +42,7 @@ pub(super) struct StreamQuery {
     csrf_token: Option<String>,
 }
 
-/// Opens a WebSocket into a running task. Needs the permission `exec`.
+/// Opens a WebSocket into a running task. Needs the right to enter runs.
 ///
 /// Binary messages carry the bytes of the stream, and an empty one ends its direction.
 #[utoipa::path(get, path = "/v1/tasks/{id}/stream", tag = "tasks",
@@ -57,7 +57,7 @@ pub(super) async fn stream(
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, ApiError> {
-    let target = match query.target.as_deref().unwrap_or_default() {
+    let target = match query.target.as_deref().unwrap_or("exec") {
         "exec" => Target::Exec,
         "ssh" => Target::Ssh,
         text => match text.parse::<u16>() {
@@ -66,9 +66,9 @@ pub(super) async fn stream(
         },
     };
     require_csrf_token(&state, &headers, query.csrf_token.as_deref())?;
+    let permit = node_http::stream::permit(&state)?;
+    let (run, revoked) = enter(&state, &streams, &caller, &id, query.rank, target).await?;
     let upgrade = upgrade.map_err(|why| ApiError::parameter("Upgrade", format!("expected a WebSocket: {why}")))?;
-    let (permit, revoked) = (node_http::stream::permit(&state)?, until_revoked(&state, &caller));
-    let run = enter(&state, &streams, &caller, &id, query.rank, target).await?;
     let upgrade =
         upgrade.read_buffer_size(READ_BYTES).max_message_size(MESSAGE_BYTES_MAX).max_frame_size(MESSAGE_BYTES_MAX);
     Ok(upgrade.on_upgrade(move |socket| async move {

@@ -48,6 +48,11 @@ impl FromRequest<AppState> for DocumentBody {
 }
 
 impl DocumentBody {
+    /// A document that the node has written for a user.
+    pub fn json(document: &serde_json::Value) -> Self {
+        Self { bytes: document.to_string().into(), format: Format::Json }
+    }
+
     /// Parses and validates the task document.
     pub fn parse(self, state: &AppState) -> Result<TaskDocument, ApiError> {
         let Self { bytes, format } = self;

@@ -15,6 +15,8 @@ mod tasks;
 mod transfer;
 mod usage;
 
+pub use documents::DocumentBody;
+
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
 

@@ -19,7 +19,8 @@ impl TaskService {
         self.resolvers.write().unwrap_or_else(PoisonError::into_inner).push(resolver);
     }
 
-    pub(crate) async fn resolve_names(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
+    /// Replaces the names of volumes and models in a task of `project` by what they stand for now.
+    pub async fn resolve_names(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
         if task.job.lasting_volumes.is_empty() && task.job.models.is_empty() {
             return Ok(());
         }

@@ -1,0 +1,106 @@
+//! Workspaces: tasks for interactive work, with a lasting home volume.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// What a workspace runs on. Values are written as in a task document.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WorkspaceSpec {
+    /// A container image, which needs `sh` and `sleep`.
+    pub image: Option<String>,
+    /// Accelerators, such as `H800:1`.
+    pub gpus: Option<String>,
+    /// Cores, such as `4`. Default: the accelerators' share of the server, or 1.
+    pub cpu: Option<String>,
+    /// Memory, such as `16 GiB`. Default: the accelerators' share of the server, or 2 GiB.
+    pub memory: Option<String>,
+    /// Scratch storage outside the home volume, such as `50 GiB`.
+    pub storage: Option<String>,
+    /// The longest time from a start to its stop, such as `14d`. Default 7 days.
+    pub max_runtime: Option<String>,
+    /// Environment variables.
+    pub env: BTreeMap<String, String>,
+    /// Secrets of the project, passed as variables.
+    pub secrets: Vec<String>,
+    /// It stops after being idle for this long; 0 for never. Default 3,600.
+    pub idle_after_s: Option<u64>,
+}
+
+/// A workspace to create and start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewWorkspace {
+    /// 1 to 27 of a-z, 0-9 and `-`. Its tasks have this name, and its volume is `NAME-home`.
+    pub name: String,
+    /// The size of its home volume. Default 20 GiB.
+    #[serde(default)]
+    pub size_bytes: Option<u64>,
+    /// The region that keeps the volume and runs the workspace. Default: that of the best offer.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// A pool of that region. Default: that of the best offer.
+    #[serde(default)]
+    pub pool: Option<String>,
+    /// What it runs on.
+    #[serde(default)]
+    pub spec: WorkspaceSpec,
+}
+
+/// Options of one start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct StartWorkspace {
+    /// Start without accelerators, on 1 core and 2 GiB.
+    pub without_chips: bool,
+}
+
+/// The state of a workspace.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WorkspaceState {
+    /// Its task waits for capacity, or is being staged.
+    Starting,
+    /// It can be entered.
+    Running,
+    /// Its task is ending.
+    Stopping,
+    /// Only its volume is charged.
+    #[default]
+    Stopped,
+}
+
+/// A workspace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct WorkspaceView {
+    /// Its name in its project.
+    pub name: String,
+    /// Its project.
+    pub project: String,
+    /// Its state.
+    pub state: WorkspaceState,
+    /// Why it waits, or why it has stopped if nobody stopped it.
+    pub detail: Option<String>,
+    /// The id of its current or last task.
+    pub task: Option<String>,
+    /// The region that keeps and runs it.
+    pub region: String,
+    /// The name of its home volume.
+    pub volume: String,
+    /// What it runs on.
+    pub spec: WorkspaceSpec,
+    /// Whether its current or last task was started without accelerators.
+    pub without_chips: bool,
+    /// After the warning that it is idle: the time until it stops, unless it is used.
+    pub stops_in_s: Option<u64>,
+    /// Who created it.
+    pub created_by: String,
+    /// When, RFC 3339 UTC.
+    pub created_at: String,
+}

@@ -1,0 +1,318 @@
+//! `workspace`: interactive tasks with a lasting home volume.
+
+use crate::client::{Extra, encode};
+use crate::enter::forward::{Forward, listen};
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Kind, column, print, wide};
+use crate::{Client, Context, ListArgs, Reply, confirm, duration};
+use clap::{Args, Subcommand};
+use cpi::units::ByteSize;
+use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceState, WorkspaceView};
+use reqwest::Method;
+use serde::Deserialize;
+use std::time::{Duration, Instant};
+
+const COLUMNS: &[Column] = &[
+    column("NAME", "name", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("REGION", "region", Kind::Text),
+    column("GPUS", "spec.gpus", Kind::Text),
+    wide("WITHOUT CHIPS", "without_chips", Kind::Text),
+    wide("IMAGE", "spec.image", Kind::Text),
+    wide("VOLUME", "volume", Kind::Text),
+    wide("TASK", "task", Kind::Text),
+    wide("CREATED BY", "created_by", Kind::Text),
+    column("AGE", "created_at", Kind::Age),
+    column("STOPS IN S", "stops_in_s", Kind::Text),
+    column("DETAIL", "detail", Kind::Text),
+];
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts JupyterLab unless it runs already, and prints the file in which it describes itself. It chooses a free port and
+/// a random token.
+const JUPYTER: &str = r#"dir=${TMPDIR:-/tmp}/causeway-jupyter; mkdir -p "$dir"; cd "$HOME" || exit
+pid=$(cat "$dir/pid" 2>/dev/null)
+if ! kill -0 "${pid:-none}" 2>/dev/null; then
+  command -v jupyter-lab >/dev/null || exit 127
+  rm -f "$dir"/jpserver-*.json
+  JUPYTER_RUNTIME_DIR=$dir nohup jupyter-lab --no-browser --ip=127.0.0.1 --allow-root >"$dir/log" 2>&1 </dev/null &
+  pid=$!; echo "$pid" >"$dir/pid"
+fi
+until grep -qs '}' "$dir"/jpserver-*.json; do
+  kill -0 "$pid" 2>/dev/null || { tail -n 5 "$dir/log"; exit 1; }
+  sleep 1
+done
+cat "$dir"/jpserver-*.json"#;
+
+#[derive(Deserialize)]
+struct JupyterServer {
+    port: u16,
+    token: String,
+}
+
+/// The `workspace` subcommands.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum WorkspaceCommand {
+    /// Creates a workspace and its home volume, and starts it. Enter it with `causeway ssh NAME` or `exec`.
+    Create(Box<CreateArgs>),
+    /// Lists a project's workspaces.
+    List(ListArgs),
+    /// Starts JupyterLab in a running workspace, and forwards it to this machine until interrupted.
+    Open {
+        /// The workspace's name.
+        name: String,
+        /// The port on this machine. Default: a free one.
+        #[arg(long, default_value_t = 0, hide_default_value = true)]
+        port: u16,
+        /// Only print the link. By default it is also opened in a browser, if this is a terminal on a desktop.
+        #[arg(long)]
+        no_open: bool,
+    },
+    /// Stops a workspace. Its files are kept, and only its volume is charged.
+    Stop {
+        /// The workspace's name.
+        name: String,
+    },
+    /// Starts a stopped workspace, or postpones the stop of an idle one.
+    Start {
+        /// The workspace's name.
+        name: String,
+        /// Start without accelerators, on 1 core and 2 GiB.
+        #[arg(long, visible_alias = "no-chips")]
+        no_gpus: bool,
+        /// Return without waiting for it to run.
+        #[arg(short, long)]
+        detach: bool,
+    },
+    /// Stops and deletes a workspace, its home volume and the files in it.
+    #[command(visible_alias = "remove")]
+    Delete {
+        /// The workspace's name.
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// Arguments of `workspace create`. Values are written as in a task document.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  causeway workspace create lab --gpus H800:1 --size 100GiB --idle 2h")]
+pub struct CreateArgs {
+    /// 1 to 27 of a-z, 0-9 and -.
+    name: String,
+    /// The size of the home volume. Default 20GiB.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    size: Option<u64>,
+    /// Container image.
+    #[arg(long)]
+    image: Option<String>,
+    /// Accelerators: a number, a model, or both as in A100:8.
+    #[arg(long, visible_alias = "chips", value_name = "MODEL:N")]
+    gpus: Option<String>,
+    /// Cores. Default: the accelerators' share of the server, or 1.
+    #[arg(long, value_name = "N")]
+    cpu: Option<String>,
+    /// Memory, as in 16G. Default: the accelerators' share of the server, or 2 GiB.
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// Scratch storage outside the home volume.
+    #[arg(long, value_name = "SIZE")]
+    storage: Option<String>,
+    /// The longest time from a start to its stop. Default 7d.
+    #[arg(long, value_name = "TIME")]
+    max_runtime: Option<String>,
+    /// Stop after being idle for this long, or `never`. Default 1h.
+    #[arg(long, value_name = "TIME", value_parser = idle_seconds)]
+    idle: Option<u64>,
+    #[command(flatten)]
+    env: crate::task::env::EnvArgs,
+    /// Pass this secret of the project as a variable.
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
+    /// The region that keeps and runs it. Default: with accelerators, that of the best offer; else the node's own.
+    #[arg(long = "in", value_name = "REGION")]
+    keeper: Option<String>,
+    /// A pool of that region.
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
+    /// Return without waiting for it to run.
+    #[arg(short, long)]
+    detach: bool,
+}
+
+fn size(text: &str) -> Result<u64, String> {
+    text.parse::<ByteSize>().map(|size| size.0).map_err(|_| "expected a size such as 500MB or 10GiB".to_owned())
+}
+
+fn idle_seconds(text: &str) -> Result<u64, String> {
+    if text == "never" { Ok(0) } else { Ok(duration(text)?.as_secs().max(1)) }
+}
+
+fn path(name: &str, verb: &str) -> String {
+    format!("/v1/workspaces/{}{verb}", encode(name))
+}
+
+/// Runs a subcommand.
+pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, CliError> {
+    let client = context.client()?;
+    match command {
+        WorkspaceCommand::Create(arguments) => {
+            let CreateArgs {
+                name,
+                size,
+                image,
+                gpus,
+                cpu,
+                memory,
+                storage,
+                max_runtime,
+                idle,
+                env,
+                secret,
+                keeper,
+                pool,
+                detach,
+            } = *arguments;
+            let mut new = NewWorkspace::default();
+            (new.name, new.size_bytes, new.region, new.pool) = (name, size, keeper, pool);
+            let spec = &mut new.spec;
+            (spec.image, spec.gpus, spec.cpu, spec.memory, spec.storage) = (image, gpus, cpu, memory, storage);
+            (spec.max_runtime, spec.idle_after_s, spec.env, spec.secrets) =
+                (max_runtime, idle, env.variables()?, secret);
+            let created = client.post_as("/v1/workspaces", &new).await?;
+            show_started(context, &client, created, detach).await?;
+        }
+        WorkspaceCommand::List(list) => {
+            context.output.list(&client.list("/v1/workspaces", list.query(), list.all).await?, COLUMNS, "name")?;
+        }
+        WorkspaceCommand::Open { name, port, no_open } => open(context, &client, &name, port, no_open).await?,
+        WorkspaceCommand::Stop { name } => {
+            context.output.one(&stop(context, &client, &name).await?.json, COLUMNS, "name")?
+        }
+        WorkspaceCommand::Start { name, no_gpus, detach } => {
+            let mut options = StartWorkspace::default();
+            options.without_chips = no_gpus;
+            let started = client.post_as(&path(&name, "/start"), &options).await?;
+            show_started(context, &client, started, detach).await?;
+        }
+        WorkspaceCommand::Delete { name, yes } => {
+            client.get(&path(&name, ""), Vec::new()).await?;
+            confirm(&format!("delete workspace {name} and all files in its home"), yes)?;
+            stop(context, &client, &name).await?;
+            delete(&client, &name).await?;
+            context.output.say(format!("deleted workspace {name}"));
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+/// Polls until the workspace has left `state`, and reports why it waits.
+async fn wait(
+    context: &Context,
+    client: &Client,
+    mut workspace: Reply<WorkspaceView>,
+    state: WorkspaceState,
+) -> Result<Reply<WorkspaceView>, CliError> {
+    let (began, mut reported) = (Instant::now(), None);
+    while workspace.state == state {
+        if let Some(limit) = context.limit().filter(|limit| began.elapsed() > *limit) {
+            return Err(CliError::TimedOut { what: format!("waiting for workspace {}", workspace.name), limit });
+        }
+        if workspace.detail != reported {
+            reported.clone_from(&workspace.detail);
+            reported.iter().for_each(|detail| context.output.say(format!("waiting: {detail}")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        workspace = client.get_as(&path(&workspace.name, ""), Vec::new()).await?;
+    }
+    Ok(workspace)
+}
+
+async fn show_started(
+    context: &Context,
+    client: &Client,
+    workspace: Reply<WorkspaceView>,
+    detach: bool,
+) -> Result<(), CliError> {
+    let workspace = if detach { workspace } else { wait(context, client, workspace, WorkspaceState::Starting).await? };
+    context.output.one(&workspace.json, COLUMNS, "name")?;
+    let name = &workspace.name;
+    if !matches!(workspace.state, WorkspaceState::Starting | WorkspaceState::Running) {
+        let why = workspace.detail.as_deref().unwrap_or("it was stopped");
+        return Err(CliError::TaskFailed(format!("workspace {name} did not start, and its volume is kept: {why}")));
+    }
+    context.output.say(format!("enter it with `causeway ssh {name}`, or `causeway workspace open {name}`"));
+    Ok(())
+}
+
+async fn stop(context: &Context, client: &Client, name: &str) -> Result<Reply<WorkspaceView>, CliError> {
+    let stopping = client.call_as(Method::POST, &path(name, "/stop"), Extra::default()).await?;
+    wait(context, client, stopping, WorkspaceState::Stopping).await
+}
+
+/// The volume's region refuses for as long as it has the lease of the run that has just ended.
+async fn delete(client: &Client, name: &str) -> Result<(), CliError> {
+    let began = Instant::now();
+    loop {
+        match client.call(Method::DELETE, &path(name, ""), Extra::default()).await {
+            Err(CliError::Problem(problem)) if problem.retryable && began.elapsed() < client.timeout() => {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            deleted => return deleted.map(drop),
+        }
+    }
+}
+
+/// Never starts the workspace, so that a script or a reconnecting program cannot undo an idle stop.
+async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open: bool) -> Result<(), CliError> {
+    let workspace = client.get_as(&path(name, ""), Vec::new()).await?;
+    let workspace = wait(context, client, workspace, WorkspaceState::Starting).await?;
+    let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) else {
+        let message = format!("workspace {name} is not running: run `causeway workspace start {name}`");
+        return Err(CliError::Failed { message, exit: Exit::Conflict });
+    };
+    let listener = listen(port).await?;
+    let (code, printed) = crate::enter::capture(client, task, &["sh", "-c", JUPYTER]).await?;
+    let server: JupyterServer = serde_json::from_str(&printed).map_err(|_| {
+        let message = match code {
+            127 => {
+                format!("the workspace has no jupyter-lab: run `causeway exec {name} -- pip install --user jupyterlab`")
+            }
+            _ => format!("JupyterLab did not start:\n{}", printed.trim_end()),
+        };
+        CliError::Failed { message, exit: Exit::Failed }
+    })?;
+    let forward = Forward { client, task, rank: 0, port: server.port, listener };
+    let url = format!("http://{}/lab?token={}", forward.address()?, encode(&server.token));
+    print(&format!("{url}\n"))?;
+    context.output.say("The link works until you press Ctrl-C. Kernels keep running after that.");
+    if !no_open && crate::portal::has_desktop() {
+        let _ = crate::portal::open(&url);
+    }
+    tokio::select! {
+        served = forward.serve(context) => served,
+        stopped = watch(context, client, name) => Err(stopped),
+    }
+}
+
+/// Shows the idle warning. Completes when the workspace has stopped.
+async fn watch(context: &Context, client: &Client, name: &str) -> CliError {
+    let mut is_warned = false;
+    loop {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        let Ok(workspace) = client.get_as::<WorkspaceView>(&path(name, ""), Vec::new()).await else { continue };
+        if workspace.state == WorkspaceState::Stopped {
+            let why = workspace.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+            return CliError::Failed { message: format!("workspace {name} has stopped{why}"), exit: Exit::Conflict };
+        }
+        if let Some(seconds) = workspace.stops_in_s.filter(|_| !is_warned) {
+            context
+                .output
+                .say(format!("warning: workspace {name} is idle, and stops in {seconds} s unless it is used"));
+        }
+        is_warned = workspace.stops_in_s.is_some();
+    }
+}

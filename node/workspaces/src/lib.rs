@@ -1,0 +1,15 @@
+//! Workspaces: tasks for interactive work, with a lasting home volume.
+//!
+//! ```text
+//! create -> volume NAME-home       start -> an ordinary task that sleeps, with that volume as HOME
+//! stop, or idle after a warning -> the task is cancelled       delete -> the volume is deleted
+//! ```
+//!
+//! Placement, billing and entering treat the task like any other. A workspace exists only at its origin.
+
+mod idle;
+pub mod routes;
+mod service;
+mod task;
+
+pub use service::Workspaces;

@@ -1,0 +1,176 @@
+//! `/v1/workspaces`: the workspaces of the project that `X-Project` names.
+
+use crate::Workspaces;
+use crate::service::Key;
+use crate::task::{document, fields, volume_of};
+use axum::extract::State;
+use axum::http::StatusCode;
+use node_api::access::{Owner, Permission};
+use node_api::page::{Page, PageQuery, PageRequest};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::volumes::NewVolume;
+use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceView};
+use node_http::caller::Creator;
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use node_tasks::routes::DocumentBody;
+use serde_json::json;
+use utoipa_axum::router::OpenApiRouter;
+
+const NAME_BYTES_MAX: usize = 27;
+const SIZE_BYTES: u64 = 20 << 30;
+const IDLE_AFTER_S_MAX: u64 = 90 * 24 * 3600;
+
+/// The routes of this feature.
+pub fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        list => AnyProject(View),
+        create => AnyProject(Submit),
+        get => AnyProject(View),
+        start => AnyProject(Submit),
+        stop => AnyProject(Cancel),
+        delete => AnyProject(Cancel),
+    ]
+}
+
+fn key_of(owner: &Owner<'_>, name: String) -> Key {
+    (owner.project.to_owned(), name)
+}
+
+/// Lists a project's workspaces by name.
+#[utoipa::path(get, path = "/v1/workspaces", tag = "workspaces", params(PageQuery),
+    responses((status = 200, description = "A page", body = Page<WorkspaceView>)))]
+async fn list(
+    State(state): State<AppState>,
+    Service(workspaces): Service<Workspaces>,
+    creator: Creator,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<Page<WorkspaceView>>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("workspaces\n{project}"))?;
+    Ok(Json(page.cut(workspaces.list(project)?, |workspace| workspace.name.clone())))
+}
+
+/// Creates a workspace and its home volume, and starts it. If the start is refused, nothing is kept.
+#[utoipa::path(post, path = "/v1/workspaces", tag = "workspaces", request_body = NewWorkspace,
+    responses((status = 201, description = "Created, and starting", body = WorkspaceView)))]
+async fn create(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Json(new): Json<NewWorkspace>,
+) -> Result<(StatusCode, Json<WorkspaceView>), ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    check(&new)?;
+    let (key, task) = (key_of(&owner, new.name.clone()), document(&state, &new.name, &new.spec, false)?);
+    let Service(workspaces) = workspaces?;
+    if workspaces.row(&key).is_ok() {
+        let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
+        return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
+    }
+    let volume = place_volume(&state, &owner, &new).await?;
+    workspaces.create(&owner, &key, volume, new.spec).await?;
+    if let Err(error) = workspaces.start(&owner, &key, task, false).await {
+        let _ = workspaces.delete(&key).await;
+        return Err(error);
+    }
+    Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
+}
+
+fn check(new: &NewWorkspace) -> Result<(), ApiError> {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let begins_well = new.name.starts_with(|first: char| first.is_ascii_lowercase());
+    if !begins_well || new.name.len() > NAME_BYTES_MAX || !new.name.bytes().all(is_plain) {
+        return Err(ApiError::field(FieldError::new(
+            "name",
+            "expected 1 to 27 of a-z, 0-9 and -, beginning with a letter",
+        )));
+    }
+    if new.spec.idle_after_s.is_some_and(|seconds| seconds > IDLE_AFTER_S_MAX) {
+        return Err(ApiError::field(FieldError::new("spec.idle_after_s", "expected at most 90 days")));
+    }
+    Ok(())
+}
+
+/// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace.
+async fn place_volume(state: &AppState, owner: &Owner<'_>, new: &NewWorkspace) -> Result<NewVolume, ApiError> {
+    let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
+    (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
+    if new.pool.is_some() || new.spec.gpus.is_none() {
+        return Ok(volume);
+    }
+    let mut task = fields(&new.name, &new.spec, false);
+    if let Some(region) = &new.region {
+        task["placement"] = json!({ "regions": [region] });
+    }
+    let (principal, task) = (owner.to_string(), DocumentBody::json(&task).parse(state)?);
+    let plan = state.services().tasks()?.plan_document(&principal, task).await?;
+    let Some(offer) = plan.offers.into_iter().next() else {
+        let why = plan.reason.map(|reason| format!(": {}", reason.sentence)).unwrap_or_default();
+        let error = ApiError::new(Code::Conflict, format!("no pool offers to run the workspace now{why}"));
+        return Err(error.hint("`causeway gpus` shows what is free. To wait for a pool, name its region and the pool."));
+    };
+    (volume.region, volume.pool) = (Some(offer.region), Some(offer.pool));
+    Ok(volume)
+}
+
+/// Returns a workspace.
+#[utoipa::path(get, path = "/v1/workspaces/{workspace}", tag = "workspaces",
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "The workspace", body = WorkspaceView)))]
+async fn get(
+    State(state): State<AppState>,
+    Service(workspaces): Service<Workspaces>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    Ok(Json(workspaces.get(&key_of(&creator.owner(&state, Permission::View)?, name))?))
+}
+
+/// Starts a stopped workspace. For one that has been started, the idle time begins again.
+#[utoipa::path(post, path = "/v1/workspaces/{workspace}/start", tag = "workspaces", request_body = StartWorkspace,
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "Starting or running", body = WorkspaceView)))]
+async fn start(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(options): Json<StartWorkspace>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
+    let key = key_of(&owner, name);
+    let task = document(&state, &key.1, &workspaces.row(&key)?.spec, options.without_chips)?;
+    workspaces.start(&owner, &key, task, options.without_chips).await?;
+    Ok(Json(workspaces.get(&key)?))
+}
+
+/// Stops a workspace. Its volume and the files in it are kept.
+#[utoipa::path(post, path = "/v1/workspaces/{workspace}/stop", tag = "workspaces",
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "Stopping or stopped", body = WorkspaceView)))]
+async fn stop(
+    State(state): State<AppState>,
+    Service(workspaces): Service<Workspaces>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    let key = key_of(&creator.owner(&state, Permission::Cancel)?, name);
+    workspaces.stop(creator.caller.user(), &key, None).await?;
+    Ok(Json(workspaces.get(&key)?))
+}
+
+/// Deletes a stopped workspace, its home volume and the files in it.
+#[utoipa::path(delete, path = "/v1/workspaces/{workspace}", tag = "workspaces",
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 204, description = "Deleted")))]
+async fn delete(
+    State(state): State<AppState>,
+    Service(workspaces): Service<Workspaces>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    let key = key_of(&creator.owner(&state, Permission::Cancel)?, name);
+    workspaces.delete(&key).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

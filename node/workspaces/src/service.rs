@@ -1,0 +1,248 @@
+//! The stored workspaces, and their starts and stops.
+
+use crate::idle::Monitor;
+use crate::task::volume_of;
+use adapter_contract::sync::lock;
+use consensus_store::Records;
+use cpi::ids::TaskId;
+use cpi::task::job::TaskDocument;
+use node_api::access::Owner;
+use node_api::problem::{ApiError, Code};
+use node_api::tasks::TaskView;
+use node_api::volumes::NewVolume;
+use node_api::workspaces::{WorkspaceSpec, WorkspaceState, WorkspaceView};
+use node_storage::{Table, tables};
+use node_streams::Streams;
+use node_tasks::service::{TaskError, TaskService};
+use node_telemetry::background;
+use node_telemetry::trace::TraceId;
+use node_volumes::Volumes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// By project and name.
+pub(crate) const WORKSPACES: Table<Key, Row> = Table::versioned::<1>(tables::WORKSPACES);
+const ROUND_EVERY: Duration = Duration::from_secs(2);
+
+pub(crate) type Key = (String, String);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Row {
+    pub spec: WorkspaceSpec,
+    region: String,
+    created_by: String,
+    created_at: String,
+    /// The current or last task.
+    pub task: Option<TaskId>,
+    pub without_chips: bool,
+    was_idle: bool,
+    /// Stored before its submission, and repeated after a crash, so that no task runs without an idle stop.
+    pub submission: Option<Submission>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Submission {
+    principal: String,
+    idempotency_key: String,
+    /// The resolved task document, as JSON.
+    document: String,
+}
+
+/// The workspaces of this region's projects. Clones share them.
+#[derive(Clone)]
+pub struct Workspaces {
+    pub(crate) records: Records,
+    pub(crate) tasks: Arc<TaskService>,
+    pub(crate) streams: Streams,
+    volumes: Volumes,
+    /// Of the running workspaces that stop when they are idle.
+    pub(crate) monitors: Arc<Mutex<BTreeMap<TaskId, Monitor>>>,
+    /// Serialises the changes of rows.
+    changing: Arc<tokio::sync::Mutex<()>>,
+}
+
+pub(crate) fn failed(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(Code::Internal, format!("failed to access the stored workspaces: {error}"))
+}
+
+pub(crate) fn state_of(task: Option<&TaskView>) -> WorkspaceState {
+    let Some(task) = task else { return WorkspaceState::Stopped };
+    match task.state.as_str() {
+        "succeeded" | "failed" | "cancelled" => WorkspaceState::Stopped,
+        "finishing" => WorkspaceState::Stopping,
+        _ if task.cancel_requested => WorkspaceState::Stopping,
+        "running" => WorkspaceState::Running,
+        _ => WorkspaceState::Starting,
+    }
+}
+
+impl Workspaces {
+    /// Opens the service, and watches for idle workspaces until `stop` is cancelled.
+    pub fn open(
+        records: Records,
+        tasks: Arc<TaskService>,
+        volumes: Volumes,
+        streams: Streams,
+        stop: &CancellationToken,
+    ) -> Self {
+        let this = Self { records, tasks, streams, volumes, monitors: Arc::default(), changing: Arc::default() };
+        background::every("workspaces", ROUND_EVERY, stop, this.clone(), Self::round);
+        this
+    }
+
+    pub(crate) fn row(&self, key: &Key) -> Result<Row, ApiError> {
+        let row = WORKSPACES.get(&self.records, key).map_err(failed)?;
+        row.ok_or_else(|| ApiError::not_found(format!("workspace {:?} in project {}", key.1, key.0)))
+    }
+
+    async fn store(&self, key: &Key, row: &Row) -> Result<(), ApiError> {
+        WORKSPACES.store(&self.records, key, row).await.map_err(failed)
+    }
+
+    /// `None` also if the task ended so long ago that it was removed.
+    pub(crate) fn task_of(&self, row: &Row) -> Result<Option<TaskView>, ApiError> {
+        match row.task.map(|id| self.tasks.get(id)) {
+            Some(Ok(task)) => Ok(Some(task)),
+            None | Some(Err(TaskError::NotFound { .. })) => Ok(None),
+            Some(Err(error)) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn view(&self, key: &Key, row: Row) -> Result<WorkspaceView, ApiError> {
+        let (task, mut view) = (self.task_of(&row)?, WorkspaceView::default());
+        view.state = if row.submission.is_some() { WorkspaceState::Starting } else { state_of(task.as_ref()) };
+        let reason = task.filter(|task| !task.cancel_requested).and_then(|task| task.reason);
+        view.detail = if row.was_idle { Some("it was idle".to_owned()) } else { reason.map(|reason| reason.sentence) };
+        let left = row.task.and_then(|id| lock(&self.monitors).get(&id)?.warned_for(Instant::now()));
+        view.stops_in_s = left.filter(|_| view.state == WorkspaceState::Running).map(|left| left.as_secs());
+        (view.project, view.name, view.volume) = (key.0.clone(), key.1.clone(), volume_of(&key.1));
+        (view.task, view.region, view.spec) = (row.task.map(|id| id.to_string()), row.region, row.spec);
+        (view.without_chips, view.created_by, view.created_at) = (row.without_chips, row.created_by, row.created_at);
+        Ok(view)
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Result<WorkspaceView, ApiError> {
+        self.view(key, self.row(key)?)
+    }
+
+    pub(crate) fn list(&self, project: &str) -> Result<Vec<WorkspaceView>, ApiError> {
+        let rows = WORKSPACES.rows(&self.records).within(project);
+        rows.map(|row| row.map_err(failed).and_then(|(key, row)| self.view(&key, row))).collect()
+    }
+
+    /// Creates the volume, whose name makes the workspace's unique, and a stopped workspace.
+    pub(crate) async fn create(
+        &self,
+        owner: &Owner<'_>,
+        key: &Key,
+        volume: NewVolume,
+        spec: WorkspaceSpec,
+    ) -> Result<(), ApiError> {
+        let region = self.volumes.create(owner, volume).await?.region;
+        let (created_by, created_at) = (owner.user.to_owned(), format!("{:.3}", jiff::Timestamp::now()));
+        let row = Row {
+            spec,
+            region,
+            created_by,
+            created_at,
+            task: None,
+            without_chips: false,
+            was_idle: false,
+            submission: None,
+        };
+        self.store(key, &row).await
+    }
+
+    /// Submits `document` unless the workspace has a task already, whose idle time then begins again.
+    pub(crate) async fn start(
+        &self,
+        owner: &Owner<'_>,
+        key: &Key,
+        mut document: TaskDocument,
+        without_chips: bool,
+    ) -> Result<(), ApiError> {
+        self.tasks.resolve_names(&key.0, &mut document).await?;
+        let _changing = self.changing.lock().await;
+        let mut row = self.row(key)?;
+        self.submit(key, &mut row).await?;
+        let conflict = |detail: &str, hint: &str| Err(ApiError::new(Code::Conflict, detail).hint(hint));
+        match state_of(self.task_of(&row)?.as_ref()) {
+            WorkspaceState::Stopped => {}
+            WorkspaceState::Stopping => return conflict("the workspace is still stopping", "Try again in a moment."),
+            _ if row.without_chips != without_chips => {
+                return conflict("the workspace has been started with other resources", "Stop it first.");
+            }
+            _ => {
+                lock(&self.monitors).retain(|id, _| Some(*id) != row.task);
+                return Ok(());
+            }
+        }
+        row.submission = Some(Submission {
+            principal: owner.to_string(),
+            idempotency_key: format!("workspace:{}", TraceId::random()),
+            document: serde_json::to_string(&document).map_err(failed)?,
+        });
+        (row.without_chips, row.was_idle) = (without_chips, false);
+        self.store(key, &row).await?;
+        self.submit(key, &mut row).await
+    }
+
+    /// Makes the stored submission, if there is one. It is kept only if its outcome is unknown.
+    async fn submit(&self, key: &Key, row: &mut Row) -> Result<(), ApiError> {
+        let Some(Submission { principal, idempotency_key, document }) = row.submission.take() else { return Ok(()) };
+        let submitted = match serde_json::from_str::<TaskDocument>(&document) {
+            Ok(document) => match self.tasks.submit_document(&principal, Some(idempotency_key), document, None).await {
+                Err(error @ TaskError::Driver(_)) => return Err(error.into()),
+                submitted => submitted.map_err(ApiError::from),
+            },
+            Err(error) => Err(failed(error)),
+        };
+        if let Ok(submitted) = &submitted {
+            row.task = Some(submitted.task.id.parse::<TaskId>().map_err(failed)?);
+        }
+        self.store(key, row).await?;
+        submitted.map(drop)
+    }
+
+    /// Repeats a submission that a crash or a disconnect has interrupted.
+    pub(crate) async fn resume(&self, key: &Key) -> Result<(), ApiError> {
+        let _changing = self.changing.lock().await;
+        let mut row = self.row(key)?;
+        self.submit(key, &mut row).await
+    }
+
+    /// Cancels the workspace's task. `idle` is the task that was found idle, if that is the reason.
+    pub(crate) async fn stop(&self, user: &str, key: &Key, idle: Option<TaskId>) -> Result<(), ApiError> {
+        let changing = self.changing.lock().await;
+        let mut row = self.row(key)?;
+        self.submit(key, &mut row).await?;
+        let is_open = state_of(self.task_of(&row)?.as_ref()) != WorkspaceState::Stopped;
+        let Some(task) = row.task.filter(|task| is_open && idle.is_none_or(|idle| idle == *task)) else {
+            return Ok(());
+        };
+        row.was_idle = idle.is_some();
+        self.store(key, &row).await?;
+        drop(changing);
+        self.tasks.cancel(user, task).await?;
+        Ok(())
+    }
+
+    /// Deletes a stopped workspace and its volume.
+    pub(crate) async fn delete(&self, key: &Key) -> Result<(), ApiError> {
+        let _changing = self.changing.lock().await;
+        if self.get(key)?.state != WorkspaceState::Stopped {
+            let error = ApiError::new(Code::Conflict, format!("workspace {} has not stopped", key.1));
+            return Err(error.hint(format!("Run `causeway workspace stop {}` first.", key.1)));
+        }
+        match self.volumes.delete(&key.0, &volume_of(&key.1)).await {
+            Err(error) if error.code != Code::NotFound => Err(error),
+            _ => WORKSPACES.remove(&self.records, key).await.map_err(failed),
+        }
+    }
+}
+
+#[cfg(test)]
+golden::tables!(json: WORKSPACES);
