@@ -9,6 +9,7 @@ mod audit;
 mod backends;
 mod backup;
 mod billing;
+mod bookings;
 mod budgets;
 mod chaos;
 mod charging;

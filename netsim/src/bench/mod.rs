@@ -99,8 +99,8 @@ pub enum Bench {
         /// Tasks per seed.
         #[arg(long, default_value_t = 3_000)]
         tasks: usize,
-        /// Ranking weight of learned waits and failures. Each seed also runs with weight 0, for comparison.
-        #[arg(long, default_value_t = 200)]
+        /// Accepted and ignored.
+        #[arg(long, default_value_t = 0, hide = true)]
         weight: u32,
         /// Time limit in minutes. Seeds that would exceed it are skipped, but the first two always run.
         #[arg(long, default_value_t = 4)]

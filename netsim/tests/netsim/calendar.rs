@@ -1,6 +1,7 @@
-//! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares and predictions.
+//! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares, predictions, bookings.
 
-use consensus_core::negotiation::{Input, NegotiationConfig, QueuePolicy, Quota};
+use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery, Input, NegotiationConfig, QueuePolicy, Quota};
+use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskSpec;
 use cpi::units::DurationText;
@@ -71,6 +72,19 @@ impl Cluster {
         let start = self.started(task);
         assert!(start.is_some_and(|at| (about..about + 2 * MINUTE).contains(&at)), "{start:?}, not {about}");
         assert_eq!(self.0.invariants.violations(), [] as [String; 0]);
+    }
+
+    /// Has region 0 sell servers to project `b` of region 1, as the booking `paid`.
+    fn book(&mut self, id: u8, servers: u32, from: u64, until: u64) -> Result<Booking, String> {
+        let (epoch, now) = (self.0.nodes[0].clock.now(0).wall.0, self.0.nodes[0].clock.now(self.0.now_ms * 1000));
+        let (place, price) = (("p".to_owned(), "s".to_owned(), servers), (u64::MAX, "CNY".to_owned()));
+        let span = (Timestamp(epoch + from * 1000), Timestamp(epoch + until * 1000));
+        let order = BookingOrder::new(TaskId([id; 16]), place, span, price);
+        let seller = self.0.nodes[0].machine.as_mut().unwrap();
+        let sold = seller.sell_booking(now, MemberId(2), &order).map_err(|reason| reason.detail)?;
+        let bought = [(("b".to_owned(), "paid".to_owned()), sold.clone())];
+        self.0.nodes[1].machine.as_mut().unwrap().set_bought(now.wall, bought.into());
+        Ok(sold)
     }
 
     fn why(&self, origin: usize, task: TaskId) -> String {
@@ -254,4 +268,49 @@ fn a_task_reserves_only_in_the_region_that_can_start_it_first() {
     cluster.assert_starts(here, MINUTE);
     cluster.assert_starts(large, HOUR);
     cluster.assert_starts(there, 2 * HOUR);
+}
+
+#[test]
+fn a_server_is_for_sale_only_after_the_limits_of_its_runs_and_between_its_bookings() {
+    let mut cluster = Cluster::new(&[2, 0]);
+    cluster.submit(0, "ana/a", &job(1, 1, DAY), HOUR);
+    assert_eq!(cluster.book(1, 2, HOUR, 3 * DAY).unwrap_err(), "1 of the 2 servers are free for that time");
+    let sold = cluster.book(2, 2, 2 * DAY, 16 * DAY).unwrap();
+    assert_eq!(sold.price_after(Timestamp(0)), 16 * 200_000 * 24 * 14);
+    assert_eq!(cluster.book(2, 2, 2 * DAY, 16 * DAY), Ok(sold.clone()), "a repeated order");
+    assert!(cluster.book(3, 1, 15 * DAY, 17 * DAY).is_err() && cluster.book(4, 1, 0, 2 * DAY + 1).is_err());
+    cluster.book(5, 1, 0, 2 * DAY).unwrap();
+    cluster.book(6, 1, 17 * DAY, 18 * DAY).unwrap();
+    assert!(cluster.book(2, 2, 2 * DAY, 18 * DAY).is_err(), "an extension into the next booking");
+    let mut query = BookingQuery::default();
+    (query.chips, query.duration_ms) = (9, DAY * 1000);
+    let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+    let offers = cluster.0.machine(0).booking_offers(now, MemberId(2), &query);
+    assert_eq!(offers.iter().map(|it| (it.servers.len(), it.from())).collect::<Vec<_>>(), [(2, sold.until())]);
+}
+
+#[test]
+fn a_booking_begins_and_ends_on_time_and_its_task_continues_on_the_next() {
+    let mut cluster = Cluster::new(&[1, 0]);
+    cluster.book(1, 1, 2 * HOUR, 4 * HOUR).unwrap();
+    let long = cluster.submit(0, "ana/a", &job(1, 1, 3 * HOUR), MINUTE);
+    let short = cluster.submit(0, "ana/a", &job(1, 1, HOUR), HOUR);
+    let mut spec = job(4, 4, DAY);
+    spec.retry.max_attempts = 1;
+    cluster.0.jobs.push(Job { run_ms: 3 * HOUR * 1000, ..Job::default() });
+    let mut booked = submission(3, &spec);
+    let mut document: serde_json::Value = serde_json::from_slice(&booked.document).unwrap();
+    document["booking"] = "paid".into();
+    (booked.principal, booked.document) = ("bo/b".to_owned(), document.to_string().into_bytes().into());
+    cluster.0.feed(1, Input::Submit(Box::new(booked)));
+    cluster.wait(5 * HOUR);
+    cluster.assert_starts(short, 0);
+    cluster.assert_starts(task_id(3), 2 * HOUR);
+    cluster.assert_starts(long, 4 * HOUR);
+    let why = cluster.why(1, task_id(3));
+    assert!(why.contains("booking is over"), "{why}");
+    cluster.book(2, 1, 5 * HOUR + MINUTE, 9 * HOUR).unwrap();
+    cluster.wait(4 * HOUR);
+    let facts = &cluster.0.metrics.tasks[3];
+    assert!(facts.bindings == 2 && facts.ended_us > 0 && facts.failed.is_none(), "{}", cluster.why(1, task_id(3)));
 }

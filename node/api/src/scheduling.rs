@@ -60,11 +60,11 @@ pub struct SchedulingWeights {
     pub fragmentation: u32,
     /// The task's affinity and spread.
     pub affinity: u32,
-    /// Observed waiting times.
+    /// Accepted and ignored.
     pub waiting: u32,
-    /// Observed run times.
+    /// Accepted and ignored.
     pub running: u32,
-    /// Observed failures.
+    /// Accepted and ignored.
     pub failure: u32,
     /// The external scorer.
     pub external: u32,

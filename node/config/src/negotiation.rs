@@ -138,11 +138,11 @@ section! {
         pub fragmentation: u32 = 100,
         /// `placement.affinity` and `placement.spread` of the task.
         pub affinity: u32 = 200,
-        /// How long this node's tasks recently waited in the region.
+        /// Accepted and ignored.
         pub waiting: u32 = 0,
-        /// The share of `max_runtime` that this node's tasks used in the region.
+        /// Accepted and ignored.
         pub running: u32 = 0,
-        /// How often this node's tasks failed in the region.
+        /// Accepted and ignored.
         pub failure: u32 = 0,
         /// The score from `negotiation.scorer`, if one is configured.
         pub external: u32 = 200,

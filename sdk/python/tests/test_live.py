@@ -4,6 +4,7 @@ import hashlib
 import os
 import random
 import time
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -64,6 +65,19 @@ def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
     assert (failure.value.task.exit_code, failure.value.task.reason.code) == (3, "exit_nonzero")
     assert client.logs(task, tail=2) == "4\n5\n"
     assert client.outputs(task, tmp_path) == [tmp_path / "report"]
+
+
+def test_a_booking_is_bought_extended_and_cancelled(client):
+    day = timedelta(days=1)
+    start = datetime.now(UTC).replace(microsecond=0) + 30 * day
+    offer = client.booking_offers(day, start=start)[0]
+    booking = client.book("next-month", offer)
+    assert (booking.state, booking.terms.start, booking.terms.end) == ("confirmed", start, start + day)
+    with pytest.raises(ApiError):
+        client.book("twice", offer)
+    assert client.extend_booking("next-month", start + 2 * day).terms.end == start + 2 * day
+    assert client.cancel_booking("next-month").terms.total_micro == 0
+    assert [found.state for found in client.bookings() if found.id == booking.id] == ["cancelled"]
 
 
 def test_an_array_has_a_folder_for_each_index(client, tmp_path):

@@ -183,11 +183,11 @@ pub struct Weights {
     pub fragmentation: u32,
     /// The task's soft placement preferences. Default 200.
     pub affinity: u32,
-    /// Waiting times observed for this origin's tasks. Default 0: shown by `explain` but not weighted.
+    /// Accepted and ignored: ranking regions by past waits made waits longer.
     pub waiting: u32,
-    /// Run times observed for this origin's tasks. Default 0, as above.
+    /// Accepted and ignored.
     pub running: u32,
-    /// Failures observed for this origin's tasks. Default 0, as above.
+    /// Accepted and ignored.
     pub failure: u32,
     /// The external scorer's term, for tasks that it scored. Default 200.
     pub external: u32,

@@ -23,6 +23,12 @@ export const billing: Section = {
       component: lazy(() => import('./Budgets')),
     },
     {
+      path: '/billing/bookings',
+      label: ['Bookings', '算力预订'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./Bookings')),
+    },
+    {
       path: '/billing/prepaid',
       label: ['Prepaid and vouchers', '预付与算力券'],
       allowed: inAnyProject,

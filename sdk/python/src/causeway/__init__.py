@@ -4,6 +4,8 @@ from .client import Client, Document
 from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeout
 from .models import (
     Artifact,
+    Booking,
+    BookingOffer,
     Checkpoint,
     Dataset,
     LogEntry,
@@ -22,6 +24,8 @@ from .models import (
 __all__ = [
     "ApiError",
     "Artifact",
+    "Booking",
+    "BookingOffer",
     "CausewayError",
     "Checkpoint",
     "Client",

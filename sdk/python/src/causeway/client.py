@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
@@ -22,7 +23,20 @@ from ._merge import Merge
 from ._outputs import save
 from ._volumes import Volumes
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
-from .models import Artifact, Checkpoint, Json, LogEntry, Plan, Purchase, RunReport, Stream, Task, Usage
+from .models import (
+    Artifact,
+    Booking,
+    BookingOffer,
+    Checkpoint,
+    Json,
+    LogEntry,
+    Plan,
+    Purchase,
+    RunReport,
+    Stream,
+    Task,
+    Usage,
+)
 
 Document = Mapping[str, Any] | str | os.PathLike[str]
 """A task document, or the path of a YAML or JSON file that has one."""
@@ -220,6 +234,49 @@ class Client(DatasetCalls):
         params = {"inputs": inputs, "dry_run": dry_run}
         return int(self._connection.call("DELETE", _path(task) + "/results", params=params)["freed_bytes"])
 
+    def booking_offers(
+        self,
+        duration: timedelta,
+        *,
+        chip_model: str | None = None,
+        chips: int | None = None,
+        servers: int | None = None,
+        start: datetime | None = None,
+        region: str | None = None,
+    ) -> list[BookingOffer]:
+        """Asks the regions for whole servers from `start`, or from now. The cheapest that are on time come first."""
+        params = _given(chip_model=chip_model, chips=chips, servers=servers, region=region)
+        params |= _given(duration_s=round(duration.total_seconds()), **{"from": start and _time(start)})
+        offers = self._connection.call("GET", "/v1/booking-offers", params=params)
+        return [BookingOffer.parse(item) for item in offers["items"]]
+
+    def book(self, name: str, offer: BookingOffer) -> Booking:
+        """Buys an offer at no more than its price. The state is `requested` until the provider responds."""
+        body: Json = {key: offer.raw[key] for key in ("region", "pool", "class", "servers", "currency")}
+        body |= {"name": name, "price_hour_micro_max": offer.price_hour_micro}
+        body["duration_s"] = round((offer.end - offer.start).total_seconds())
+        if offer.start > datetime.now(UTC):
+            body["from"] = offer.raw["from"]
+        return Booking.parse(self._connection.call("POST", "/v1/bookings", json=body))
+
+    def bookings(self) -> Iterator[Booking]:
+        """Yields the bookings that you may view."""
+        token = None
+        while True:
+            page = self._connection.call("GET", "/v1/bookings", params=_given(page_token=token))
+            yield from map(Booking.parse, page["items"])
+            if not (token := page.get("next_page_token")):
+                return
+
+    def extend_booking(self, name: str, end: datetime, *, price_hour_micro_max: int | None = None) -> Booking:
+        """Keeps the servers until `end`. By default, the added time may cost no more per hour than the booking."""
+        body = _given(until=_time(end), price_hour_micro_max=price_hour_micro_max)
+        return Booking.parse(self._connection.call("POST", f"/v1/bookings/{quote(name, safe='')}/extend", json=body))
+
+    def cancel_booking(self, name: str) -> Booking:
+        """Ends a booking now and stops its runs. Only the time so far is charged."""
+        return Booking.parse(self._connection.call("POST", f"/v1/bookings/{quote(name, safe='')}/cancel"))
+
     def warnings(self, task: Task | str) -> list[str]:
         """Returns what needs attention: a full store, a checkpoint that is not saved, and what ended runs reported."""
         task = self.get(task)
@@ -289,6 +346,11 @@ def _path(task: Task | str) -> str:
 
 def _given(**fields: object) -> Json:
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _time(time: datetime) -> str:
+    """A time without a zone is local."""
+    return time.astimezone(UTC).isoformat()
 
 
 def _selector(checkpoint: Checkpoint | int | str | None) -> str | None:

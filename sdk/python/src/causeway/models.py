@@ -207,6 +207,45 @@ class Dataset:
 
 
 @dataclass(frozen=True)
+class BookingOffer:
+    """Servers for a period. Prices are for all of them, in millionths of the currency."""
+
+    region: str
+    pool: str
+    server_class: str
+    servers: int
+    start: datetime
+    end: datetime
+    price_hour_micro: int
+    total_micro: int
+    currency: str
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        start, end = datetime.fromisoformat(raw["from"]), datetime.fromisoformat(raw["until"])
+        hourly, total, currency = raw["price_hour_micro"], raw["total_micro"], raw["currency"]
+        return cls(raw["region"], raw["pool"], raw["class"], raw["servers"], start, end, hourly, total, currency, raw)
+
+
+@dataclass(frozen=True)
+class Booking:
+    """Bought or sold servers. The state is requested, confirmed, active, ended, cancelled or refused."""
+
+    id: str
+    name: str | None
+    state: str
+    problem: str | None
+    terms: BookingOffer
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        terms = BookingOffer.parse(raw["terms"])
+        return cls(raw["id"], raw.get("name"), raw["state"], raw.get("problem"), terms, raw)
+
+
+@dataclass(frozen=True)
 class Checkpoint:
     """A saved copy of a task's checkpoint folder."""
 

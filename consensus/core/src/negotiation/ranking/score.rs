@@ -204,9 +204,6 @@ pub(crate) fn weighted(weights: &Weights, terms: &Terms) -> u32 {
         (weights.keep, terms.keep),
         (weights.fragmentation, terms.fragmentation),
         (weights.affinity, terms.affinity),
-        (weights.waiting, terms.waiting),
-        (weights.running, terms.running),
-        (weights.failure, terms.failure),
         external,
     ];
     let sum: u64 = pairs.iter().map(|(w, t)| u64::from(*w) * u64::from(*t)).sum();

@@ -128,7 +128,10 @@ function termOf(key: Key): Term | undefined {
   return key.startsWith('weights.') ? (key.slice('weights.'.length) as Term) : undefined;
 }
 
-export const WEIGHTS = KEYS.filter(termOf);
+/** The node accepts these weights and ignores them. */
+const IGNORED: Key[] = ['weights.waiting', 'weights.running', 'weights.failure'];
+
+export const WEIGHTS = KEYS.filter((key) => termOf(key) && !IGNORED.includes(key));
 
 export function valueOf(policy: Policy, key: Key): Value {
   const term = termOf(key);

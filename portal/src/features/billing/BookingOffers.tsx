@@ -1,0 +1,154 @@
+/** Searches the regions for servers to book, and buys an offer. */
+
+import { Button, Form, Input, InputNumber, Select } from 'antd';
+import { useState, type ReactNode } from 'react';
+import { choices } from '@/api/choices';
+import { api, http, type Schema } from '@/api/client';
+import { useProjects } from '@/features/tasks/choices';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DataTable, type Column } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { dateTime, milli, MISSING } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Notice } from '@/ui/states';
+import { rounded } from './currency';
+
+const t = texts({
+  title: ['Find servers', '查找服务器'],
+  model: ['Chip model', '芯片型号'],
+  chips: ['Chips', '芯片'],
+  servers: ['Servers', '服务器'],
+  from: ['From', '开始时间'],
+  until: ['Until', '结束时间'],
+  days: ['Days', '天数'],
+  hourly: ['Per hour', '每小时'],
+  book: ['Book', '预订'],
+  effect: [
+    (total: string) => `The whole time is charged, used or not: ${total}. Cancelling is free until it begins.`,
+    (total: string) => `无论是否使用，整个时段都将计费：${total}。开始前可免费取消。`,
+  ],
+  nameRule: ['Use up to 63 lower-case letters, digits and hyphens.', '最多 63 个小写字母、数字或连字符。'],
+  none: ['No region offers such servers', '没有区域提供此类服务器'],
+  unreachable: [(regions: string) => `No response from ${regions}.`, (regions: string) => `${regions} 未响应。`],
+});
+
+type Terms = Schema['BookingOfferView'];
+
+interface Search {
+  model?: string;
+  chips?: number | null;
+  servers?: number | null;
+  from?: string;
+  days: number;
+}
+
+function price(micro: number, currency: string): string {
+  return currency ? rounded(micro, currency) : MISSING;
+}
+
+/** The columns that offers and bookings share. */
+export function termColumns<Row>(of: (row: Row) => Terms): Column<Row>[] {
+  const cell = (show: (terms: Terms) => ReactNode) => (row: Row) => show(of(row));
+  return [
+    { title: common.pool, cell: cell(({ region, pool }) => `${region} / ${pool}`) },
+    { title: t.servers, align: 'right', cell: cell(({ servers }) => servers) },
+    {
+      title: t.chips,
+      secondary: true,
+      cell: cell(({ chip_milli, chip_model }) => (chip_milli ? `${milli(chip_milli)} × ${chip_model ?? ''}` : MISSING)),
+    },
+    { title: t.from, cell: cell(({ from }) => dateTime(from)) },
+    { title: t.until, cell: cell(({ until }) => dateTime(until)) },
+    { title: t.hourly, secondary: true, align: 'right', cell: cell((it) => price(it.price_hour_micro, it.currency)) },
+    { title: common.total, align: 'right', cell: cell((it) => price(it.total_micro, it.currency)) },
+  ];
+}
+
+function book(offer: Terms, name: string, project: string): Promise<unknown> {
+  const { region, pool, servers, currency, price_hour_micro: price_hour_micro_max } = offer;
+  const start = Date.parse(offer.from);
+  const from = start > Date.now() ? offer.from : undefined;
+  const duration_s = Math.round((Date.parse(offer.until) - start) / 1000);
+  const body = { name, region, pool, class: offer.class, servers, from, duration_s, price_hour_micro_max, currency };
+  return http.POST('/v1/bookings', { headers: { 'X-Project': project }, body });
+}
+
+function Offers({ search }: { search: Search }): ReactNode {
+  const projects = useProjects('machines').data ?? [];
+  const query = {
+    chip_model: search.model || undefined,
+    chips: search.chips ?? undefined,
+    servers: search.servers ?? undefined,
+    from: search.from ? new Date(search.from).toISOString() : undefined,
+    duration_s: Math.round(search.days * 86_400),
+  };
+  const offers = api.useQuery('get', '/v1/booking-offers', { params: { query } });
+  const unreachable = offers.data?.unreachable.join(', ');
+  const buy = (offer: Terms): ReactNode => (
+    <DialogButton<{ name: string; project: string }, unknown>
+      label={t.book}
+      title={`${t.book}: ${offer.region} / ${offer.pool}`}
+      description={t.effect(price(offer.total_micro, offer.currency))}
+      button={IN_ROW}
+      initialValues={{ project: projects.includes('default') ? 'default' : projects[0] }}
+      onSubmit={({ name, project }) => book(offer, name, project)}
+    >
+      <Form.Item
+        name="name"
+        label={common.name}
+        rules={[{ required: true, pattern: /^[a-z0-9-]{1,63}$/, message: t.nameRule }]}
+      >
+        <Input autoComplete="off" spellCheck={false} />
+      </Form.Item>
+      <Form.Item name="project" label={common.project} rules={required()}>
+        <Select showSearch options={choices(projects)} />
+      </Form.Item>
+    </DialogButton>
+  );
+  return (
+    <>
+      <DataTable<Terms>
+        label={t.title}
+        query={offers}
+        rowKey={(offer) => `${offer.region} ${offer.pool} ${offer.class}`}
+        empty={<Notice title={t.none} />}
+        columns={[...termColumns<Terms>((offer) => offer), projects.length > 0 && actionsColumn(buy)]}
+      />
+      {unreachable && <p className="muted">{t.unreachable(unreachable)}</p>}
+    </>
+  );
+}
+
+export function BookingOffers(): ReactNode {
+  const [search, setSearch] = useState<Search>();
+  return (
+    <Panel title={t.title}>
+      <div className="stack">
+        <Form<Search> name="offers" layout="vertical" initialValues={{ days: 1 }} onFinish={setSearch}>
+          <div className="fields">
+            <Form.Item name="model" label={t.model}>
+              <Input autoComplete="off" spellCheck={false} placeholder="A100" />
+            </Form.Item>
+            <Form.Item name="chips" label={t.chips}>
+              <InputNumber min={1} precision={0} />
+            </Form.Item>
+            <Form.Item name="servers" label={t.servers}>
+              <InputNumber min={1} precision={0} />
+            </Form.Item>
+            <Form.Item name="from" label={t.from}>
+              <Input type="datetime-local" max="9999-12-31T23:59" />
+            </Form.Item>
+            <Form.Item name="days" label={t.days} rules={required()}>
+              <InputNumber min={0.01} max={366} />
+            </Form.Item>
+          </div>
+          <Button htmlType="submit">{common.search}</Button>
+        </Form>
+        {search && <Offers search={search} />}
+      </div>
+    </Panel>
+  );
+}

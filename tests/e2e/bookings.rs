@@ -1,0 +1,83 @@
+//! Bookings between real nodes: one sale per server across crashes, runs on a booking, and its bill.
+
+use crate::backup;
+use crate::budgets::{document, start, wait_for};
+use crate::tariffs::{cli, prints};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, until};
+use serde_json::{Value, json};
+
+/// Saves only when it is stopped, and succeeds only from that checkpoint.
+const TRAINER: &str = "touch out; [ -e state/saved ] && exit; mkdir -p state; \
+    trap 'echo 1 > state/saved; exit 1' TERM; echo trapped; sleep 600 & wait";
+
+fn has_reason(task: &Value, text: &str) -> bool {
+    task["state"] == "pending" && task["reason"]["detail"].as_str().is_some_and(|detail| detail.contains(text))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_is_sold_once_across_crashes_of_both_sides() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
+    let from = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 30 * 86_400).unwrap();
+    let order = |name: &str| {
+        json!({ "name": name, "region": "r1", "pool": "main", "class": "std-8", "servers": 1, "from": from.to_string(),
+            "duration_s": 14 * 86_400, "price_hour_micro_max": 9_000_000, "currency": "CNY" })
+    };
+    ring.nodes[1].kill().unwrap();
+    for name in ["one", "two"] {
+        let booking = ring.client(0).unwrap().post("/v1/bookings", order(name)).await.unwrap();
+        assert_eq!(booking["state"], "requested", "{booking}");
+    }
+    ring.kill_and_restart(0).await.unwrap();
+    backup::start(&mut ring, 1).await;
+    let buyer = ring.client(0).unwrap();
+    let named = |page: &Value, state: &str| items(page).into_iter().find(|booking| booking["state"] == state);
+    wait_for(&buyer, "/v1/bookings", |page| named(page, "confirmed").and(named(page, "refused")).is_some()).await;
+    let sold = named(&buyer.get("/v1/bookings", vec![]).await.unwrap(), "confirmed").unwrap();
+    assert_eq!(sold["terms"]["total_micro"], 8_832_000_u64 * 24 * 14);
+
+    ring.kill_and_restart(1).await.unwrap();
+    let refused = ring.client(1).unwrap().post("/v1/bookings", order("own")).await.unwrap_err();
+    assert!(refused.to_string().contains("0 of the 1 servers are free"), "{refused}");
+    prints(&ring, 1, &format!("booking create own --provider r1 --from {from} --for 1d -y"), 1, "the earliest start");
+    prints(&ring, 1, &format!("booking cancel {} -y", sold["id"].as_str().unwrap()), 0, "cancelled");
+    prints(&ring, 1, &format!("booking create own --provider r1 --from {from} --for 1d -y"), 0, "confirmed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
+    let buyer = ring.client(0).unwrap();
+    prints(&ring, 0, "booking offers --gpus H800:8 --for 1d --provider r1", 0, "211.97 CNY");
+    prints(&ring, 0, "booking create train --gpus H800:8 --for 1d --provider r1 -y", 0, "active");
+    prints(&ring, 0, "booking extend train --for 1d -y", 0, "423.94 CNY");
+    let booking = buyer.get("/v1/bookings/train", vec![]).await.unwrap()["id"].as_str().unwrap().to_owned();
+    ring.kill_and_restart(1).await.unwrap();
+    let seller = ring.client(1).unwrap();
+
+    let other = start(&seller, &document("touch out", "r1"), "other").await;
+    wait_for(&seller, &format!("/v1/tasks/{other}"), |task| has_reason(task, "book")).await;
+    let mut trainer = document(TRAINER, "r1");
+    (trainer["checkpoint"], trainer["grace_period"]) = (json!({ "path": "state" }), json!("5s"));
+    (trainer["booking"], trainer["retry"]) = (json!("train"), json!({ "max_attempts": 1 }));
+    let task = start(&buyer, &trainer, "trainer").await;
+    let path = format!("/v1/tasks/{task}");
+    wait_for(&buyer, &path, |task| task["state"] == "running").await;
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {task}")).1.contains("trapped") }).await.unwrap();
+
+    prints(&ring, 0, "booking cancel train -y", 0, "cancelled");
+    assert_eq!(ended(&seller, &other, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    wait_for(&buyer, &path, |task| has_reason(task, "booking")).await;
+    let total = buyer.get("/v1/bookings/train", vec![]).await.unwrap()["terms"]["total_micro"].as_i64().unwrap();
+    let is_billed = |page: &Value| {
+        let receipts = items(page);
+        let sum: i64 = receipts.iter().filter_map(|receipt| receipt["amount_micro"].as_i64()).sum();
+        sum > 0 && (sum - total).abs() <= 1 && receipts.iter().all(|receipt| receipt["state"] == "confirmed")
+    };
+    wait_for(&buyer, &format!("/v1/receipts?task={booking}"), is_billed).await;
+
+    prints(&ring, 0, "booking create train --gpus H800:8 --for 1d --provider r1 -y", 0, "active");
+    let done = ended(&buyer, &task, WAIT_TIMEOUT).await.unwrap();
+    assert_eq!(done["state"], "succeeded", "{done}");
+    let receipts = buyer.get(&format!("/v1/receipts?task={task}"), vec![]).await.unwrap();
+    assert!(items(&receipts).iter().all(|receipt| receipt["amount_micro"] == 0), "{receipts}");
+}
