@@ -1,6 +1,7 @@
 //! Three regions on real platforms: `causeway adapter add` shares Slurm in one and Kubernetes in another.
 //! Ignored by default; `scripts/backends/ring.sh` runs it and passes the location of both.
 
+use crate::tariffs::prints;
 use cpi::ids::ContentDigest;
 use e2e::ports::Port;
 use e2e::ring::{
@@ -168,11 +169,12 @@ fn add(ring: &Ring, at: usize, port: &Port, arguments: &[&str]) -> Value {
 }
 
 /// Shares Slurm in the second region and Kubernetes in the third. Each first fails, and is then repeated correctly.
-fn share_the_platforms(ring: &Ring, gateways: &[Port; 2]) {
+fn share_the_platforms(ring: &Ring, gateways: &[Port; 2], volumes_dir: &Path) {
     let port: u16 =
         std::env::var("CAUSEWAY_SLURM_PORT").ok().and_then(|port| port.parse().ok()).expect("CAUSEWAY_SLURM_PORT");
     let url = format!("--url=http://127.0.0.1:{}", port + 1);
     let slurm = ["slurm", &url, "--user=daemon", "--pool=main", "--set=poll_ms=300", "--set=cpu_model=INX8480P"];
+    let volumes = format!("--set=volumes_dir={}", volumes_dir.display());
     let wrong_token = ring.folder().join("wrong-token");
     std::fs::write(&wrong_token, "wrong").expect("writes");
     let wrong_token = format!("--token-from={}", wrong_token.display());
@@ -181,7 +183,7 @@ fn share_the_platforms(ring: &Ring, gateways: &[Port; 2]) {
         ["kubernetes", "--namespace=tasks", "--image=causeway.test/host", "--set=runner_image=causeway.test/host"];
     for (at, arguments, more, cause) in [
         (1, &slurm[..], &[wrong_token.as_str()][..], Some("credential")),
-        (1, &slurm, &[], None),
+        (1, &slurm, &[volumes.as_str()], None),
         // The plugin's user may only work in `tasks`.
         (2, &["kubernetes", "--namespace=default"], &[token.as_str()], Some("permission")),
         (2, &kubernetes, &[], None),
@@ -272,7 +274,9 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
         ..RingOptions::default()
     };
     let mut ring = Ring::start(options).await.expect("a ring of three regions");
-    share_the_platforms(&ring, &gateways);
+    let volumes_dir = open_folder();
+    share_the_platforms(&ring, &gateways, volumes_dir.path());
+    a_volume_lasts_on_slurm(&ring, volumes_dir.path()).await;
 
     let client = ring.client(0).expect("the first region runs");
     let gates = open_folder();
@@ -370,6 +374,22 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
     }
     println!("{} tasks: all where and as they should be", CASES.len());
     runs_outlive_their_nodes_and_plugins(&mut ring).await;
+}
+
+async fn a_volume_lasts_on_slurm(ring: &Ring, volumes_dir: &Path) {
+    let client = ring.client(0).expect("the first region runs");
+    prints(ring, 0, "volume create kept --size 8MiB --in r1 --pool main", 0, "ready");
+    for count in ["1\n", "2\n"] {
+        let mut document = shell_task("volume", "echo >> v/lines; wc -l < v/lines > out", &[]);
+        document["volumes"] = json!(["kept:v"]);
+        let task = submit(&client, &document, &format!("volume {}", count.trim())).await.expect("is accepted");
+        let task = ended(&client, task["id"].as_str().expect("an id"), LONG).await.expect("ends");
+        until(WAIT_TIMEOUT, || async { output(&client, &task, "out").await.is_ok() }).await.expect("has an output");
+        assert_eq!(output(&client, &task, "out").await.expect("is here"), count.as_bytes());
+    }
+    prints(ring, 0, "volume delete kept -y", 0, "deleted");
+    let is_empty = || async { volumes_dir.read_dir().expect("a folder").next().is_none() };
+    until(LONG, is_empty).await.expect("a job deletes its folder");
 }
 
 /// Kills both providers and their plugins with SIGKILL. Each has two runs: one ends during the outage, one continues.
