@@ -35,6 +35,7 @@ pub mod quotas;
 pub mod reports;
 pub mod scheduling;
 pub mod secrets;
+pub mod spot;
 pub mod storage;
 pub mod streams;
 pub mod system;

@@ -1,6 +1,7 @@
 //! Prices by server class, a pool's other terms of sale, and warnings about them.
 
 use crate::pools::PoolView;
+use crate::spot::SpotView;
 use consensus_core::negotiation::ClassPrice;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -55,6 +56,9 @@ pub struct PricedPool {
     /// Whether its servers with chips take only tasks with chips.
     #[serde(default)]
     pub require_chips: bool,
+    /// The terms on which it sells spot capacity, if it does.
+    #[serde(default)]
+    pub spot: Option<SpotView>,
     /// Whether a tariff overrides its defined prices now. Known only for this region's pools.
     #[serde(default)]
     pub has_tariff: bool,
@@ -72,6 +76,7 @@ impl From<PoolView> for PricedPool {
             egress_gib_micro: 0,
             unpriced: false,
             require_chips: false,
+            spot: None,
             has_tariff: false,
             price_warnings,
         }

@@ -85,3 +85,32 @@ pub struct WorkerInvitation {
     /// When the token expires (RFC 3339).
     pub expires_at: String,
 }
+
+/// Where a worker is in the network, for tasks with several ranks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct WorkerNetwork {
+    /// All ranks of a task run in one domain. Null for the default one.
+    pub domain: Option<String>,
+    /// The IP address at which other ranks reach it. Null for the one that it connects from.
+    pub rank_address: Option<String>,
+}
+
+/// A worker with its place in the network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct NetworkedWorker {
+    /// The worker.
+    #[serde(flatten)]
+    pub worker: WorkerView,
+    /// Its place.
+    #[serde(flatten)]
+    pub network: WorkerNetwork,
+}
+
+impl NetworkedWorker {
+    /// Joins the two.
+    pub fn new(worker: WorkerView, network: WorkerNetwork) -> Self {
+        Self { worker, network }
+    }
+}

@@ -1,7 +1,7 @@
 //! The option `--deadline` of `region drain`, `pool drain` and `worker drain`.
 
 use crate::exit::{CliError, Exit};
-use crate::{Context, pool, region, worker};
+use crate::{Context, region, spot, worker};
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use node_api::hosts::DrainRequest;
 
@@ -53,16 +53,16 @@ impl WithDeadline<region::RegionCommand> {
     }
 }
 
-impl WithDeadline<pool::PoolCommand> {
+impl WithDeadline<spot::PoolVerb> {
     /// Runs the subcommand.
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
-        pool::run_with(self.command, &self.drain, context).await
+        spot::run(self.command, &self.drain, context).await
     }
 }
 
-impl WithDeadline<worker::WorkerCommand> {
+impl WithDeadline<worker::WorkerVerb> {
     /// Runs the subcommand.
     pub fn run(self, context: &Context) -> Result<Exit, CliError> {
-        worker::run_with(self.command, &self.drain, context)
+        worker::network::run(self.command, &self.drain, context)
     }
 }

@@ -50,6 +50,7 @@ pub mod results;
 pub mod scheduling;
 mod secret;
 pub mod signin;
+pub mod spot;
 mod spreadsheet;
 pub mod task;
 pub mod terminal;

@@ -36,6 +36,7 @@ pub(super) const COLUMNS: &[Column] = &[
     wide("GIB/H", "memory_price", Kind::Text),
     wide("STORAGE TIB/H", "storage_price", Kind::Text),
     wide("EGRESS GIB", "egress_price", Kind::Text),
+    wide("SPOT", "spot", Kind::Text),
     wide("CO2 G/KWH", "pool.carbon_g_per_kwh", Kind::Text),
     wide("FIRMNESS", "pool.firmness", Kind::Text),
     column("ACCESS", "pool.access_mode", Kind::Text),
@@ -347,6 +348,7 @@ pub(super) fn by_class(pools: &[PricedPool], next_page_token: Option<&str>) -> V
                 "memory_price": price(prices.memory_gib_hour_micro),
                 "storage_price": price(prices.storage_tib_hour_micro),
                 "egress_price": price(priced.egress_gib_micro),
+                "spot": priced.spot.as_ref().map(crate::spot::terms_text),
                 "condition": condition,
             }));
         }

@@ -205,6 +205,8 @@ pub struct Fields {
     /// Keep tasks without chips off the pool's servers with chips. --require-chips=false allows them again.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     require_chips: Option<bool>,
+    #[command(flatten)]
+    spot: crate::spot::SpotArgs,
     /// Grams of CO2 per kWh.
     #[arg(long, value_name = "GRAMS")]
     carbon: Option<u32>,
@@ -269,16 +271,20 @@ impl Fields {
         client: &Client,
     ) -> Result<Exit, CliError> {
         let (before, output) = (old.as_ref().map(|old| old["definition"].clone()), &context.output);
+        let unchanged = old.clone();
         let request = self.request(old, revision, context, client).await?;
         // The pool of a plugin has settings, but no definition that could be replaced.
-        let only_settings = self.require_chips.is_some() && before == Some(json!(request.definition));
+        let has_settings = self.require_chips.is_some() || self.spot.is_given();
+        let only_settings = has_settings && before == Some(json!(request.definition));
         let mut defined = None;
         if !only_settings {
             defined = Some(client.call(Method::PUT, &path(pool), Extra::json(&request)).await?);
         }
         if let Some(submission) = defined.take_if(|reply| !reply["submitted_by"].is_null()) {
-            if self.require_chips.is_some() {
-                output.say("note: --require-chips is not part of the submission; ask the sponsor to set it");
+            if has_settings {
+                output.say(
+                    "note: --require-chips and spot terms are not part of the submission; ask the sponsor to set them",
+                );
             }
             return show_submission(output, submission).map(|()| Exit::Ok);
         }
@@ -287,7 +293,8 @@ impl Fields {
             let reply = client.call(Method::PUT, &format!("{}/settings", path(pool)), settings).await?;
             defined.get_or_insert(reply);
         }
-        show(context, defined.unwrap_or_default(), false)?;
+        self.spot.apply(pool, context, client).await?;
+        show(context, defined.or(unchanged).unwrap_or_default(), false)?;
         let has_tariff = crate::prices::warn_of_pool(client, output, pool).await.is_some_and(|pool| pool.has_tariff);
         if has_tariff && self.core_price.or(self.memory_price).or(self.chip_price).is_some() {
             output.say("note: a tariff overrides these prices; they apply only on days without one. See `causeway tariff list`");
@@ -420,6 +427,9 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
         DefinitionCommand::Submit { pool, fields, revision, note } => {
             if fields.require_chips.is_some() {
                 return Err(CliError::usage("--require-chips cannot be reviewed; set it with `causeway pool change`"));
+            }
+            if fields.spot.is_given() {
+                return Err(CliError::usage("spot terms cannot be reviewed; set them with `causeway pool change`"));
             }
             let old = match client.get(&path(&pool), Vec::new()).await {
                 Err(error) if error.exit() == Exit::NotFound => None,

@@ -139,6 +139,11 @@ pub fn request(operation: &str) -> Option<Value> {
         "hosts_put_back" | "pools_drain" | "pools_drain_region" | "workers_drain" => json!({}),
         "workers_invite" => json!({ "pool": "workers", "ttl_s": 900 }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
+        "pools_set_spot" => json!({ "discount_permille": 600, "notice_ms": 120_000 }),
+        "pools_add_points" => {
+            json!({ "points": [{ "time": "2027-01-31T09:00:00+08:00", "carbon_g_per_kwh": 320 }] })
+        }
+        "workers_set_network" => json!({ "domain": "rack-2", "rank_address": "10.8.0.7" }),
         "pools_signal" => json!({ "carbon_g_per_kwh": 320, "chip_hour_micro": 25_000_000 }),
         "pools_define" => json!({ "definition": {
             "backend": "local", "class": "GC", "firmness": "held",

@@ -259,8 +259,10 @@ impl Placement {
         settings.push(Input::Restrict(restrictions));
         settings.push(Input::CreditPolicy(CreditPolicy { weight: section.weights.credit, min: section.credit_min }));
         let restore_bookings = node_billing::restore_bookings(&parts.records).map_err(TaskRecordsError::from)?;
+        let restore_series = plugins.restore_series().map_err(TaskRecordsError::from)?;
         let (negotiation, own_digests, _) = negotiation::start_prepared(negotiation_parts, settings, |machine| {
             restore_bookings(machine);
+            restore_series(machine);
             machine.set_pool_details(plugins.pool_details());
         })?;
         let negotiation = negotiation.scored_by(Scorer::new(&section.scorer, members.clone()));

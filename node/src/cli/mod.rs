@@ -19,7 +19,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use node_cli::access::{group, project, role, token, user};
 use node_cli::drain::WithDeadline;
 use node_cli::signin::{contexts, identity, login};
-use node_cli::{adapter, config, dict, doctor, id, member, pool, region, resource, task, vault};
+use node_cli::{adapter, config, dict, doctor, id, member, region, resource, task, vault};
 use node_cli::{block_on, terminal, version};
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -91,9 +91,9 @@ enum Command {
     /// Pools: list, add, change, import, cordon, drain, retire.
     #[command(subcommand)]
     Pool(PoolCommand),
-    /// Plain machines that join a pool: invite, join, run, list, drain, remove.
+    /// Plain machines that join a pool: invite, join, run, list, change, drain, remove.
     #[command(subcommand)]
-    Worker(WithDeadline<node_cli::worker::WorkerCommand>),
+    Worker(WithDeadline<node_cli::worker::WorkerVerb>),
     /// The health of machines, disks and chips: list, check, exclude, return, shutdown.
     Host(node_cli::host::HostArgs),
     /// Suppliers without a node: apply, upload documents, approve, suspend, set margins, record payouts.
@@ -237,7 +237,7 @@ enum Command {
 #[derive(Debug, Subcommand)]
 enum PoolCommand {
     #[command(flatten)]
-    Other(Box<WithDeadline<pool::PoolCommand>>),
+    Other(Box<WithDeadline<node_cli::spot::PoolVerb>>),
     /// Shows or sets whether users may enter a pool's runs with exec, ssh and port-forward.
     Exec(node_cli::enter::pool::PoolExecArgs),
 }

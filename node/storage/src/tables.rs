@@ -224,6 +224,10 @@ tables! {
     HOSTS = 0xa8;
     /// The deadlines of drains.
     DRAINS = 0xa9;
+    /// The terms on which pools sell spot capacity.
+    POOL_SPOT_TERMS = 0xf8;
+    /// Pools' hourly prices and carbon intensity.
+    POOL_SERIES = 0xf9;
 
     // node-tasks
     /// Task documents, as submitted.

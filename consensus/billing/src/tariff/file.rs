@@ -4,7 +4,9 @@ use super::prices::{Item, PriceKey, RatePrices, Stated};
 use super::week::{DAY_MINUTES, DAYS, Week};
 use super::{Rate, Tariff, TariffError, WHOLE};
 use crate::money::{Currency, decimal, parse_micro};
+use consensus_core::negotiation::SpotTerms;
 use consensus_core::time::Timestamp;
+use cpi::units::DurationText;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use serde::de::{Error as _, MapAccess, Visitor};
@@ -36,6 +38,24 @@ struct File {
     discount_percent: BTreeMap<String, Percent>,
     #[serde(default)]
     rebate: Vec<Rebate>,
+    spot: Option<Spot>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Spot {
+    discount_percent: Percent,
+    notice: Option<Time>,
+    min_runtime: Option<Time>,
+}
+
+impl Spot {
+    fn terms(&self) -> Result<SpotTerms, String> {
+        let ms = |time: &Option<Time>| time.as_ref().map(|time| time.0);
+        let permille = (self.discount_percent.0 / (WHOLE / 1000)) as u32;
+        let notice_ms = ms(&self.notice).unwrap_or(SpotTerms::DEFAULT_NOTICE_MS);
+        SpotTerms::new(permille, notice_ms, ms(&self.min_runtime).unwrap_or(0)).map_err(|error| error.to_string())
+    }
 }
 
 /// The kinds of [`Table`]: `[price]`, `[class.NAME]` and `[[rate]]`.
@@ -172,6 +192,10 @@ fn up_to(text: &str, most: u64) -> Result<u64, String> {
 scalar!(Amount(u64), |text| up_to(text, u64::MAX));
 scalar!(Price(u64), |text| up_to(text, PRICE_MICRO_MAX));
 scalar!(Percent(u64), |text| up_to(text.trim_end_matches(['%', ' ']), WHOLE));
+scalar!(Time(u64), |text| {
+    let ms = if matches!(text, "0" | "0s") { Some(0) } else { text.parse::<DurationText>().ok().map(|time| time.ms) };
+    ms.ok_or_else(|| "expected a time such as \"90s\" or \"10m\"".to_owned())
+});
 scalar!(Code(Currency), |text| Currency::parse(text).map_err(str::to_owned));
 scalar!(Zone(TimeZone), |text| {
     let known = TimeZone::get(text).ok().filter(|zone| zone.iana_name().is_some());
@@ -274,6 +298,7 @@ fn as_ascii(text: &str) -> String {
 fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
     let (rates, prices, week) = rates_of(&file)?;
     let egress_gib_micro = file.price.prices.get(Item::Egress);
+    let spot = file.spot.as_ref().map(Spot::terms).transpose()?;
     let zone = file.time_zone.map_or_else(|| default_zone.clone(), |zone| zone.0);
     let (first_day, last_day) = (file.first_day.0, file.last_day.map(|day| day.0));
     if let Some(last_day) = last_day.filter(|last_day| *last_day < first_day) {
@@ -305,6 +330,7 @@ fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
         week,
         prices,
         egress_gib_micro,
+        spot,
     })
 }
 

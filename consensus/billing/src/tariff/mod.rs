@@ -15,7 +15,7 @@ use crate::allocation::Order;
 use crate::money::{Currency, MICRO_MAX};
 use crate::settlement::DAY_MS;
 use crate::statement::Line;
-use consensus_core::negotiation::{ClassPrice, PriceSchedule, QuoteRequest, is_priced};
+use consensus_core::negotiation::{ClassPrice, PriceSchedule, QuoteRequest, SpotTerms, is_priced};
 use consensus_core::time::Timestamp;
 use cpi::resource::{PriceList, Quantity};
 use jiff::civil::Date;
@@ -102,6 +102,7 @@ pub struct Tariff {
     /// In the order of `rates`.
     prices: Vec<RatePrices>,
     egress_gib_micro: u64,
+    spot: Option<SpotTerms>,
 }
 
 impl Tariff {
@@ -143,6 +144,11 @@ impl Tariff {
     /// The public price of one GiB of egress, in millionths.
     pub fn egress_gib_micro(&self) -> u64 {
         self.egress_gib_micro
+    }
+
+    /// The terms on which it sells spot capacity, if it states any.
+    pub fn spot(&self) -> Option<SpotTerms> {
+        self.spot
     }
 
     /// A price less the discount of `partner`, rounded up.
@@ -234,6 +240,10 @@ impl PriceSchedule for Schedule {
         let has_fallback = is_priced(request.declared, server.chip_milli > 0);
         let declared = self.first_gap(&span).filter(|_| has_fallback).map(|_| hourly(request.declared.into()));
         self.parts(span, !has_fallback).filter_map(highest).chain(declared).max().unwrap_or(0)
+    }
+
+    fn spot_terms(&self, at: Timestamp) -> Option<SpotTerms> {
+        Some(self.nearest(at)).filter(|tariff| tariff.span.contains(&at))?.spot
     }
 
     fn next_gap(&self, at: Timestamp) -> Option<Timestamp> {

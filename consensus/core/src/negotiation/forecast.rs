@@ -82,6 +82,11 @@ impl Forecast {
         self.values[0]
     }
 
+    /// The values of the current hour and the later ones within the horizon.
+    pub fn coming(&self) -> Series {
+        (self.hour..).zip(self.values[..HORIZON_HOURS].iter().copied()).collect()
+    }
+
     /// Whether it sets any price.
     pub fn has_prices(&self) -> bool {
         self.values

@@ -171,6 +171,12 @@ impl SignedStatement {
         let message = codec::decode::<Extended<Message>>(VERSION, &self.statement, FRAME_BYTES_MAX).ok()?;
         super::ChargingTerms::of(&message.extensions)
     }
+
+    /// The spot terms among the signed bytes, if any.
+    pub fn spot_terms(&self) -> Option<super::SpotTerms> {
+        let message = codec::decode::<Extended<Message>>(VERSION, &self.statement, FRAME_BYTES_MAX).ok()?;
+        super::SpotTerms::of(&message.extensions)
+    }
 }
 
 /// Extracts the attempt from an undecodable ask or award. Every release encodes it first.

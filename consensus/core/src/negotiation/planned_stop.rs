@@ -55,6 +55,10 @@ impl Negotiator {
     /// Notes that a checkpoint of `run` is saved, so that less work is at stake if its provider becomes unreachable.
     pub fn note_checkpoint(&mut self, now: Now, run: Attempt) {
         self.origin.note_checkpoint(now, run);
+    }
+
+    /// Notes that a run in this region has made a checkpoint.
+    pub fn note_own_checkpoint(&mut self, now: Now, run: Attempt) {
         self.provider.note_saved(now.wall, &run);
     }
 

@@ -47,6 +47,9 @@ pub struct SignedStepView {
     /// The terms by which the run is charged. Without them, an interrupted run is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charging: Option<ChargingTermsView>,
+    /// The terms on which the run may be preempted. Without them, its capacity is guaranteed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spot: Option<crate::spot::SpotView>,
     /// The time until the start that an offer promised.
     pub start_in_ms: Option<u64>,
     /// The running time that an outcome reports.
@@ -112,6 +115,7 @@ impl SignedStepView {
             price_hour_micro: Some(price),
             currency: Some(currency.into()),
             charging: signed.charging_terms().map(|terms| ChargingTermsView::of(&terms, price)),
+            spot: signed.spot_terms().map(Into::into),
             start_in_ms,
             ..base
         })

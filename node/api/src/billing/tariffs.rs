@@ -58,6 +58,9 @@ pub struct TariffDetails {
     /// Price per GiB of egress.
     #[serde(default)]
     pub egress_gib_micro: u64,
+    /// Its spot terms, which override the pool's own.
+    #[serde(default)]
+    pub spot: Option<crate::spot::SpotView>,
     /// The prices of the server classes that it names.
     #[serde(default)]
     pub class_prices: BTreeMap<String, ClassPriceView>,
@@ -70,6 +73,7 @@ impl From<TariffView> for TariffDetails {
             server_hour_micro: 0,
             storage_tib_hour_micro: 0,
             egress_gib_micro: 0,
+            spot: None,
             class_prices: BTreeMap::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! What a task buys: its amounts, its time limit and its price.
 
 use super::{PlanView, ReasonView};
+use crate::spot::{SpotView, StartsView};
 use consensus_core::negotiation::MaxCost;
 use cpi::task::TaskDocument;
 use cpi::task::job::Amount;
@@ -37,6 +38,12 @@ pub struct PurchaseView {
     pub region: Option<String>,
     /// The price there.
     pub price: Option<PurchasePrice>,
+    /// The spot terms of the run or the offer, whose discount is in the price. Null for guaranteed capacity.
+    #[serde(default)]
+    pub spot: Option<SpotView>,
+    /// How many of the task's runs were preempted.
+    #[serde(default)]
+    pub preemptions: u32,
     /// Why no region can accept the task, however long it waits. Null if one can, or if that is not known.
     pub refusal: Option<ReasonView>,
 }
@@ -80,11 +87,14 @@ pub struct PricedPlanView {
     /// The regions whose offers have chips that are only declared.
     #[serde(default)]
     pub declared_chips: Vec<String>,
+    /// Starting now, compared with the best start. Null if no pool suits the task.
+    #[serde(default)]
+    pub starts: Option<StartsView>,
 }
 
 impl PricedPlanView {
     /// Joins the two.
     pub fn new(plan: PlanView, purchase: Option<PurchaseView>) -> Self {
-        Self { plan, purchase, declared_chips: Vec::new() }
+        Self { plan, purchase, declared_chips: Vec::new(), starts: None }
     }
 }

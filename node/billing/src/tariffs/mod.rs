@@ -164,6 +164,7 @@ impl TariffService {
             (details.server_hour_micro, details.storage_tib_hour_micro) =
                 (others.server_hour_micro, others.storage_tib_hour_micro);
             details.egress_gib_micro = tariff.egress_gib_micro();
+            details.spot = tariff.spot().map(Into::into);
             let classes = tariff.classes().into_iter();
             details.class_prices =
                 classes.map(|class| (class.to_owned(), tariff.standard_price(class).into())).collect();

@@ -18,6 +18,8 @@ const COLUMNS: &[Column] = &[
     column("ONLY DECLARED", "charging.declared_chips", Kind::Text),
     column("PRICE/H", "price_hour", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
+    column("SPOT NOTICE", "spot.notice_ms", Kind::Millis),
+    wide("SPOT MIN RUNTIME", "spot.min_runtime_ms", Kind::Millis),
     column("RAN", "wall_ms", Kind::Millis),
     column("RESULT", "result", Kind::Text),
     wide("PROVIDER KEY", "provider_key", Kind::Text),

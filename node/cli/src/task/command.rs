@@ -73,6 +73,12 @@ pub struct CommandArgs {
     checkpoint: Option<String>,
     #[command(flatten)]
     resume: super::retry::ResumeArgs,
+    /// guaranteed, spot (cheaper, but may be preempted), or auto (spot where that is safe). Default: guaranteed.
+    #[arg(long, value_name = "KIND")]
+    capacity: Option<String>,
+    /// now, best (when it costs or emits least), or a time with its offset. Default: now.
+    #[arg(long, value_name = "WHEN")]
+    start: Option<String>,
     /// Run once for each index, as in 0-99 or 0-99%10.
     #[arg(long, value_name = "INDICES")]
     array: Option<String>,
@@ -163,6 +169,8 @@ impl CommandArgs {
             "volumes": self.volume,
             "outputs": self.fetch,
             "checkpoint": self.checkpoint,
+            "capacity": self.capacity,
+            "start": self.start,
             "array": self.array,
             "after": self.after,
             "after_any": self.after_any,

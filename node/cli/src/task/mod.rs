@@ -448,7 +448,7 @@ async fn plan(context: &Context, file: &str, env: &env::EnvArgs, links: files::L
     if let Some(cost) = cost.ok().filter(|cost| plan.feasible && cost.max_micro > 0 && cost.runs_max > 0) {
         context.output.say(show::cost_text(&cost));
     }
-    if plan.feasible {
+    if plan.feasible && spec.job.start.unwrap_or_default() == cpi::task::job::StartTime::Now {
         inputs.save_times(&plan.id, &context.output);
         context.output.next(show::accept_command(file, &plan));
     }

@@ -100,7 +100,9 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
         None => json!(limit.map(|limit| format!("at most {}", duration(limit)))),
     };
     let price = task.place.as_ref().map(|place| super::show::price(place.price_hour_micro, &place.currency));
-    task.json["price"] = json!(price.map(|price| format!("{price} an hour")));
+    let spot = serde_json::from_value(purchase["spot"].clone()).ok();
+    let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
+    task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
 }
 
 /// When the running attempt started. The task's own start is that of its first attempt.

@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::output::Output;
 use cpi::task::job::Amount;
 use cpi::units::{ByteSize, DurationText};
+use node_api::spot::{StartView, StartsView};
 use node_api::tasks::purchase::PurchaseView;
 
 /// Shows the purchase of a new task. The task is accepted, so a failure, as at an older node, is not an error.
@@ -22,10 +23,28 @@ pub(super) fn show_planned(output: &Output, plan: &serde_json::Value) {
     if let Ok(purchase) = serde_json::from_value(plan["purchase"].clone()) {
         output.say(text(&purchase));
     }
+    if let Some(text) = serde_json::from_value(plan["starts"].clone()).ok().as_ref().and_then(starts_text) {
+        output.say(text);
+    }
     let regions: Vec<String> = serde_json::from_value(plan["declared_chips"].clone()).unwrap_or_default();
     if !regions.is_empty() && plan["offers"].as_array().is_some_and(|offers| offers.len() > 1) {
         output.say(format!("offers with chips that are only declared: {}", regions.join(", ")));
     }
+}
+
+/// Compares starting now with the best start, if that is later.
+fn starts_text(starts: &StartsView) -> Option<String> {
+    let (now, best) = (starts.now.as_ref().filter(|now| **now != starts.best)?, &starts.best);
+    let figures = |it: &StartView| {
+        let cost = if it.currency.is_empty() { "no charge".to_owned() } else { price(it.cost_micro, &it.currency) };
+        format!("{cost}, {:.2} kg CO2e in {}/{}", it.co2e_g as f64 / 1000.0, it.region, it.pool)
+    };
+    Some(format!(
+        "start now: {}\nbest start, at {}: {}; `start: best` waits for it",
+        figures(now),
+        best.at,
+        figures(best)
+    ))
 }
 
 fn counted(milli: u64, noun: &str) -> String {
@@ -51,6 +70,9 @@ fn text(purchase: &PurchaseView) -> String {
     }
     if purchase.declared_chips {
         text.push_str("\nwarning: these chips are only declared; the run gets no device");
+    }
+    if let Some(terms) = &purchase.spot {
+        text.push_str(&format!("\nspot capacity: {}", crate::spot::terms_text(terms)));
     }
     text.push_str(&format!("\ntime limit: {}; price: ", DurationText::from_secs(purchase.max_runtime_s)));
     text + &match purchase.price.as_ref().zip(purchase.region.as_ref()) {

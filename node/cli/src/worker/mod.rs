@@ -5,9 +5,11 @@
 mod daemon;
 mod hardware;
 mod join;
+pub(crate) mod network;
 mod systemd;
 
 pub(crate) use daemon::runs_dir;
+pub use network::WorkerVerb;
 
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
@@ -36,6 +38,8 @@ pub(crate) const COLUMNS: &[Column] = &[
     wide("CHIP", "chip_model", Kind::Text),
     wide("IMAGES", "runs_images", Kind::Text),
     column("ADDRESS", "address", Kind::Text),
+    wide("DOMAIN", "domain", Kind::Text),
+    wide("RANK ADDRESS", "rank_address", Kind::Text),
     wide("VERSION", "version", Kind::Text),
     wide("JOINED", "joined_at", Kind::Age),
     wide("NOTES", "notes", Kind::Notes),

@@ -191,6 +191,7 @@ impl Intake {
         if state.current_pool(name).is_none() && old.blocked.is_none() {
             // A later pool of this name must not inherit a cordon.
             self.parts.negotiation.cordon(name, false).await?;
+            self.parts.plugins.forget_market(&self.parts.negotiation, name).await?;
         }
         Ok(self.with_values(view(&state, &state.pools[name])))
     }

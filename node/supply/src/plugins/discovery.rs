@@ -90,6 +90,7 @@ impl Plugins {
             details.requires_chips = self.requires_chips(&pool);
             let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));
             details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
+            details.spot = self.market.spot_terms(&pool);
             details.domains = domains.remove(&pool).unwrap_or_default();
             details.is_ended = stored.ended.contains(&pool);
             details.derives_identifiers = (is_automatic || stored.pools.contains_key(&pool))

@@ -69,6 +69,7 @@ pub struct Plugins {
     pub(super) stored: Mutex<Arc<StoredPools>>,
     /// The pools whose servers with chips take only tasks with chips: by the configuration, and by `pool change`.
     pub(super) require_chips: Mutex<(BTreeSet<String>, BTreeSet<String>)>,
+    pub(super) market: super::market::Market,
     pub(super) builtin: tokio::sync::Mutex<Builtin>,
     pub(super) manual: OnceLock<Arc<dyn ManualBackend>>,
     pub(super) gateway: Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)>,
@@ -144,6 +145,7 @@ impl Plugins {
             Err(_) => host,
         };
         let hosts = crate::hosts::HostTable::open(records.clone()).map_err(PluginRowsError::Store)?;
+        let market = super::market::Market::open(records.clone()).map_err(PluginRowsError::Store)?;
         let rows = PluginRows::new(records);
         let added_gateway = super::added_gateway::reopen(config, &rows).await?;
         if let Some(added) = &added_gateway {
@@ -206,6 +208,7 @@ impl Plugins {
             others: Mutex::default(),
             swapped: tokio::sync::Mutex::new(swapped),
             require_chips: Mutex::default(),
+            market,
             sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),
             registered: Notify::new(),

@@ -9,6 +9,7 @@
 //! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
 //! - `worker_pools` connects the backend of plain machines that dial in.
 //! - `discovery` exposes what plugins report, for comparison with what was declared.
+//! - `market` stores spot terms, and series of prices and carbon intensity.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
 mod added;
@@ -19,6 +20,7 @@ mod inventories;
 mod inventory_state;
 mod manager;
 mod manual;
+mod market;
 mod others;
 mod platform;
 mod registering;

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// Maximum price in a signal, in millionths of the currency unit.
-const PRICE_MICRO_MAX: u64 = 1_000_000_000_000_000;
+pub(crate) const PRICE_MICRO_MAX: u64 = 1_000_000_000_000_000;
 
 /// Why a pool operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -112,7 +112,7 @@ impl PoolService {
         refusal.await
     }
 
-    async fn own(&self, pool: &str) -> Result<PoolView, PoolError> {
+    pub(crate) async fn own(&self, pool: &str) -> Result<PoolView, PoolError> {
         let pools = self.list(true).await?;
         let known = || pools.iter().map(|p| p.name.clone()).collect();
         let found = pools.iter().find(|p| p.name == pool).cloned();

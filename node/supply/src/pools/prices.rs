@@ -63,7 +63,7 @@ fn with_terms(pool: PoolView, terms: &PoolTerms) -> PricedPool {
     let mut priced = PricedPool::from(pool);
     priced.class_prices =
         terms.class_prices.iter().map(|(class, price)| (class.to_string(), (*price).into())).collect();
-    priced.egress_gib_micro = terms.egress_gib_micro;
+    (priced.egress_gib_micro, priced.spot) = (terms.egress_gib_micro, terms.spot.map(Into::into));
     (priced.unpriced, priced.require_chips) = (terms.is_unpriced, terms.requires_chips);
     priced
 }

@@ -5,6 +5,7 @@ mod additions;
 mod chip_names;
 mod guests;
 mod hosts;
+mod market;
 mod operations;
 mod pools;
 pub(crate) mod runner;
@@ -22,6 +23,11 @@ pub fn router() -> OpenApiRouter<AppState> {
         pools::uncordon => Region(Pools),
         pools::drain => Region(Pools),
         pools::signal => Region(Pools),
+        market::set_spot => Region(Pools),
+        market::remove_spot => Region(Pools),
+        market::series => Region(Inspect),
+        market::add_points => Region(Pools),
+        market::remove_series => Region(Pools),
         guests::guests => Region(Inspect),
         guests::evict => Region(Pools),
         pools::cordon_region => Region(Pools),
@@ -51,6 +57,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         workers::invite => Region(Adapters),
         workers::show => Region(Inspect),
         workers::remove => Region(Adapters),
+        workers::set_network => Region(Pools),
         workers::drain => Region(Pools),
         workers::uncordon => Region(Pools),
         operations::begin => AnyProject(Machines),

@@ -7,9 +7,10 @@ use adapter_contract::sync::lock;
 use adapter_host::enrolment::worker_plugin;
 use consensus_core::negotiation::LeasePhase;
 use node_api::hosts::{HostPart, HostState};
-use node_api::problem::{ApiError, Code};
-use node_api::workers::{WorkerState, WorkerView};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::workers::{NetworkedWorker, WorkerNetwork, WorkerState, WorkerView};
 use node_tasks::negotiation::ProviderRun;
+use std::net::IpAddr;
 
 impl Workers {
     fn named(&self, name: &str) -> Result<Worker, ApiError> {
@@ -71,6 +72,32 @@ impl Workers {
             joined_at: record.joined_at.clone(),
             notes,
         }
+    }
+
+    pub(crate) fn with_network(&self, view: WorkerView) -> NetworkedWorker {
+        let mut network = WorkerNetwork::default();
+        if let Some(Worker { record, .. }) = self.get(&view.name) {
+            (network.domain, network.rank_address) = (record.domain, record.rank_address.map(|it| it.to_string()));
+        }
+        NetworkedWorker::new(view, network)
+    }
+
+    /// Durable on return.
+    pub(crate) async fn set_network(&self, name: &str, network: WorkerNetwork) -> Result<(), ApiError> {
+        let invalid = |field: &str, expected: &str| ApiError::field(FieldError::new(field, expected));
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        if network.domain.as_ref().is_some_and(|it| !(1..=63).contains(&it.len()) || !it.chars().all(is_plain)) {
+            return Err(invalid("domain", "expected 1 to 63 letters, digits, `.`, `_` and `-`"));
+        }
+        let parse = |text: &str| text.parse::<IpAddr>().ok().filter(|it| !it.is_unspecified() && !it.is_multicast());
+        let rank_address = network.rank_address.as_deref().map(parse);
+        if rank_address == Some(None) {
+            return Err(invalid("rank_address", "expected an IP address of the machine, without a port"));
+        }
+        let _one = self.writing.lock().await;
+        let record =
+            Record { domain: network.domain, rank_address: rank_address.flatten(), ..self.named(name)?.record };
+        self.store(record).await.map_err(unstored)
     }
 
     /// Stops or allows new work on a worker. Durable on return.

@@ -192,6 +192,8 @@ impl Driver<'_> {
         let provider = self.service.peers.mesh.me();
         self.begin(Checkpoint { fence: key.fence, sequence, provider, digest, size_bytes, at });
         self.is_failure_shown = false;
+        // Spot runs with a recent checkpoint are preempted first.
+        let _ = self.service.peers.negotiation.update(move |machine, now| machine.note_own_checkpoint(now, key)).await;
         Ok(())
     }
 

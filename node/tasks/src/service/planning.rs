@@ -4,11 +4,13 @@ use super::deferred::expanded;
 use super::plans::plan_view;
 use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
-use consensus_core::negotiation::{MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores};
+use consensus_core::negotiation::{MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores, StartOption};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::{CapacityKind, StartTime};
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::access::DEFAULT_PROJECT;
+use node_api::spot::{StartView, StartsView};
 use node_api::tasks::PlanView;
 use node_api::tasks::purchase::{PricedPlanView, PurchasePrice, PurchaseView};
 use std::collections::BTreeMap;
@@ -38,7 +40,8 @@ impl TaskService {
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
-        request.hold = quota.is_none();
+        request.hold = quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
+        let starts = self.compare_starts(project, &spec, request.clone()).await?;
         let (result, purchase) = self.collect_offers(project, &spec, request).await?;
         self.plan_owners.insert(result.plan, project);
         let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), spec.max_runtime.ms);
@@ -53,7 +56,34 @@ impl TaskService {
         }
         let mut view = PricedPlanView::new(plan, Some(purchase));
         view.declared_chips = self.with_declared_chips(&result).await?;
+        view.starts = starts;
         Ok(view)
+    }
+
+    async fn compare_starts(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        request: PlanRequest,
+    ) -> Result<Option<StartsView>, TaskError> {
+        let PlanRequest { document, need, wishes, deadline_ms, .. } = request;
+        let (ceiling, project) = (self.with_shares(project, spec, need, &wishes).await?, project.to_owned());
+        let compared = self.parts.negotiation.update(move |machine, now| {
+            let need = machine.available_need(&project, &document, (&ceiling, &wishes));
+            machine.compare_starts(now, &document, (&need, &wishes), deadline_ms)
+        });
+        let view_of = |start: StartOption| {
+            let mut view = StartView::default();
+            (view.at, view.region) = (node_api::time::rfc3339(start.at), self.parts.members.region(start.member));
+            (view.pool, view.currency) = (start.pool.to_string(), start.currency.to_string());
+            (view.cost_micro, view.co2e_g) = (start.cost_micro, start.co2e_g);
+            view
+        };
+        Ok(compared.await?.map(|starts| {
+            let mut view = StartsView::default();
+            (view.now, view.best) = (starts.now.map(view_of), view_of(starts.best));
+            view
+        }))
     }
 
     /// The request for a plan that holds nothing.
@@ -105,6 +135,13 @@ impl TaskService {
         let egress_micro = self.egress_of(&result).await?.remove(&region).unwrap_or(0);
         purchase.declared_chips = self.with_declared_chips(&result).await?.contains(&region);
         purchase.region = Some(region);
+        if spec.job.capacity == Some(CapacityKind::Spot) {
+            let (member, pool) = (choice.member, choice.target.pool.clone());
+            let listed = negotiation.inspect(move |machine| {
+                machine.directory().get(member)?.catalogue()?.terms().find(|(name, _)| *name == pool.as_str())?.1.spot
+            });
+            purchase.spot = listed.await?.map(Into::into);
+        }
         purchase.price = Some(PurchasePrice::new(choice.price_hour_micro, egress_micro, &choice.currency, spec));
         Ok((result, purchase))
     }

@@ -2,7 +2,7 @@
 
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{Attempt, ChipNeed, Need, TaskState, read_document};
+use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskState, read_document};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -72,7 +72,10 @@ impl TaskService {
         let binding = task.custody.binding.as_deref();
         let mut view = unplaced(spec, &task.record.need, binding.map_or(0, |binding| binding.target.variant));
         view.refusal = refusal(task).map(Into::into);
+        let history = SpotHistory::of(&self.read_model().records().task_extensions(task.record.task)?);
+        view.preemptions = history.preemptions;
         let Some(binding) = binding else { return Ok(view) };
+        view.spot = history.terms.map(Into::into);
         view.region = Some(self.parts.members.region(binding.provider));
         let charged =
             self.read_model().records().charged_run(Attempt { task: task.record.task, fence: binding.fence })?;

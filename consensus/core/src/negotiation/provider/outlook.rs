@@ -39,6 +39,18 @@ impl Negotiator {
         self.provider.set_series(pool, series);
         self.settle(now);
     }
+
+    /// Like [`Self::set_series`], before the first input.
+    pub fn restore_series(&mut self, pool: &str, series: Series) {
+        self.provider.set_series(pool, series);
+    }
+
+    /// A pool's series, and the values that it gives or forecasts for the coming hours.
+    pub fn series(&self, pool: &str) -> (Series, Series) {
+        let outlooks = &self.provider.outlooks;
+        let coming = outlooks.forecasts.get(pool).map(Forecast::coming);
+        (outlooks.series.get(pool).cloned().unwrap_or_default(), coming.unwrap_or_default())
+    }
 }
 
 /// `values`, or none if they are all equal.

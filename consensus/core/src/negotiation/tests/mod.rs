@@ -26,6 +26,8 @@ mod scenarios;
 mod shared;
 mod silence;
 mod sizing;
+mod spot;
+mod starts;
 mod volumes;
 
 use super::*;

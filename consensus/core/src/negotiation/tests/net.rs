@@ -51,6 +51,8 @@ pub struct Net {
     pub admitted: BTreeSet<TaskId>,
     pub plans: Vec<PlanResult>,
     pub fetch_result: Result<(), cpi::reason::Reason>,
+    /// If set, cancelled runs are collected here and continue.
+    pub stopping: Option<BTreeSet<Attempt>>,
     bound: BTreeMap<(TaskId, Fence), MemberId>,
     ends: BTreeMap<TaskId, (Option<Fence>, ContentDigest)>,
     digests: u64,
@@ -84,6 +86,7 @@ impl Net {
             admitted: BTreeSet::new(),
             plans: Vec::new(),
             fetch_result: Ok(()),
+            stopping: None,
             bound: BTreeMap::new(),
             ends: BTreeMap::new(),
             digests: 0,
@@ -292,6 +295,10 @@ impl Net {
                 }
                 None => vec![Input::Run(grant.attempt, RunNotice::Lost(ReasonCode::RunLost.into()))],
             },
+            RunOrder::Cancel(attempt) if self.stopping.is_some() => {
+                self.stopping.get_or_insert_default().insert(attempt);
+                Vec::new()
+            }
             RunOrder::Cancel(attempt) => {
                 runs.remove(&attempt);
                 vec![ended(attempt, Some(ReasonCode::Cancelled))]

@@ -1,0 +1,198 @@
+//! The spot options of `pool add` and `pool change`, and `pool series`.
+
+use crate::client::encode;
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Format, Kind, column};
+use crate::pool::PoolCommand;
+use crate::{Client, Context, Extra, read_text};
+use clap::{Args, Subcommand};
+use cpi::units::DurationText;
+use node_api::hosts::DrainRequest;
+use node_api::spot::{AddPoints, ChangeSpot, SeriesPoint, SeriesView, SpotView};
+use reqwest::Method;
+use serde_json::json;
+
+const SERIES_BYTES_MAX: u64 = 8 << 20;
+/// The columns of a series' file.
+const HEADERS: [&str; 5] = ["time", "carbon", "core_price", "memory_price", "chip_price"];
+const COLUMNS: &[Column] = &[
+    column("HOUR", "time", Kind::Text),
+    column("CO2 G/KWH", "carbon", Kind::Text),
+    column("CORE/H", "core_price", Kind::Text),
+    column("GIB/H", "memory_price", Kind::Text),
+    column("CHIP/H", "chip_price", Kind::Text),
+    column("SOURCE", "source", Kind::Text),
+];
+
+/// A pool's spot terms.
+#[derive(Debug, Args)]
+pub(crate) struct SpotArgs {
+    /// Sell idle capacity at this discount to tasks that may be preempted.
+    #[arg(long, value_name = "PERCENT", value_parser = permille)]
+    spot_discount: Option<u32>,
+    /// The longest that a preempted run may take to stop. At first 5m.
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    spot_notice: Option<u64>,
+    /// How long after its start a spot run is not preempted. At first 0.
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    spot_min_runtime: Option<u64>,
+    /// Sell no more spot capacity.
+    #[arg(long, conflicts_with_all = ["spot_discount", "spot_notice", "spot_min_runtime"])]
+    no_spot: bool,
+}
+
+fn permille(text: &str) -> Result<u32, String> {
+    let percent = text.trim_end_matches('%').parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent));
+    percent
+        .map(|percent| (percent * 10.0).round() as u32)
+        .ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
+}
+
+fn milliseconds(text: &str) -> Result<u64, String> {
+    if matches!(text, "0" | "0s") {
+        Ok(0)
+    } else {
+        Ok(u64::try_from(crate::duration(text)?.as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// Spot terms in words: `60% off, 2m notice, at least 10m`.
+pub(crate) fn terms_text(terms: &SpotView) -> String {
+    let time = |ms: u64| DurationText { ms };
+    let minimum =
+        if terms.min_runtime_ms > 0 { format!(", at least {}", time(terms.min_runtime_ms)) } else { String::new() };
+    format!("{}% off, {} notice{minimum}", f64::from(terms.discount_permille) / 10.0, time(terms.notice_ms))
+}
+
+impl SpotArgs {
+    pub fn is_given(&self) -> bool {
+        self.no_spot || self.spot_discount.is_some() || self.spot_notice.or(self.spot_min_runtime).is_some()
+    }
+
+    pub async fn apply(&self, pool: &str, context: &Context, client: &Client) -> Result<(), CliError> {
+        let path = format!("/v1/pools/{}/spot", encode(pool));
+        if self.no_spot {
+            client.call(Method::DELETE, &path, Extra::default()).await?;
+            context.output.say("spot: off, unless a tariff has spot terms; existing runs keep theirs");
+        } else if self.is_given() {
+            let mut change = ChangeSpot::default();
+            (change.discount_permille, change.notice_ms, change.min_runtime_ms) =
+                (self.spot_discount, self.spot_notice, self.spot_min_runtime);
+            let terms = client.post_as::<SpotView>(&path, &change).await?;
+            context.output.say(format!("spot: {}", terms_text(&terms)));
+        }
+        Ok(())
+    }
+}
+
+/// All `pool` subcommands.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum PoolVerb {
+    /// The other verbs.
+    #[command(flatten)]
+    Pool(PoolCommand),
+    /// Shows a pool's hourly prices and carbon intensity with their forecast, or adds to them from a file.
+    #[command(after_help = "The file is CSV with the column time, and any of carbon, core_price, memory_price and \
+        chip_price.\n\nExample:\n  causeway pool series h800 tomorrow.csv")]
+    Series {
+        /// The pool.
+        pool: String,
+        /// Past or future values, or - for standard input.
+        file: Option<String>,
+        /// Remove the series.
+        #[arg(long, conflicts_with = "file")]
+        clear: bool,
+    },
+}
+
+pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
+    let (pool, file, clear) = match verb {
+        PoolVerb::Pool(command) => return crate::pool::run_with(command, drain, context).await,
+        PoolVerb::Series { pool, file, clear } => (pool, file, clear),
+    };
+    let (client, output, path) = (context.client()?, &context.output, format!("/v1/pools/{}/series", encode(&pool)));
+    if clear {
+        client.call(Method::DELETE, &path, Extra::default()).await?;
+        output.say(format!("removed the series of {pool}"));
+        return Ok(Exit::Ok);
+    }
+    let series = match file {
+        Some(file) => {
+            let mut request = AddPoints::default();
+            let text = read_text(&file, SERIES_BYTES_MAX)?;
+            request.points = points_of(&text).map_err(|why| CliError::usage(format!("{file}: {why}")))?;
+            client.post_as::<SeriesView>(&path, &request).await?
+        }
+        None => client.get_as::<SeriesView>(&path, Vec::new()).await?,
+    };
+    if !matches!(output.format, Format::Table | Format::Wide) {
+        return output.one(&series.json, COLUMNS, "last_known").map(|()| Exit::Ok);
+    }
+    if series.hours.is_empty() {
+        output.say(format!("{pool} has no series"));
+        return Ok(Exit::Ok);
+    }
+    let price = |micro: Option<u64>| micro.map(|micro| format!("{} {}", crate::pool::price(micro), series.currency));
+    let rows = series.hours.iter().map(|hour| {
+        json!({
+            "time": hour.time,
+            "carbon": hour.carbon_g_per_kwh,
+            "core_price": price(hour.cpu_core_hour_micro),
+            "memory_price": price(hour.memory_gib_hour_micro),
+            "chip_price": price(hour.chip_hour_micro),
+            "source": if Some(&hour.time) > series.last_known.as_ref() { "forecast" } else { "given" },
+        })
+    });
+    output.list(&json!({ "items": rows.collect::<Vec<_>>() }), COLUMNS, "time")?;
+    Ok(Exit::Ok)
+}
+
+fn points_of(text: &str) -> Result<Vec<SeriesPoint>, String> {
+    let text = text.trim_start_matches('\u{feff}');
+    let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
+    let headers = reader.headers().map_err(|error| error.to_string())?.clone();
+    if headers.iter().any(|name| !HEADERS.contains(&name)) || !headers.iter().any(|name| name == "time") {
+        return Err(format!("expected a header line with `time` and any of {}", HEADERS[1..].join(", ")));
+    }
+    let mut points = Vec::new();
+    for (line, row) in (2..).zip(reader.records()) {
+        let (row, mut point) = (row.map_err(|error| error.to_string())?, SeriesPoint::default());
+        for (name, cell) in headers.iter().zip(&row).filter(|(name, cell)| *name == "time" || !cell.is_empty()) {
+            let invalid = |why: &str| format!("line {line}, {name} {cell:?}: {why}");
+            let price = || crate::pool_definition::price(cell).map(Some).map_err(|_| invalid("expected a price"));
+            match name {
+                "time" => {
+                    let expected = "expected a time with its offset, as in 2027-01-31T09:00+08:00";
+                    point.time = cell.parse::<jiff::Timestamp>().map_err(|_| invalid(expected))?.to_string();
+                }
+                "carbon" => {
+                    let grams = cell.parse::<f64>().ok().filter(|grams| *grams >= 0.0);
+                    point.carbon_g_per_kwh =
+                        Some(grams.ok_or_else(|| invalid("expected grams per kWh"))?.round() as u32);
+                }
+                "core_price" => point.cpu_core_hour_micro = price()?,
+                "memory_price" => point.memory_gib_hour_micro = price()?,
+                _ => point.chip_hour_micro = price()?,
+            }
+        }
+        points.push(point);
+    }
+    Ok(points)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_series_file_has_any_of_the_columns_and_errors_name_their_line() {
+        let points =
+            points_of("time, chip_price,carbon\n2027-01-31T09:00+08:00,12.5,\n2027-01-31T02:00Z,,310.6\n").unwrap();
+        let values: Vec<_> =
+            points.iter().map(|it| (&it.time[11..], it.chip_hour_micro, it.carbon_g_per_kwh)).collect();
+        assert_eq!(values, [("01:00:00Z", Some(12_500_000), None), ("02:00:00Z", None, Some(311))]);
+        assert!(points_of("time,carbon\n2027-01-31 09:00,1\n").unwrap_err().starts_with("line 2, time"));
+        assert!(points_of("time,price\n").is_err());
+    }
+}
