@@ -1,4 +1,5 @@
-//! The command line: run, sweep, replay, compare, report, scenarios, credit, goodput, policy, convert, bench, evaluate.
+//! The command line: run, sweep, replay, compare, report, scenarios, credit, goodput, spot, shift, policy, convert, bench,
+//! evaluate.
 
 use crate::bench;
 use crate::catalogue;
@@ -45,7 +46,7 @@ enum Verb {
         /// Number of consecutive seeds to run.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
-        /// A scenario name, `random` for randomly generated faults, or `all`.
+        /// A scenario name, `random` or `random_spot` for randomly generated faults, or `all`.
         #[arg(long, default_value = "all")]
         scenario: String,
         /// Wall-clock limit in seconds, checked between simulations. A sweep that does not finish within it fails.
@@ -84,6 +85,10 @@ enum Verb {
     },
     /// Simulates weeks of long jobs under restarts, crashes and partitions; fails if they lose too much work.
     Goodput(crate::goodput::GoodputArgs),
+    /// Fills the idle chips of a job trace with spot runs; fails below 97 % useful allocation or above 3 % waste.
+    Spot(crate::market::harvest::HarvestArgs),
+    /// Compares `start: best` with the best schedule in hindsight; fails if it is too far from that.
+    Shift(crate::market::shifting::ShiftArgs),
     /// Prints the default negotiation policy as TOML, in the format that `--policy` accepts.
     Policy,
     /// Compares two reports side by side.
@@ -293,6 +298,8 @@ pub fn run() -> anyhow::Result<bool> {
             Ok(is_good)
         }
         Verb::Goodput(args) => args.run().map(|()| true),
+        Verb::Spot(args) => args.run(),
+        Verb::Shift(args) => args.run(),
         Verb::Policy => {
             print!("{}", input::default_policy());
             Ok(true)
@@ -344,7 +351,7 @@ fn failure(name: &str, seed: u64, violations: &[String]) -> anyhow::Result<Strin
 
 fn sweep(seed: u64, count: u64, scenario: &str, seconds: Option<u64>) -> anyhow::Result<bool> {
     let names: Vec<String> = if scenario == "all" {
-        story::names().into_iter().chain(["random".to_owned()]).collect()
+        story::names().into_iter().chain(["random", "random_spot"].map(str::to_owned)).collect()
     } else {
         vec![scenario.to_owned()]
     };

@@ -42,6 +42,9 @@ impl World {
         if !changed && !due {
             return;
         }
+        if self.shares_listings() {
+            return self.share_listing(index);
+        }
         let Some(digest) = self.new_digest(index) else { return };
         for other in self.peers_of(index) {
             if other == index {

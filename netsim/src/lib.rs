@@ -30,6 +30,7 @@ pub mod html;
 pub mod input;
 pub mod invariants;
 mod lived;
+mod market;
 pub mod metrics;
 pub mod mishaps;
 pub mod node;

@@ -26,6 +26,8 @@ pub(crate) enum Event {
     Run { node: usize, attempt: Attempt },
     Staged { node: usize, attempt: Attempt },
     Fetched { node: usize, from: usize, attempt: Attempt, incarnation: u64 },
+    Checkpoint { node: usize, attempt: Attempt },
+    Stop { node: usize, attempt: Attempt },
     Watch,
     Billing,
     Greedy { node: usize },

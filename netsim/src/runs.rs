@@ -70,16 +70,8 @@ impl World {
                 }
             }
             RunOrder::Cancel(attempt) => {
-                if self.bug == Some(Bug::IgnoreLease) {
-                    return;
-                }
-                let Some(run) = self.nodes[index].runs.get_mut(&attempt) else { return };
-                if !matches!(run.phase, RunPhase::Ended { .. }) {
-                    run.phase = RunPhase::Ended { cancelled: true };
-                    self.note_cancel(index, attempt);
-                    self.stopped(index, attempt);
-                    let notice = self.ended(index, attempt, true);
-                    self.report(index, attempt, notice);
+                if self.bug != Some(Bug::IgnoreLease) && !self.delays_stop(index, attempt) {
+                    self.cancel_run(index, attempt);
                 }
             }
             RunOrder::Release(attempt) => {
@@ -87,6 +79,17 @@ impl World {
                     self.stopped(index, attempt);
                 }
             }
+        }
+    }
+
+    pub(crate) fn cancel_run(&mut self, index: usize, attempt: Attempt) {
+        let Some(run) = self.nodes[index].runs.get_mut(&attempt) else { return };
+        if !matches!(run.phase, RunPhase::Ended { .. }) {
+            run.phase = RunPhase::Ended { cancelled: true };
+            self.note_cancel(index, attempt);
+            self.stopped(index, attempt);
+            let notice = self.ended(index, attempt, true);
+            self.report(index, attempt, notice);
         }
     }
 
@@ -111,6 +114,7 @@ impl World {
         run.due_us = due_us;
         self.note("run", index, Some(attempt.task), u64::from(attempt.fence.attempt));
         self.observe_start(index, attempt);
+        self.begin_stint(index, attempt);
         self.at_us(due_us, Event::Run { node: index, attempt });
         self.report(index, attempt, RunNotice::Started);
     }
@@ -254,6 +258,7 @@ impl World {
     }
 
     pub(crate) fn stopped(&mut self, node: usize, attempt: Attempt) {
+        self.end_stint(node, attempt);
         if let Some(runs) = self.runs_of.get_mut(&attempt.task) {
             let before = runs.len();
             runs.retain(|(n, a)| (*n, *a) != (node, attempt));

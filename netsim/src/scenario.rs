@@ -1,10 +1,11 @@
 //! A random scenario generated from a seed: submissions, message loss, partitions, crashes and cancellations in a few
 //! regions.
 
-use crate::testing::{gpu_task, place, pool, task};
+use crate::market::{Market, submission_of};
+use crate::testing::{gpu_task, place, pool, task, task_id};
 use crate::wan::Wan;
 use crate::world::World;
-use consensus_core::negotiation::{Input, NegotiationConfig};
+use consensus_core::negotiation::{Input, NegotiationConfig, SpotTerms};
 use cpi::task::Durability;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -49,19 +50,49 @@ pub struct Report {
 
 /// Runs a random scenario. `lines` records a readable timeline.
 pub fn live(scenario: &Scenario, lines: bool) -> (Report, World) {
+    simulate(scenario, false, lines)
+}
+
+/// Runs a crowded random scenario in which most tasks ask for spot capacity, and preempted runs take time to stop.
+pub(crate) fn live_with_spot(seed: u64, lines: bool) -> (Report, World) {
+    simulate(&Scenario { regions: 3, tasks: 120, ..Scenario::of(seed) }, true, lines)
+}
+
+/// The fields of the `n`th task in a scenario with spot capacity.
+fn spot_fields(n: u64, spec: &cpi::task::TaskSpec) -> serde_json::Value {
+    let mut fields = serde_json::json!(spec);
+    fields["capacity"] = ["spot", "guaranteed", "spot", "auto", "guaranteed"][n as usize % 5].into();
+    fields["ranks"] = (1 + u32::from(n % 3 == 1 && n.is_multiple_of(2))).into();
+    if n % 10 == 3 {
+        fields["deadline"] = "3h".into();
+    }
+    fields
+}
+
+fn simulate(scenario: &Scenario, has_spot: bool, lines: bool) -> (Report, World) {
     let mut rng = ChaCha8Rng::seed_from_u64(scenario.seed);
     let mut wan = Wan::random(scenario.regions, 80, &mut rng);
     wan.loss_permille = scenario.loss_permille;
     wan.double_permille = 20;
     let regions = (0..scenario.regions).map(|i| (place(i), vec![pool("cpu", 2, 0), pool("gpu", 1, 8)])).collect();
     let mut world = World::new(scenario.seed, wan, NegotiationConfig::default(), regions);
+    if has_spot {
+        world.market = Some(Market::new(SpotTerms::new(600, 3_000, 5_000).ok(), rng.random_range(0..3_000)));
+        for node in 0..scenario.regions {
+            world.nodes[node].pools.iter_mut().for_each(|pool| pool.gangs = true);
+            world.crash(node);
+            world.start(node);
+        }
+    }
     world.exchange_catalogues();
-    world.start_billing(scenario.seed, None);
+    if !has_spot {
+        world.start_billing(scenario.seed, None);
+    }
     if lines {
         world.keep_lines();
     }
     for node in &mut world.nodes {
-        node.run_ms = rng.random_range(1..20_000);
+        node.run_ms = rng.random_range(1..20_000) + if has_spot { 15_000 } else { 0 };
     }
     let mut down: Vec<usize> = Vec::new();
     let span_ms = 120_000;
@@ -78,7 +109,10 @@ pub fn live(scenario: &Scenario, lines: bool) -> (Report, World) {
             spec.resources.cpu.milli = rng.random_range(100..4000);
             spec.retry.max_attempts = 20;
             spec.durability = scenario.seed.is_multiple_of(2).then_some(Durability::Quorum);
-            if world.nodes[node].machine.is_some() {
+            if world.nodes[node].machine.is_some() && has_spot {
+                world.feed(node, Input::Submit(Box::new(submission_of(n + 1, spot_fields(n, &spec)))));
+                origins.insert(task_id(n + 1), node);
+            } else if world.nodes[node].machine.is_some() {
                 origins.insert(world.submit(node, n + 1, &spec), node);
             }
             continue;
@@ -136,7 +170,15 @@ pub fn live(scenario: &Scenario, lines: bool) -> (Report, World) {
     if !settled(&world) {
         violations.push("all_settled: a lease was never settled".to_owned());
     }
-    violations.extend(world.audit_billing());
+    match &world.market {
+        Some(market) => {
+            violations.extend(market.breaches.iter().cloned());
+            let failed = ends.keys().filter(|end| !["succeeded", "cancelled"].contains(&end.as_str()));
+            violations.extend(failed.map(|end| format!("spot_tasks_end: a task ended with {end}")));
+            ends.insert("preempted runs".to_owned(), market.preemptions as u32);
+        }
+        None => violations.extend(world.audit_billing()),
+    }
     let report = Report { trace: world.trace().hex(), steps: world.steps, messages: world.messages, ends, violations };
     (report, world)
 }

@@ -56,6 +56,11 @@ impl World {
                     self.feed(node, Input::Fetched { attempt, result });
                 }
             }
+            Event::Checkpoint { node, attempt } => self.save_checkpoint(node, attempt),
+            Event::Stop { node, attempt } => {
+                self.cancel_run(node, attempt);
+                self.perform(node);
+            }
             Event::Watch => self.watch(),
             Event::Billing => self.tick_billing(),
             Event::Greedy { node } => self.request_fake_hold(node),

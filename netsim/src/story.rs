@@ -46,10 +46,13 @@ pub fn names() -> Vec<String> {
     catalogue::all().into_iter().map(|s| s.name).chain(credit::ALL.map(|s| s.name.to_owned())).collect()
 }
 
-/// Runs the named scenario, or a random scenario if `name` is `random`.
+/// Runs the named scenario, or a random scenario if `name` is `random` or `random_spot`.
 pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, ScenarioError> {
-    if name == "random" {
-        let (report, world) = scenario::live(&scenario::Scenario::of(seed), lines);
+    if name == "random" || name == "random_spot" {
+        let (report, world) = match name {
+            "random" => scenario::live(&scenario::Scenario::of(seed), lines),
+            _ => scenario::live_with_spot(seed, lines),
+        };
         let lines = world.lines().to_vec();
         return Ok(Lived { trace: report.trace, lines, violations: report.violations, ends: report.ends });
     }

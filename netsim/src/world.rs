@@ -123,6 +123,8 @@ pub struct World {
     pub(crate) queue: Queue,
     /// Set in fault scenarios.
     pub(crate) billing: Option<crate::billing::BillingState>,
+    /// Set in simulations of spot capacity and deferred starts.
+    pub(crate) market: Option<crate::market::Market>,
     /// Set in credit scenarios: the records that became durable, by region, until the scenario takes them.
     pub(crate) synced_records: Option<Vec<(usize, Vec<Record>)>>,
 }
@@ -179,6 +181,7 @@ impl World {
             abridged: None,
             queue: Queue::default(),
             billing: None,
+            market: None,
             synced_records: None,
         }
     }
@@ -197,6 +200,10 @@ impl World {
         for node in 0..self.nodes.len() {
             if !self.exchanges.is_empty() {
                 self.start_exchange(node);
+                continue;
+            }
+            if self.shares_listings() {
+                self.share_listing(node);
                 continue;
             }
             let Some(digest) = self.new_digest(node) else { continue };
@@ -284,6 +291,9 @@ impl World {
         machine.set_queue_policy(self.queue_policy);
         if self.gives_up_expired_runs {
             machine.give_up_expired_runs();
+        }
+        if let Some(market) = &self.market {
+            market.prepare(node, &mut machine);
         }
         let restored = node.disk.restored(stale);
         machine.restore_extended(now, restored, &node.disk.rows);

@@ -1,7 +1,7 @@
 //! Invariant: every event for a task that waits, is declined or ends unsuccessfully has a reason.
 
 use super::{Fact, Invariant};
-use consensus_core::negotiation::{EventKind, Record, TaskState};
+use consensus_core::negotiation::{Actor, EventKind, Record, TaskState};
 
 /// Checks each task event as it is written.
 pub struct ReasonsGiven;
@@ -15,6 +15,8 @@ impl Invariant for ReasonsGiven {
         let Fact::Told { record: Record::Event(event), .. } = fact else { return Ok(()) };
         let unhappy = matches!(event.state, TaskState::Failed | TaskState::Cancelled);
         let asks = match event.kind {
+            // An activity report has only a text.
+            EventKind::Waiting if matches!(event.actor, Actor::Provider(_)) => event.detail.is_empty(),
             EventKind::Waiting | EventKind::Declined | EventKind::TimedOut | EventKind::AttemptEnded => true,
             EventKind::Ended => unhappy,
             _ => false,

@@ -172,3 +172,12 @@ fn the_same_seed_gives_the_same_trace_byte_for_byte() {
         }
     }
 }
+
+#[test]
+fn spot_runs_are_preempted_only_on_their_terms_under_random_faults() {
+    for seed in 1..=4 {
+        let lived = netsim::story::live_named("random_spot", seed, false).unwrap();
+        assert!(lived.violations.is_empty(), "seed {seed}: {:?}", lived.violations);
+        assert!(lived.ends["preempted runs"] > 0 && lived.ends["succeeded"] > 0, "seed {seed}: {:?}", lived.ends);
+    }
+}
