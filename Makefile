@@ -38,6 +38,8 @@ BACKENDS ?= local rest slurm kubernetes openstack vmware containers
 OLD_COMMIT ?= db17c1c
 # make focus
 PYTHON ?= python3.12
+# Runs have users of their own, who must be able to read it.
+PYTORCH ?= /opt/causeway-pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
@@ -189,6 +191,11 @@ focus: build ## check the FOCUS export with the FinOps Foundation's validator (n
 .PHONY: models
 models: build ## run a task with a real model (downloads 269 MB from huggingface.co)
 	$(CARGO) test --workspace --test e2e -- --ignored --nocapture models::
+
+.PHONY: torchrun
+torchrun: build ## train with PyTorch on two workers in network namespaces (needs root and micromamba; PYTORCH=folder of its environment)
+	test -x "$(PYTORCH)/bin/torchrun" || micromamba create --yes --quiet --prefix "$(PYTORCH)" --override-channels --channel conda-forge pytorch-cpu
+	CAUSEWAY_PYTORCH="$(PYTORCH)" $(CARGO) test --workspace --test e2e -- --ignored --nocapture gangs::
 
 wheel: ## the Python SDK as a wheel, in dist/
 	$$(scripts/python.sh)/pip wheel --quiet --no-deps --no-build-isolation --wheel-dir dist sdk/python

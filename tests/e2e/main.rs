@@ -49,6 +49,7 @@ mod services;
 mod settlement;
 mod setup;
 mod signin;
+mod spot;
 mod supply;
 mod tariffs;
 mod terminal;

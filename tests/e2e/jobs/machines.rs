@@ -36,8 +36,13 @@ impl Machine {
         self.process = cli(ring, "worker run --dir").arg(&self.folder).stderr(Stdio::null()).spawn().unwrap();
     }
 
+    /// Takes over a process that runs a worker in `folder`.
+    pub(super) fn of(process: Child, folder: PathBuf) -> Self {
+        Self { folder, process }
+    }
+
     /// The working folders of its runs.
-    fn runs(&self) -> Vec<PathBuf> {
+    pub(super) fn runs(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.folder.join("runs")).unwrap().flatten();
         entries.map(|entry| entry.path().join("work")).filter(|work| work.join("started").exists()).collect()
     }

@@ -7,6 +7,7 @@ mod command;
 mod containers;
 mod documents;
 mod files;
+mod gangs;
 mod hosts;
 mod hub;
 mod lasting_volumes;

@@ -68,7 +68,7 @@ impl Network {
     }
 
     /// A script that runs `causeway` in the namespace of node `at`.
-    fn launcher(&self, at: usize) -> PathBuf {
+    pub fn launcher(&self, at: usize) -> PathBuf {
         self.folder().join(format!("causeway-r{at}"))
     }
 

@@ -10,7 +10,7 @@ use cpi::units::DurationText;
 /// Why fields are dropped, and what takes their place.
 #[rustfmt::skip]
 const DROPPED: &[(&[&str], &str)] = &[
-    (&["namespace", "serviceAccountName", "serviceAccount"], "choose the project with `task run --project`"),
+    (&["namespace", "queue", "serviceAccountName", "serviceAccount"], "choose the project with `task run --project`"),
     (&["volumes", "volumeMounts"], "use inputs and outputs for data, and volumes for scratch space; /dev/shm needs none"),
     (&["initContainers"], "put their commands at the beginning of a run script"),
     (&["nodeSelector", "nodeName", "affinity", "tolerations", "topologySpreadConstraints"], "choose regions and pools under placement"),
@@ -118,6 +118,7 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
         documents.roots.iter().flat_map(|root| root.get("items").map_or(std::slice::from_ref(root), Node::items));
     let is_job = |node: &&Node| {
         kind(node) == "PyTorchJob"
+            || operators::is_volcano(node)
             || matches!(kind(node), "Job" | "CronJob")
                 && node.get("apiVersion").and_then(Node::text).is_none_or(|version| version.starts_with("batch/"))
     };
@@ -151,6 +152,8 @@ pub(super) fn convert(text: &str) -> Result<Draft, String> {
     }
     if kind(root) == "PyTorchJob" {
         operators::pytorch(&mut spec, &mut draft)?;
+    } else if operators::is_volcano(root) {
+        operators::volcano(&mut spec, &mut draft)?;
     } else {
         let pods = job(&mut spec, &mut draft)?;
         limits(&mut spec, &mut draft)?;

@@ -177,6 +177,31 @@ fn a_pytorch_job_of_equal_pods_becomes_ranks() {
     let (task, notes) = import(&job);
     assert_eq!((task.ranks, notes.len(), output_of_rank(&task, "2").as_str()), (4, 0, "2\n32\n4\n127.0.0.7\n"));
     assert!(convert(&job.replacen("image: a", "image: b", 1), "").unwrap_err().contains("Master and Worker differ"));
+
+    let elastic = format!(
+        "kind: PyTorchJob\nspec:\n  elasticPolicy: {{ minReplicas: 1, nProcPerNode: 2 }}\n  pytorchReplicaSpecs:\n    \
+         Worker: {{ replicas: 3, {pod} }}"
+    );
+    let (task, notes) = import(&elastic);
+    assert_eq!((task.ranks, notes.len(), output_of_rank(&task, "2").as_str()), (3, 1, "2\n6\n3\n127.0.0.7\n"));
+}
+
+#[test]
+fn a_volcano_job_of_equal_pods_becomes_ranks() {
+    let role = |name: &str, replicas: u32| {
+        let command = ["printenv", "RANK", "WORLD_SIZE", "MASTER_ADDR", "MASTER_PORT", "VC_TASK_INDEX"];
+        let pod = json!({ "containers": [{ "name": name, "image": "a", "command": command }] });
+        json!({ "name": name, "replicas": replicas, "template": { "spec": pod } })
+    };
+    let spec = json!({
+        "minAvailable": 4, "schedulerName": "volcano", "maxRetry": 2, "tasks": [role("worker", 3), role("chief", 1)],
+        "plugins": { "env": [], "pytorch": ["--master=chief", "--worker=worker", "--port=2222"] },
+    });
+    let job = format!("{:#}", json!({ "apiVersion": "batch.volcano.sh/v1alpha1", "kind": "Job", "spec": spec }));
+    let (task, notes) = import(&job);
+    assert_eq!((task.ranks, task.retry.max_attempts, notes.len()), (4, 3, 0));
+    assert_eq!(output_of_rank(&task, "2"), "2\n4\n127.0.0.7\n2222\n1\n");
+    assert!(convert(&job.replacen("\"a\"", "\"b\"", 1), "").unwrap_err().contains("chief and worker differ"));
 }
 
 #[test]
@@ -198,8 +223,8 @@ fn what_the_source_would_refuse_is_refused_with_its_line() {
         ("apiVersion: apps/v1\nkind: Deployment", "expected a Job of the API batch/v1, but found: Deployment"),
         ("kind: Job\nspec:\n  completions: many", "line 3: `spec.completions` must be a whole number"),
         (
-            "apiVersion: batch.volcano.sh/v1alpha1\nkind: Job",
-            "line 1: Volcano's Job (batch.volcano.sh/v1alpha1) is not",
+            "apiVersion: batch.volcano.sh/v1alpha1\nkind: Job\nspec: { plugins: { ssh: [] } }",
+            "line 3: this Volcano Job is not converted, because its plugin `ssh`",
         ),
         ("kind: Service\n---\napiVersion: kubeflow.org/v1\nkind: MPIJob", "line 3: MPIJob (kubeflow.org/v1) is not"),
         ("kind: Job\nspec: { completionMode: indexed }", "line 2: `spec.completionMode` must be Indexed or"),

@@ -1,0 +1,131 @@
+//! Tasks with several ranks on workers.
+
+use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
+
+use e2e::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, ended, items, output, shell_task, submit, until};
+use serde_json::{Value, json};
+use std::process::{Command, Stdio};
+
+async fn start(ring: &Ring, name: &str, ranks: u32, script: &str) -> String {
+    let mut task = shell_task(name, script, &[]);
+    (task["ranks"], task["resources"]["storage"], task["max_runtime"]) = (json!(ranks), json!("20 MiB"), json!("10m"));
+    (task["outputs"], task["retry"]) = (json!([{ "path": "out" }]), json!({ "max_attempts": 2, "on_exit": [75] }));
+    submit(&ring.client(0).unwrap(), &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
+}
+
+/// Waits until each machine has a run that waits for the file `go`, and gives those the contents `codes`.
+async fn finish(machines: [&Machine; 2], codes: [&str; 2]) {
+    let waiting = |machine: &Machine| machine.runs().into_iter().find(|work| !work.join("go").exists());
+    until(WAIT_TIMEOUT, || async { machines.into_iter().all(|machine| waiting(machine).is_some()) }).await.unwrap();
+    for (work, code) in machines.map(waiting).into_iter().flatten().zip(codes) {
+        std::fs::write(work.join("go"), code).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranks_start_in_one_domain_and_restart_together() {
+    let (mut ring, _port) = one_node().await;
+    let [a, b, c] = ["a", "b", "c"].map(|name| Machine::join(&ring, name, &invite(&ring)));
+    expect(&ring, "a:ready:0 b:ready:0 c:ready:0", 3).await;
+    assert!(refusal(cli(&ring, "worker change b --address 10.0.0.1:22")).contains("without a port"));
+    assert!(ok(&ring, "worker change b --domain far").contains("far"));
+    let id = start(&ring, "too-large", 3, "true").await;
+    let task = ended(&ring.client(0).unwrap(), &id, WAIT_TIMEOUT).await.unwrap();
+    assert!(task["reason"].to_string().contains("largest network domain"), "{task}");
+
+    let script = "echo $PET_NODE_RANK of $PET_NNODES at $MASTER_ADDR | tee out; touch started; \
+        until [ -s go ]; do sleep 0.05; done; exit $(cat go)";
+    let id = start(&ring, "gang", 2, script).await;
+    // One rank fails, which stops the other. The second run continues through a restart of the node.
+    finish([&a, &c], ["", "75"]).await;
+    let is_waiting = |machine: &Machine| machine.runs().iter().any(|work| !work.join("go").exists());
+    until(WAIT_TIMEOUT, || async { is_waiting(&a) && is_waiting(&c) }).await.unwrap();
+    ring.kill_and_restart(0).await.unwrap();
+    expect(&ring, "a:ready:1 b:ready:0 c:ready:1", 3).await;
+    finish([&a, &c], ["0", "0"]).await;
+    let task = succeeded(&ring, &id).await;
+    assert_eq!((task["runs"].as_u64(), b.runs().len()), (Some(2), 0));
+    assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"0 of 2 at 127.0.0.1\n");
+    let logs = ok(&ring, &format!("task logs {id}"));
+    assert!(logs.ends_with("0 of 2 at 127.0.0.1\n\n==> rank 1 <==\n1 of 2 at 127.0.0.1\n"), "{logs}");
+}
+
+/// Each rank sees only its own data, so only averaged gradients find both weights. Rank 1 dies in the first run.
+const TRAINING: &str = r#"
+import os, torch, torch.distributed as dist
+dist.init_process_group("gloo")
+rank, model = dist.get_rank(), torch.nn.Linear(2, 1, bias=False)
+os.makedirs("state", exist_ok=True)
+first = [0]
+if rank == 0 and os.path.exists("state/model.pt"):
+    first[0], weights = torch.load("state/model.pt")
+    model.load_state_dict(weights)
+dist.broadcast_object_list(first)
+shared = torch.nn.parallel.DistributedDataParallel(model)
+optimizer = torch.optim.SGD(shared.parameters(), lr=0.1)
+for step in range(first[0], 200):
+    if step == 100 and first[0] == 0:
+        if rank == 0:
+            torch.save((step, model.state_dict()), "state/model.pt")
+        dist.barrier()
+        if rank == 1:
+            os._exit(1)
+    optimizer.zero_grad()
+    (shared(torch.eye(2)[rank]) - [3.0, -2.0][rank]).pow(2).sum().backward()
+    optimizer.step()
+print(f"rank {rank} from step {first[0]}:", [round(weight, 3) for weight in model.weight[0].tolist()], flush=True)
+dist.destroy_process_group()
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root and PyTorch: make torchrun"]
+async fn torchrun_trains_on_two_machines_without_options() {
+    let pytorch = std::env::var("CAUSEWAY_PYTORCH").expect("CAUSEWAY_PYTORCH names an environment with PyTorch");
+    let extra = format!("[adapters.remote]\nlisten = \"{}:7483\"", Network::address(0));
+    let mut network = Network::new(&RingOptions { extra, backend: "fake", ..RingOptions::default() }).await.unwrap();
+    for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+        network.link(one, other).unwrap();
+    }
+    network.found().await.unwrap();
+    let (cli, mut machines) = (network.cli(0), Vec::new());
+    for at in [1, 2] {
+        let invitation = cli.json(&["worker", "invite"]).await.unwrap();
+        let folder = network.folder().join(format!("w{at}"));
+        let mut join = Command::new(network.launcher(at));
+        join.args([
+            "worker",
+            "join",
+            invitation["token"].as_str().unwrap(),
+            "--name",
+            &format!("w{at}"),
+            "--foreground",
+        ]);
+        join.args(["--cores", "2", "--memory", "4G", "--storage", "2G", "--dir"]).arg(&folder);
+        machines.push(Machine::of(join.stderr(Stdio::null()).spawn().unwrap(), folder));
+    }
+    let are_ready = |list: &Value| items(list).iter().filter(|worker| worker["state"] == "ready").count() == 2;
+    network.wait_for(0, &["worker", "list"], are_ready).await.unwrap();
+    cli.json(&["pool", "cordon", "main"]).await.unwrap();
+
+    let task = json!({
+        "name": "ddp", "ranks": 2, "resources": { "cpu": 1, "memory": "3 GiB" }, "env": { "TRAINING": TRAINING },
+        "run": format!("printenv TRAINING > train.py && exec {pytorch}/bin/torchrun train.py"),
+        "checkpoint": "state", "retry": { "max_attempts": 2, "on_exit": "any" }, "max_runtime": "10m",
+    });
+    let file = network.folder().join("ddp.json");
+    std::fs::write(&file, task.to_string()).unwrap();
+    let causeway = |arguments: &[&str]| {
+        let mut command = Command::new(network.launcher(0));
+        command.env("XDG_CONFIG_HOME", network.folder()).env("XDG_STATE_HOME", network.folder());
+        command.arg("--data-dir").arg(&network.nodes[0].data_dir).args(arguments).output().unwrap()
+    };
+    let ran = causeway(&["task", "run", file.to_str().unwrap(), "--wait"]);
+    let logs = String::from_utf8(causeway(&["task", "logs", "ddp"]).stdout).unwrap();
+    println!("{}{logs}", String::from_utf8_lossy(&ran.stderr));
+    assert!(
+        ran.status.success(),
+        "{}",
+        String::from_utf8_lossy(&causeway(&["task", "logs", "ddp", "--stderr"]).stdout)
+    );
+    assert!([0, 1].iter().all(|rank| logs.contains(&format!("rank {rank} from step 100: [3.0, -2.0]"))), "{logs}");
+}
