@@ -14,6 +14,7 @@ import { priceOf, priceTerms } from './prices';
 import { PriceWarnings } from './PriceWarnings';
 import './resources.css';
 import { Servers } from './Servers';
+import { spotTerms } from './spot';
 import { amount, fragmentation, mainResource, PoolState, Usage, words, type Pool, type ServerClass } from './usage';
 
 const t = texts({
@@ -27,6 +28,7 @@ const t = texts({
   ago: [(time: string) => `${time} ago`, (time: string) => `${time}前`],
   price: ['Price', '价格'],
   egress: ['Per GiB of egress', '跨区域传输每 GiB'],
+  spot: ['Spot capacity', '抢占式算力'],
   carbon: ['Carbon intensity', '碳排放强度'],
   identifiers: ['Identifiers', '算力标识'],
   largest: ['Largest task now', '当前最大可容纳'],
@@ -109,6 +111,7 @@ function PoolPage({ pool }: { pool: Pool }): ReactNode {
             [t.runs, pool.runs != null && number(pool.runs)],
             [t.age, pool.region !== region && t.ago(duration(pool.age_ms))],
             [t.egress, pool.egress_gib_micro ? money(pool.egress_gib_micro, pool.currency) : null],
+            [t.spot, pool.spot && spotTerms(pool.spot)],
             [t.carbon, pool.carbon_g_per_kwh != null && `${pool.carbon_g_per_kwh} g/kWh`],
             [
               t.identifiers,

@@ -3,6 +3,7 @@
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { useNames } from '@/features/resources/codes';
+import { spotTerms } from '@/features/resources/spot';
 import { words } from '@/features/resources/usage';
 import { texts } from '@/i18n';
 import { bytes, duration, milli, money } from '@/ui/format';
@@ -15,6 +16,8 @@ const t = texts({
   declared: ['None: the chips are only declared', '无：芯片仅为声明'],
   limit: ['Time limit', '运行时限'],
   price: ['Price', '单价'],
+  spot: ['Spot capacity', '抢占式算力'],
+  preemptions: ['Preemptions', '被抢占次数'],
   perHour: [(price: string) => `${price} / h`, (price: string) => `${price} / 小时`],
 });
 
@@ -37,6 +40,8 @@ export function Purchase({ purchase }: { purchase: Schema['PurchaseView'] }): Re
         [words.storage_bytes, amount('storage', bytes(purchase.storage_bytes))],
         [t.limit, duration(purchase.max_runtime_s * 1000)],
         [t.price, price && t.perHour(money(price.hour_micro, price.currency))],
+        [t.spot, purchase.spot && spotTerms(purchase.spot)],
+        [t.preemptions, purchase.preemptions ? `${purchase.preemptions}` : null],
       ]}
     />
   );

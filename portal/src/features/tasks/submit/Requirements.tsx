@@ -34,6 +34,9 @@ const t = texts({
   ranks: ['Servers', '服务器数量'],
   placement: ['Placement and limits', '调度与限制'],
   objective: ['Prefer', '调度目标'],
+  capacity: ['Capacity', '算力类型'],
+  start: ['Start', '启动时间'],
+  startHint: ['now, best, or a time such as 2027-01-31T22:00+08:00.', 'now（立即）、best（最优时段），或具体时间，例如 2027-01-31T22:00+08:00。'],
   regions: ['Only in these regions', '仅限区域'],
   excluded: ['Not in these regions', '排除区域'],
   residency: ['Data residency', '数据驻留范围'],
@@ -69,6 +72,12 @@ const objectiveLabel = labels({
   cost: ['The lowest cost', '费用最低'],
   start: ['The earliest start', '最快启动'],
   carbon: ['The least carbon', '碳排放最低'],
+});
+
+const capacityLabel = labels({
+  guaranteed: ['Guaranteed', '保障型'],
+  spot: ['Spot: cheaper, may be preempted', '抢占式：价格更低，可能被收回'],
+  auto: ['Spot where that is safe', '条件允许时使用抢占式'],
 });
 
 /** Reads `12.5` as 1250 if `decimals` is 2. Other text stays text, by a space at its end, for the node to refuse. */
@@ -253,6 +262,13 @@ export function Constraints(): ReactNode {
           placeholder={objectiveLabel('balanced')}
           options={objectives}
         />
+        <SelectField
+          field="capacity"
+          label={t.capacity}
+          placeholder={capacityLabel('guaranteed')}
+          options={['guaranteed', 'spot', 'auto'].map((value) => ({ value, label: capacityLabel(value) }))}
+        />
+        <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
         <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
         <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
         <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
