@@ -5,6 +5,7 @@ mod arrays;
 mod checkpoints;
 mod command;
 mod containers;
+mod datasets;
 mod documents;
 mod files;
 mod gangs;

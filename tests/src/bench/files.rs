@@ -49,10 +49,36 @@ pub async fn small(count: u64) -> anyhow::Result<Value> {
     Ok(json!({ "files": count, "first": first, "one_changed": stage(&ring, mib, check, count).await? }))
 }
 
-/// Runs a task with the ring's `input` in the second region. Its command `check` must print `expected`.
+/// Uploads a dataset of `count` files of `kib` KiB, and reads it four times. Needs three times as much disk.
+pub async fn dataset(count: u64, kib: u64) -> anyhow::Result<Value> {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let (source, mut content) = (ring.folder().join("input"), vec![0; (kib << 10) as usize]);
+    for number in 0..count {
+        let folder = source.join((number / 1000).to_string());
+        rand::rng().fill_bytes(&mut content);
+        std::fs::create_dir_all(&folder)?;
+        std::fs::write(folder.join(number.to_string()), &content)?;
+    }
+    let began = Instant::now();
+    let done = command(&ring.nodes[0].data_dir, &["data", "put", "input"])?.arg(&source).output()?;
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    let put_s = began.elapsed().as_secs_f64();
+    std::fs::remove_dir_all(source)?;
+    let mut runs = Vec::new();
+    for _ in 0..4 {
+        runs.push(stage_from(&ring, "data:input", 0, "find input -type f | wc -l", count).await?);
+    }
+    Ok(json!({ "files": count, "kib": kib, "put_s": put_s, "runs": runs }))
+}
+
 async fn stage(ring: &Ring, mib: u64, check: &str, expected: u64) -> anyhow::Result<Value> {
+    stage_from(ring, "input", mib, check, expected).await
+}
+
+/// Runs a task with `from` as its `input` in the second region. Its command `check` must print `expected`.
+async fn stage_from(ring: &Ring, from: &str, mib: u64, check: &str, expected: u64) -> anyhow::Result<Value> {
     let mut document = shell_task("staging", &format!("date +%s.%N > out; {check} >> out"), &["r1"]);
-    document["inputs"] = json!([{ "path": "input", "from": "input" }]);
+    document["inputs"] = json!([{ "path": "input", "from": from }]);
     document["resources"]["storage"] = json!((mib + 64) << 20);
     document["resources"]["cpu"] = json!(1);
     let file = ring.folder().join("task.json");

@@ -1,0 +1,180 @@
+//! Datasets: versions, caches, copies, restrictions, outputs and folders of the site.
+
+use super::arrays::start;
+use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, history, items, output, shell_task, submit, until};
+use node::cli::Extra;
+use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt as _;
+
+/// Writes the folder `name`, with `text` in a small file and a large file that is a part of its own.
+fn folder(ring: &Ring, name: &str, text: &str) {
+    let root = ring.folder().join(name);
+    std::fs::create_dir_all(root.join("deep")).unwrap();
+    std::fs::write(root.join("text"), text).unwrap();
+    std::fs::write(root.join("deep/large"), name.repeat(3_000_000 / name.len())).unwrap();
+}
+
+/// A task that reads `dataset` at `in`.
+fn reader(name: &str, dataset: &str, script: &str, regions: &[&str]) -> Value {
+    let mut task = shell_task(name, script, regions);
+    task["inputs"] = json!([{ "path": "in", "from": format!("data:{dataset}") }]);
+    task["resources"]["storage"] = json!("20 MiB");
+    task
+}
+
+/// Runs a task. Returns its output and its history.
+async fn run(ring: &Ring, document: &Value) -> (String, String) {
+    let client = ring.client(0).unwrap();
+    let id = start(&client, document).await;
+    let out = output(&client, &succeeded(ring, &id).await, "out").await.unwrap();
+    (String::from_utf8(out).unwrap(), history(&client, &id).await.unwrap().join("\n"))
+}
+
+fn show(ring: &Ring, dataset: &str) -> Value {
+    serde_json::from_str(&ok(ring, &format!("data show {dataset} -o json"))).unwrap()
+}
+
+#[track_caller]
+fn refused(ring: &Ring, line: &str, words: &str) {
+    let message = refusal(cli(ring, line));
+    assert!(message.contains(words), "{line}: {message}");
+}
+
+async fn await_cache(ring: &Ring, at: usize, expected: &[&str]) {
+    let client = ring.client(at).unwrap();
+    let labels = async || -> Vec<Value> {
+        let cache = client.get("/v1/dataset-cache", vec![]).await.unwrap();
+        items(&cache).iter().map(|item| item["label"].clone()).collect()
+    };
+    let reached = until(WAIT_TIMEOUT, || async { labels().await == expected }).await;
+    assert!(reached.is_ok(), "{:?} instead of {expected:?}", labels().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    folder(&ring, "words", "one");
+    assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
+    assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
+    let script = "cat in/text > out; test -s in/deep/large && ! touch in/new";
+    let (out, events) = run(&ring, &reader("first", "words", script, &["r1"])).await;
+    assert!(out == "one" && events.contains("fetching data:words@1"), "{out} {events}");
+    ring.kill_and_restart(1).await.unwrap();
+    let (_, events) = run(&ring, &reader("second", "words", script, &["r1"])).await;
+    assert!(!events.contains("fetching"), "{events}");
+    assert_eq!(show(&ring, "words")["cached_in"], json!(["r1"]));
+
+    let client = ring.client(0).unwrap();
+    let sleeper = start(&client, &reader("sleeper", "words", "sleep 60", &["r1"])).await;
+    let mut later = reader("later", "words", script, &["r1"]);
+    later["after_any"] = json!(["sleeper"]);
+    let waiting = start(&client, &later).await;
+    folder(&ring, "words", "two");
+    assert_eq!(ok(&ring, "data put words words -o name"), "words@2\n");
+    assert_eq!(start(&client, &later).await, waiting, "a repeated submission");
+    refused(&ring, "data delete words@1 -y", "has not ended");
+
+    crate::budgets::wait_for(&client, &format!("/v1/tasks/{sleeper}"), |task| task["state"] == "running").await;
+    let provider = ring.client(1).unwrap();
+    let shrink = Extra { body: Some(json!({ "size_bytes": 1 })), ..Extra::default() };
+    provider.call(reqwest::Method::PUT, "/v1/dataset-cache", shrink).await.unwrap();
+    await_cache(&ring, 1, &["data:words@1 of r0"]).await;
+    let reset = Extra { body: Some(json!({})), ..Extra::default() };
+    provider.call(reqwest::Method::PUT, "/v1/dataset-cache", reset).await.unwrap();
+    ok(&ring, &format!("task cancel {sleeper}"));
+    assert_eq!(output(&client, &succeeded(&ring, &waiting).await, "out").await.unwrap(), b"one");
+
+    ok(&ring, "data delete words@1 -y");
+    await_cache(&ring, 1, &[]).await;
+    let missing = submit(&client, &reader("gone", "words@1", script, &[]), "gone").await.unwrap_err().to_string();
+    assert!(missing.contains("has no dataset words@1"), "{missing}");
+    ok(&ring, "data get words saved");
+    for file in ["text", "deep/large"] {
+        let read = |root: &str| std::fs::read(ring.folder().join(root).join(file)).unwrap();
+        assert!(read("saved") == read("words"), "{file}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_inputs() {
+    let each = vec!["[negotiation]\nclassifications = { internal = [\"r0\", \"r1\"] }".to_owned()];
+    let ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+    folder(&ring, "raw", "raw");
+    refused(&ring, "data put raw raw --residency CN-LN", "cannot be in r0");
+    ok(&ring, "data put raw raw --classification internal");
+    refused(&ring, "data copy raw --to r2", "is classified as internal");
+    let plan = client.post("/v1/plans", reader("outside", "raw", "true", &["r2"])).await;
+    assert!(plan.is_err() || plan.as_ref().is_ok_and(|plan| plan["feasible"] == false), "{plan:?}");
+
+    let mut writer = reader("writer", "raw", "mkdir new; tr a-z A-Z < in/text > new/text", &["r1"]);
+    writer["outputs"] = json!([{ "path": "new/", "to": "data:clean" }]);
+    let writer = start(&client, &writer).await;
+    let mut next = reader("next", "clean", "cat in/text > out", &["r1"]);
+    next["after"] = json!([writer]);
+    assert_eq!(run(&ring, &next).await.0, "RAW");
+    let clean = show(&ring, "clean");
+    assert_eq!((&clean["stored_in"], &clean["classifications"]), (&json!(["r1"]), &json!(["internal"])));
+    assert_eq!(succeeded(&ring, &writer).await["artifacts"], json!([]));
+
+    refused(&ring, "data delete clean --from r1 -y", "no region but r1");
+    ok(&ring, "data get clean");
+    assert_eq!(std::fs::read(ring.folder().join("clean/text")).unwrap(), b"RAW");
+    ok(&ring, "data delete clean --from r1 -y");
+    ok(&ring, "data copy raw --to r1");
+    ok(&ring, "data delete raw --from r0 -y");
+    assert_eq!(run(&ring, &reader("back", "raw", "cat in/text > out", &["r0"])).await.0, "raw");
+    ok(&ring, "data delete raw -y");
+    await_cache(&ring, 1, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn projects_are_apart_and_a_folder_of_the_site_never_leaves() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let admin = ring.client(0).unwrap();
+    admin.post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
+    admin.post("/v1/users", json!({ "name": "ada" })).await.unwrap();
+    admin.post("/v1/grants", json!({ "role": "submitter", "user": "ada", "project": "vision" })).await.unwrap();
+    let token = admin.post("/v1/tokens", json!({ "user": "ada" })).await.unwrap();
+    let ada = |line: &str| {
+        let mut command = cli(&ring, line);
+        command.env("CAUSEWAY_TOKEN", token["token"].as_str().unwrap());
+        command
+    };
+    folder(&ring, "site", "here");
+    let site = ring.folder().join("site");
+    std::fs::set_permissions(site.join("text"), std::fs::Permissions::from_mode(0o644)).unwrap();
+    let register = format!("data register site {}", site.display());
+    assert!(refusal(ada(&format!("{register} --project vision"))).contains("adapters"));
+    ok(&ring, &register);
+    assert_eq!(run(&ring, &reader("site", "site", "cat in/text > out", &[])).await.0, "here");
+    refused(&ring, "data copy site --to r1", "never leaves");
+    refused(&ring, "data get site saved", "never leaves");
+    refusal(ada("data show site --project default"));
+    refusal(ada("data show site --project vision"));
+
+    ok(&ring, "quota set --project vision --stored 4MiB");
+    assert!(ada("data put own site --project vision").output().unwrap().status.success());
+    folder(&ring, "other", "more");
+    assert!(refusal(ada("data put other other --project vision")).contains("quota"));
+    assert!(ada("data delete own -y --project vision").output().unwrap().status.success());
+    assert!(ada("data put other other --project vision").output().unwrap().status.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_keeps_a_dataset_across_its_restart() {
+    let (ring, _port) = one_node().await;
+    let mut machine = Machine::join(&ring, "a", &invite(&ring));
+    expect(&ring, "a:ready:0", 1).await;
+    folder(&ring, "words", "one");
+    ok(&ring, "data put words words");
+    let script = "cat in/text > out; test -s in/deep/large && ! touch in/new";
+    let (out, events) = run(&ring, &reader("first", "words", script, &[])).await;
+    assert!(out == "one" && events.contains("sending data:words@1"), "{out} {events}");
+    machine.kill();
+    machine.start(&ring);
+    expect(&ring, "a:ready:0", 1).await;
+    let (out, events) = run(&ring, &reader("second", "words", script, &[])).await;
+    assert!(out == "one" && !events.contains("sending"), "{out} {events}");
+}
