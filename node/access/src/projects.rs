@@ -61,6 +61,10 @@ impl Access {
             )
             .hint(format!("Delete them first; see `causeway volume list --project {name}`.")));
         }
+        if self.has_datasets(name) {
+            return Err(ApiError::new(Code::Conflict, format!("project {name} has datasets, which never expire"))
+                .hint(format!("Delete them first; see `causeway data list --project {name}`.")));
+        }
         self.change(caller, |directory| {
             let project = directory.projects.get(name).filter(|project| !project.removed);
             let removed = Project { removed: true, ..project.ok_or_else(|| missing("project", name))?.clone() };

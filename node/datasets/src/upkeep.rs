@@ -35,11 +35,12 @@ impl Datasets {
         background::every("dataset_cache", SWEEP_INTERVAL, stop, self.clone(), move |this| async move {
             let (here, has_runs) = (Arc::clone(&this), began.elapsed() > REATTACHED_AFTER);
             let swept = this.with_store(move |_| {
-                here.apply(&here.settings()?)?;
+                let applied = here.apply(&here.settings()?);
                 here.parts
                     .cache
                     .sweep(ORPHANED_AFTER, |run| !has_runs || here.parts.runs.get(&run).is_some())
                     .map_err(failed)
+                    .and(applied)
             });
             if let Err(reason) = swept.await {
                 tracing::warn!(%reason, "failed to evict from the cache of datasets");

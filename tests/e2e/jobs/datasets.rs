@@ -158,6 +158,7 @@ async fn projects_are_apart_and_a_folder_of_the_site_never_leaves() {
     assert!(ada("data put own site --project vision").output().unwrap().status.success());
     folder(&ring, "other", "more");
     assert!(refusal(ada("data put other other --project vision")).contains("quota"));
+    assert!(admin.call(reqwest::Method::DELETE, "/v1/projects/vision", Extra::default()).await.is_err());
     assert!(ada("data delete own -y --project vision").output().unwrap().status.success());
     assert!(ada("data put other other --project vision").output().unwrap().status.success());
 }
