@@ -12,11 +12,12 @@ BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20
 LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
+	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python tests/src/ring/long_link.py examples scripts/api tests/chat
+LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/src/ring/long_link.py examples scripts/api tests/chat
 # A stage uses all cores, not a share of make's job slots.
 TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json
@@ -43,7 +44,7 @@ PYTORCH ?= /opt/causeway-pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
-	backends-down upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
+	backends-down bench-exec trial-exec upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
 	test-build test-rust test-simulator test-soak test-browser
 
 help: ## this list
@@ -136,6 +137,12 @@ bench: release ## the default benchmarks of BENCHMARKS.md (about 40 minutes)
 
 bench-transfers: release ## the benchmarks of large files; needs root, sshd and rsync
 	for one in input distance rsync 'rsync 1024 117 1000' change transfer-latency; do $(RELEASE)/bench $$one || exit; done
+
+bench-exec: release ## the benchmarks of exec and scp; needs root and sshd
+	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure
+
+trial-exec: build ## real mpirun across workers, and a real JupyterLab cell; needs Open MPI, and downloads JupyterLab
+	$(CARGO) test --workspace --test e2e -- --ignored entering::real
 
 evaluate: release ## compare with the figures of the paper (docs/paper.md); SITES=dir with sites.csv and sites_rtt.csv
 	@mkdir -p $(RELEASE)/../bench

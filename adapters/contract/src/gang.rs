@@ -12,6 +12,16 @@ pub const RANKS_VARIABLE: &str = "CAUSEWAY_RANKS";
 pub const FIRST_ADDRESS_VARIABLE: &str = "CAUSEWAY_RANK0_ADDRESS";
 /// The variable that holds the address at which the other ranks reach this one, if that is known.
 pub const OWN_ADDRESS_VARIABLE: &str = "CAUSEWAY_RANK_ADDRESS";
+/// The variable that holds the addresses of all ranks, separated by commas.
+pub const ADDRESSES_VARIABLE: &str = "CAUSEWAY_RANK_ADDRESSES";
+/// The variable that holds the ranks' shared secret. It is removed before the command starts.
+pub const KEY_VARIABLE: &str = "CAUSEWAY_RANK_KEY";
+
+/// Lets the ranks log in to each other. All get the same `addresses`, by rank, and the same secret `key`.
+pub fn connect(request: &mut RunRequest, addresses: &[String], key: &str) {
+    request.env.insert(ADDRESSES_VARIABLE.to_owned(), addresses.join(","));
+    request.env.insert(KEY_VARIABLE.to_owned(), key.to_owned());
+}
 
 /// Specializes the request of a gang for one rank. `first_address` may be empty.
 pub fn specialize(request: &mut RunRequest, rank: u32, first_address: String) {

@@ -7,6 +7,7 @@
 mod files;
 mod ports;
 mod process;
+mod ranks;
 mod session;
 mod sftp;
 mod ssh;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use tokio::io::DuplexStream;
 
 pub use ports::Listeners;
+pub use ranks::Ranks;
 
 /// The buffer between a stream and the task that serves it.
 const PIPE_BYTES: usize = 64 << 10;
@@ -49,7 +51,7 @@ impl Entry {
         match target {
             Target::Port { port } => Ok(Box::new(self.ports.connect(port).await?)),
             Target::Exec => Ok(served_by(|stream| session::serve(self, stream))),
-            Target::Ssh => Ok(served_by(|stream| ssh::serve(self, stream))),
+            Target::Ssh => Ok(served_by(|stream| ssh::serve(self, stream, None))),
             Target::Notice { text } => {
                 let _ = self.notices.send(text.replace(char::is_control, " "));
                 Ok(Box::new(tokio::io::empty()))
@@ -60,14 +62,21 @@ impl Entry {
         }
     }
 
-    /// Serves the connections of `listener` on this thread. Returns only on failure.
-    pub fn serve_blocking(self: Arc<Self>, listener: std::os::unix::net::UnixListener) -> io::Result<()> {
+    /// Serves the connections of `listener`, and of the other ranks, on this thread. Returns only on failure.
+    pub fn serve_blocking(
+        self: Arc<Self>,
+        listener: std::os::unix::net::UnixListener,
+        ranks: Option<Ranks>,
+    ) -> io::Result<()> {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = {
             let _context = runtime.enter();
             tokio::net::UnixListener::from_std(listener)?
         };
+        if let Some(ranks) = ranks {
+            runtime.spawn(ranks.serve(Arc::clone(&self)));
+        }
         runtime.block_on(async {
             loop {
                 let Ok((stream, _)) = listener.accept().await else {

@@ -1,7 +1,7 @@
 //! The SSH server: shells, commands, SFTP, and forwarding to the run's ports.
 //!
-//! The stream is already authenticated and encrypted, so any user name is accepted without credentials, and the host
-//! key is a throwaway.
+//! A stream from the node is already authenticated and encrypted, so it needs no credentials, and its host key is a
+//! throwaway. Other ranks must log in with the key that they share. The user name is ignored.
 
 use crate::session::{self, OnDisconnect, QUEUE};
 use crate::{Entry, process, sftp};
@@ -10,22 +10,29 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use russh::keys::PrivateKey;
 use russh::keys::ssh_key::private::Ed25519Keypair;
-use russh::server::{Auth, ChannelOpenHandle, Config, Handler, Msg, Session};
+use russh::server::{Auth, ChannelOpenHandle, Config, Handler, Msg, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelMsg, ChannelOpenFailure, ChannelReadHalf, Pty, Sig};
 use std::sync::Arc;
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 const SFTP: &str = "sftp";
 /// The names under which a client may ask for the run's ports.
 const LOOPBACK: [&str; 4] = ["localhost", "127.0.0.1", "::1", "0.0.0.0"];
 
-pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream) {
+/// The key that a client must have, and the sender that reports its login.
+pub(crate) type Login = (PrivateKey, oneshot::Sender<()>);
+
+pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream, login: Option<Login>) {
+    let (key, logged_in) = login.unzip();
+    let throwaway = || PrivateKey::from(Ed25519Keypair::from_seed(&rand::random::<[u8; 32]>()));
     let mut config = Config::default();
-    config.keys.push(PrivateKey::from(Ed25519Keypair::from_seed(&rand::random::<[u8; 32]>())));
+    config.keys.push(key.clone().unwrap_or_else(throwaway));
+    // Every client tries without credentials first.
+    config.auth_rejection_time_initial = Some(std::time::Duration::ZERO);
     config.inactivity_timeout = None;
-    let connection = Connection { entry, channels: JoinSet::new() };
+    let connection = Connection { entry, key, logged_in, channels: JoinSet::new() };
     if let Ok(session) = russh::server::run_stream(Arc::new(config), stream, connection).await {
         let _ = session.await;
     }
@@ -34,6 +41,8 @@ pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream) {
 /// Acknowledges a client's requests. The task of each channel receives them too, and acts on them.
 struct Connection {
     entry: Arc<Entry>,
+    key: Option<PrivateKey>,
+    logged_in: Option<oneshot::Sender<()>>,
     /// They end with the connection.
     channels: JoinSet<()>,
 }
@@ -51,6 +60,16 @@ impl Handler for Connection {
     type Error = russh::Error;
 
     async fn auth_none(&mut self, _: &str) -> Result<Auth, russh::Error> {
+        Ok(if self.key.is_none() { Auth::Accept } else { Auth::reject() })
+    }
+
+    async fn auth_publickey(&mut self, _: &str, proven: VerifiedPublicKey<'_>) -> Result<Auth, russh::Error> {
+        if self.key.as_ref().is_none_or(|key| key.public_key().key_data() != proven.public_key.key_data()) {
+            return Ok(Auth::reject());
+        }
+        if let Some(logged_in) = self.logged_in.take() {
+            let _ = logged_in.send(());
+        }
         Ok(Auth::Accept)
     }
 

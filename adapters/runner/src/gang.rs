@@ -18,6 +18,8 @@ pub(super) struct Rank {
     pub bound: bool,
     /// The rank's current connection.
     pub attended: Option<u64>,
+    /// The address that its runner has reported since the gateway started.
+    pub address: String,
     pub end: Option<RunEnd>,
 }
 
@@ -66,6 +68,7 @@ impl Gang {
             None => one.runner = Some(hello.instance.clone()),
         }
         one.attended = Some(connection);
+        one.address.clone_from(&hello.address);
         self.since.get_or_insert_with(Instant::now);
         if hello.rank == 0 && !self.begun {
             self.address.clone_from(&hello.address);

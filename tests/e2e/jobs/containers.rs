@@ -97,6 +97,17 @@ async fn assert_fails(ring: &Ring, task: &Value, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_image_without_an_ssh_server_is_entered() {
+    let folder = tempfile::tempdir().unwrap();
+    let registry = Registry::start(folder.path(), "").await;
+    let (engine, image) = (podman(folder.path(), &[&registry.address]), format!("{}/busybox:1", registry.address));
+    push(folder.path(), &image);
+    let pools = vec![Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n", pool(&[("", 0)])))];
+    let ring = Ring::start(RingOptions { nodes: 1, pools, ..RingOptions::default() }).await.unwrap();
+    super::entering::scenario(&ring, "image", &[("IMAGE", image.as_str())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();

@@ -84,6 +84,13 @@ impl Connection {
                 return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
             };
             adapter_contract::gang::specialize(&mut record.request, self.hello.rank, address);
+            let addresses: Vec<String> = match lock(&self.gateway.runs).get(&self.key) {
+                Some(run) => run.gang.ranks.iter().map(|rank| rank.address.clone()).collect(),
+                None => Vec::new(),
+            };
+            // No run has this name, so the key is no run's token.
+            let key = crate::token(&self.gateway.secret, &format!("ranks of {}", self.hello.run));
+            adapter_contract::gang::connect(&mut record.request, &addresses, &key);
         }
         if self.hello.rank > 0 {
             (record.options.uploads, record.options.checkpoint) = (Vec::new(), None);

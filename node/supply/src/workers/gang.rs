@@ -32,6 +32,8 @@ pub(super) struct Gang {
     is_submitting: bool,
     /// A task is polling it until it has started.
     is_followed: bool,
+    /// The secret with which its ranks log in to each other. Each attempt to submit them has the same.
+    ssh_key: Option<u128>,
     end: Option<RunEnd>,
     /// The length of each rank's log, once the run has ended.
     log_lengths: BTreeMap<LogStream, Vec<u64>>,
@@ -120,9 +122,12 @@ impl Workers {
         let (key, addresses) = (request.key, self.rank_addresses(workers)?);
         let lapse = Instant::now() + Duration::from_millis(request.lease_ttl_ms);
         self.with_gang(key, |gang| gang.is_submitting = true);
+        let ssh_key = self.with_gang(key, |gang| *gang.ssh_key.get_or_insert_with(rand::random::<u128>)).to_string();
+        let all: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let submissions = (0_u32..).zip(workers).zip(&addresses).map(|((rank, worker), address)| {
             let (mut request, mut options) = (request.clone(), options.clone());
             specialize(&mut request, rank, addresses[0].to_string());
+            adapter_contract::gang::connect(&mut request, &all, &ssh_key);
             request.env.insert(OWN_ADDRESS_VARIABLE.to_owned(), address.to_string());
             (request.pool, request.class, request.ranks) = (WORKER_POOL.to_owned(), WORKER_POOL.to_owned(), 1);
             if rank > 0 {

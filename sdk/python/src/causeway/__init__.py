@@ -1,5 +1,6 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
+from ._streams import Forward
 from .client import Client, Document
 from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeout
 from .models import (
@@ -31,6 +32,7 @@ __all__ = [
     "Client",
     "Dataset",
     "Document",
+    "Forward",
     "LogEntry",
     "Offer",
     "Plan",

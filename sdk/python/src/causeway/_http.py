@@ -84,6 +84,8 @@ class Connection:
             headers=headers,
             verify=ssl.create_default_context(cafile=ca_file),
             timeout=httpx.Timeout(120, connect=10),
+            # Each forwarded connection holds one.
+            limits=httpx.Limits(max_connections=None, max_keepalive_connections=20),
             trust_env=url.host not in LOOPBACK,
         )
 

@@ -5,10 +5,11 @@ import json
 import logging
 import math
 import os
+import subprocess
 import tempfile
 import time
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -21,6 +22,7 @@ from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._merge import Merge
 from ._outputs import save
+from ._streams import Forward, execute
 from ._volumes import Volumes
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
 from .models import (
@@ -135,6 +137,22 @@ class Client(DatasetCalls):
     def usage(self, task: Task | str) -> Usage:
         """Returns the cores, memory, disk and chips that a task uses: now, over time, and in sum."""
         return Usage.parse(self._connection.call("GET", _path(task) + "/usage"))
+
+    def exec(
+        self,
+        task: Task | str,
+        command: str | Sequence[str],
+        *,
+        input: bytes = b"",
+        rank: int = 0,
+        timeout: float | None = None,
+    ) -> subprocess.CompletedProcess[bytes]:
+        """Runs a command, or a shell script, inside a running task. Returns its exit code and all its output."""
+        return execute(self._connection, _path(task), command, input, rank, timeout)
+
+    def forward(self, task: Task | str, port: int, *, local_port: int = 0, rank: int = 0) -> Forward:
+        """Makes a port of a running task reachable at `127.0.0.1:result.port`, until the result is closed."""
+        return Forward(self._connection, _path(self.get(task)), port, local_port, rank)
 
     def get(self, task: Task | str) -> Task:
         """Returns a task's current status."""

@@ -6,7 +6,7 @@
 use super::sys;
 use crate::command::variables::Variables;
 use crate::local::{Network, folder};
-use adapter_entry::{Entry, Listeners};
+use adapter_entry::{Entry, Listeners, Ranks};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use std::io;
@@ -20,7 +20,11 @@ pub(super) fn listen(name: &str) -> Option<UnixListener> {
 }
 
 /// Starts the server. Call this just before the `exec`. It forks twice, because a command may wait for all its children.
-pub(super) fn start(listener: &UnixListener, variables: &Variables, network: Network) {
+pub(super) fn start(listener: &UnixListener, variables: &mut Variables, network: Network) {
+    let ranks = Ranks::prepare(variables).unwrap_or_else(|error| {
+        eprintln!("causeway: causeway-ssh and causeway-mpirun are not available: {error}");
+        None
+    });
     match sys::fork() {
         Ok(Some(between)) => {
             let _ = nix::sys::wait::waitpid(between, None);
@@ -28,7 +32,7 @@ pub(super) fn start(listener: &UnixListener, variables: &Variables, network: Net
         Ok(None) => {
             // The server has a copy of the supervisor's memory, with credentials that the command does not get.
             if nix::sys::prctl::set_dumpable(false).is_ok() && matches!(sys::fork(), Ok(None)) {
-                sys::exit_after(|| i32::from(serve(listener, variables, network).is_err()));
+                sys::exit_after(|| i32::from(serve(listener, variables, network, ranks).is_err()));
             }
             sys::exit_now(0)
         }
@@ -36,7 +40,7 @@ pub(super) fn start(listener: &UnixListener, variables: &Variables, network: Net
     }
 }
 
-fn serve(listener: &UnixListener, variables: &Variables, network: Network) -> io::Result<()> {
+fn serve(listener: &UnixListener, variables: &Variables, network: Network, ranks: Option<Ranks>) -> io::Result<()> {
     // The run ends when its logs are closed, and the supervisor's descriptors must not be reachable through /proc/self.
     nix::unistd::dup2_stdout(io::stdin())?;
     nix::unistd::dup2_stderr(io::stdin())?;
@@ -48,9 +52,10 @@ fn serve(listener: &UnixListener, variables: &Variables, network: Network) -> io
         sys::drop_capabilities()?;
     }
     SigSet::empty().thread_set_mask()?;
-    while poll(&mut [PollFd::new(listener.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE).is_err() {}
+    while ranks.is_none() && poll(&mut [PollFd::new(listener.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE).is_err() {
+    }
     let listeners = if network == Network::Host { Listeners::OwnedBy(visible_processes) } else { Listeners::Loopback };
-    Entry::new(variables.clone(), std::env::current_dir()?, listeners).serve_blocking(listener.try_clone()?)
+    Entry::new(variables.clone(), std::env::current_dir()?, listeners).serve_blocking(listener.try_clone()?, ranks)
 }
 
 /// The sandbox lets this process read the descriptors of the run's processes only.

@@ -13,7 +13,7 @@ use adapter_contract::ticket::{
 };
 use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
-use adapter_entry::{Entry, Listeners};
+use adapter_entry::{Entry, Listeners, Ranks};
 use adapter_files::log::LogWriter;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ffi::OsStr;
@@ -65,7 +65,8 @@ pub(super) fn launch(
     let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
     let run = format!("{}-{}", of_order("CAUSEWAY_TASK"), of_order("CAUSEWAY_FENCE"));
     let port = Port::choose(&run, !matches!(of_order("CAUSEWAY_RANKS"), "" | "1"));
-    let (variables, ignored) = environment(setting, order, options, &port)?;
+    let (mut variables, ignored) = environment(setting, order, options, &port)?;
+    let ranks = Ranks::prepare(&mut variables);
     command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     raise_soft_limits();
     let started = Instant::now();
@@ -80,7 +81,12 @@ pub(super) fn launch(
     let pipes = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| io::Error::other("no pipe"))?;
     let (logs, pump) = Spool::start(&setting.folder, writer, pipes, Arc::clone(changes));
     let listeners = Listeners::OwnedBy(|| crate::program::processes::pids().list());
-    let _ = setting.entry.set(Entry::new(variables, setting.folder.join("work"), listeners));
+    let entry = setting.entry.get_or_init(|| Entry::new(variables, setting.folder.join("work"), listeners));
+    match ranks {
+        Ok(Some(ranks)) => drop(tokio::spawn(ranks.serve(Arc::clone(entry)))),
+        Ok(None) => {}
+        Err(error) => logs.note(&format!("causeway-ssh and causeway-mpirun are not available: {error}")),
+    }
     for name in ignored {
         logs.note(&format!("the task's {name} is ignored, because the platform assigns the devices"));
     }

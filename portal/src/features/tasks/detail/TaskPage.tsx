@@ -19,6 +19,7 @@ import { WaitingResults } from '../storage/FullStore';
 import { hasEnded, isDeferred, isUnreachable, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { ArraySummary } from './ArraySummary';
 import './detail.css';
+import { RunFiles, RunTerminal } from './Inside';
 import { Residency } from './Residency';
 import { RunAgain } from './RunAgain';
 import { Summary } from './Summary';
@@ -31,6 +32,8 @@ const t = texts({
   summary: ['Summary', '概况'],
   logs: ['Logs', '日志'],
   usage: ['Usage', '用量'],
+  terminal: ['Terminal', '终端'],
+  files: ['Files', '文件'],
   placement: ['Placement', '调度'],
   document: ['Document', '任务文档'],
   residency: ['Residency', '数据驻留'],
@@ -69,7 +72,8 @@ function Actions({ task }: { task: Task }): ReactNode {
 }
 
 function Details({ task }: { task: Task }): ReactNode {
-  const { can } = useAccess();
+  const { can, region } = useAccess();
+  const mayEnter = task.state === 'running' && !task.array && task.origin === region && can('submit', task.project);
   const [{ tab }] = useQueryParams();
   // A task that waits for its project's quota has not been offered to any region.
   const isUnplaced =
@@ -116,6 +120,8 @@ function Details({ task }: { task: Task }): ReactNode {
           { key: 'summary', label: t.summary, children: summary },
           !task.array && can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
           !task.array && task.runs > 0 && { key: 'usage', label: t.usage, children: <Usage task={task} /> },
+          mayEnter && { key: 'terminal', label: t.terminal, children: <RunTerminal task={task} /> },
+          mayEnter && { key: 'files', label: t.files, children: <RunFiles task={task} /> },
           !isDeferred(task) && { key: 'placement', label: t.placement, children: <Placement task={task} /> },
           { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
           !neverLeft && { key: 'residency', label: t.residency, children: <Residency task={task} /> },

@@ -69,7 +69,7 @@ impl Supervision<'_> {
                     variables.insert("PWD".to_owned(), folder.as_os_str().as_encoded_bytes().to_vec());
                 }
                 if let Some(listener) = &listener {
-                    entry::start(listener, &variables, sandbox.network);
+                    entry::start(listener, &mut variables, sandbox.network);
                 }
                 child::exec(&start.command, &variables)
             });
