@@ -15,13 +15,14 @@ fn has_reason(task: &Value, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_is_sold_once_across_crashes_of_both_sides() {
+async fn a_server_is_sold_once_across_crashes_and_a_restore() {
     let mut ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
     let from = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 30 * 86_400).unwrap();
     let order = |name: &str| {
         json!({ "name": name, "region": "r1", "pool": "main", "class": "std-8", "servers": 1, "from": from.to_string(),
             "duration_s": 14 * 86_400, "price_hour_micro_max": 9_000_000, "currency": "CNY" })
     };
+    let saved = backup::back_up(&ring, 1, &[]);
     ring.nodes[1].kill().unwrap();
     for name in ["one", "two"] {
         let booking = ring.client(0).unwrap().post("/v1/bookings", order(name)).await.unwrap();
@@ -35,7 +36,10 @@ async fn a_server_is_sold_once_across_crashes_of_both_sides() {
     let sold = named(&buyer.get("/v1/bookings", vec![]).await.unwrap(), "confirmed").unwrap();
     assert_eq!(sold["terms"]["total_micro"], 8_832_000_u64 * 24 * 14);
 
-    ring.kill_and_restart(1).await.unwrap();
+    backup::lose(&mut ring, 1);
+    backup::restore(&ring, 1, &saved);
+    backup::start(&mut ring, 1).await;
+    wait_for(&ring.client(1).unwrap(), "/v1/restore", |report| report["finished"] == true).await;
     let refused = ring.client(1).unwrap().post("/v1/bookings", order("own")).await.unwrap_err();
     assert!(refused.to_string().contains("0 of the 1 servers are free"), "{refused}");
     prints(&ring, 1, &format!("booking create own --provider r1 --from {from} --for 1d -y"), 1, "the earliest start");

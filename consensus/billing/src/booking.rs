@@ -2,9 +2,10 @@
 //! buyer checks against the booking which it has stored. Time is charged whether or not tasks use it.
 
 use crate::allocation::Subject;
-use crate::machine::Billing;
+use crate::machine::{Billing, Identity};
 use crate::money::Currency;
 use crate::observation::{Award, Ending, Observation, Outcome};
+use crate::proof::{self, Hash, Role, Signature};
 use crate::rating::Terms;
 use crate::run::{Purchase, Run, Side};
 use crate::store::{ReadError, Store};
@@ -12,9 +13,31 @@ use consensus_core::negotiation::{BookedPeriod, Booking};
 use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId};
 use cpi::run::RunId;
+use serde::{Deserialize, Serialize};
 
 /// How far the provider's clock may be ahead of the buyer's before an interim receipt is disputed.
 const SKEW_MS: u64 = 300_000;
+
+/// A booking as its provider signed it. The buyer keeps it, and returns it after the provider's restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedBooking {
+    json: String,
+    signature: Signature,
+}
+
+impl SignedBooking {
+    /// Signs a booking that `provider` has sold.
+    pub fn new(provider: &Identity, booking: &Booking) -> Self {
+        let json = serde_json::to_string(booking).expect("a booking has only plain fields");
+        Self { signature: provider.sign_hash(Role::Booking, &proof::leaf(&json)), json }
+    }
+
+    /// The booking, if it is signed with a key that `is_own` accepts.
+    pub fn verified(&self, federation: &Hash, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<Booking> {
+        let covers = self.signature.covers(Role::Booking, federation, &proof::leaf(&self.json));
+        serde_json::from_str(&self.json).ok().filter(|_| covers && is_own(&self.signature.key))
+    }
+}
 
 /// Whether `run` may be a period of a booking of `buyer`.
 pub(crate) fn is_bought(run: RunId, buyer: MemberId) -> bool {

@@ -25,6 +25,7 @@ pub(crate) enum Role {
     Payer = 4,
     Payee = 5,
     Account = 112,
+    Booking = 244,
 }
 
 pub(crate) fn leaf(item: &impl Serialize) -> Hash {

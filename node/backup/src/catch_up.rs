@@ -13,7 +13,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use futures::future::join_all;
-use node_billing::{Accounts, Recovered};
+use node_billing::{Accounts, Bookings, Recovered};
 use node_mesh::{CallError, MeshHandle, StreamClass};
 use node_tasks::negotiation::TaskReadModel;
 use node_tasks::records::TaskRecords;
@@ -83,6 +83,7 @@ impl CatchUp {
         self,
         tasks: Arc<TaskReadModel>,
         accounts: Option<Accounts>,
+        bookings: Bookings,
         registry: RegistryHandle,
         restart: CancellationToken,
     ) -> Result<(), Failure> {
@@ -103,7 +104,8 @@ impl CatchUp {
         let (mut failing, mut knows_members) = (BTreeMap::new(), false);
         loop {
             let members = self.members(RestoreState::Billing);
-            let steps: Vec<_> = members.iter().map(|member| self.step(*member, accounts.as_ref(), &registry)).collect();
+            let steps: Vec<_> =
+                members.iter().map(|member| self.step(*member, accounts.as_ref(), &bookings, &registry)).collect();
             for (member, result) in members.iter().copied().zip(join_all(steps).await) {
                 if !(result.is_err_and(|error| self.note(member, &error)) && self.mesh.is_connected(member)) {
                     failing.remove(&member);
@@ -136,6 +138,7 @@ impl CatchUp {
         &self,
         member: MemberId,
         accounts: Option<&Accounts>,
+        bookings: &Bookings,
         registry: &RegistryHandle,
     ) -> Result<(), Failure> {
         if self.report().is_some_and(|report| report.state_of(member) == RestoreState::Waiting) {
@@ -145,6 +148,7 @@ impl CatchUp {
             // An outdated replica may lack the partner's keys.
             return Ok(());
         }
+        bookings.recover(member).await?;
         let (registry, me, mut counts) = (registry.clone(), self.mesh.me(), Recovered::default());
         // A partner may have rotated its keys since. This node's retired keys are older than any usable backup.
         let owns = move |member: MemberId, key: &[u8; 32]| {

@@ -4,6 +4,7 @@ use super::selling::{CHANGE, Request, Response};
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
+use consensus_billing::SignedBooking;
 use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder, price_of};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -34,6 +35,8 @@ pub(super) struct Bought {
     pub pending: Option<Request>,
     /// The provider's latest response; `None` unless it has sold the booking.
     pub booking: Option<Booking>,
+    /// The same as the provider signed it.
+    pub copy: Option<SignedBooking>,
     pub is_cancelled: bool,
     pub problem: Option<String>,
     /// Whether billing has closed all its periods.
@@ -51,6 +54,7 @@ impl Bought {
             pending: Some(Request::Order(order.clone())),
             order,
             booking: None,
+            copy: None,
             is_cancelled: false,
             problem: None,
             is_billed: false,
@@ -86,10 +90,10 @@ impl Bought {
     /// Applies the provider's response to `request`.
     fn apply(&mut self, request: &Request, response: Result<Response, CallError>) {
         let is_pending = self.pending.as_ref() == Some(request);
-        let Response { booking, refusal } = match response {
+        let Response { booking, refusal, copy } = match response {
             Ok(response) => response,
             Err(CallError::Unsupported { .. }) if self.booking.is_none() => {
-                Response { booking: None, refusal: Some("the region's release has no bookings".to_owned()) }
+                Response { booking: None, refusal: Some("the region's release has no bookings".to_owned()), copy: None }
             }
             Err(error) if is_pending => return self.problem = Some(error.to_string()),
             Err(_) => return,
@@ -99,7 +103,7 @@ impl Bought {
             (self.pending, self.problem) = (None, refusal);
         }
         match booking {
-            Some(sold) if self.covers(&sold) => self.booking = Some(sold),
+            Some(sold) if self.covers(&sold) => (self.booking, self.copy) = (Some(sold), copy),
             // A response that a later one has overtaken is ignored.
             Some(_) if !is_pending => {}
             Some(_) => self.problem = Some("the provider's record differs from the order".to_owned()),

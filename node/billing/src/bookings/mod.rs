@@ -9,6 +9,7 @@
 //! request states its result, so a crash or a partition can neither sell a server twice nor lose a sale.
 
 mod buying;
+mod recovery;
 pub(crate) mod routes;
 mod selling;
 mod views;
@@ -18,7 +19,7 @@ use crate::service::Accounts;
 use crate::store::NodeStore;
 use buying::{BOUGHT, Bought};
 use consensus_billing::store::ReadError;
-use consensus_billing::{Billing, SettleError};
+use consensus_billing::{Billing, Identity, SettleError};
 use consensus_core::negotiation::Negotiator;
 use consensus_core::time::Now;
 use consensus_store::{Records, StoreError};
@@ -59,6 +60,7 @@ pub fn restore_bookings(records: &Records) -> Result<impl FnOnce(&mut Negotiator
 #[derive(Clone)]
 pub struct Bookings {
     accounts: Accounts,
+    identity: Arc<Identity>,
     mesh: MeshHandle,
     negotiation: NegotiationHandle,
     /// Copies of the tables. A lock is held from a change until it is on disk, and never during a call to a peer.
@@ -73,14 +75,16 @@ impl Bookings {
     /// The records cannot be read.
     pub fn start(
         accounts: Accounts,
+        identity: Identity,
         mesh: MeshHandle,
         negotiation: NegotiationHandle,
         stop: &CancellationToken,
     ) -> Result<Self, StoreError> {
         let (sold, bought) = load(&accounts.store.records)?;
         let (sold, bought) = (Arc::new(Mutex::new(sold)), Arc::new(Mutex::new(bought)));
-        let bookings = Self { accounts, mesh, negotiation, sold, bought };
+        let bookings = Self { accounts, identity: Arc::new(identity), mesh, negotiation, sold, bought };
         bookings.serve();
+        bookings.serve_copies();
         let warn = |result: Result<(), ApiError>| {
             if let Err(error) = result {
                 tracing::warn!(error = error.detail, "failed to update the bookings; will retry");

@@ -3,6 +3,7 @@
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{detached, unstored};
+use consensus_billing::SignedBooking;
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
@@ -40,6 +41,8 @@ pub(super) struct Response {
     pub booking: Option<Booking>,
     /// Why an order was refused.
     pub refusal: Option<String>,
+    /// The booking again, for the buyer to keep.
+    pub copy: Option<SignedBooking>,
 }
 
 /// The bookings that are not over.
@@ -70,12 +73,13 @@ impl Bookings {
         if booking.as_ref().zip(buyer).is_some_and(|(booking, buyer)| booking.buyer != buyer) {
             return Err(ApiError::not_found("booking of this buyer"));
         }
+        self.check_caught_up(buyer, &request)?;
         let mut refusal = None;
         match request {
-            Request::Read(_) => return Ok(Response { booking, refusal }),
+            Request::Read(_) => return Ok(self.response(booking, refusal)),
             Request::Cancel(_) => booking.iter_mut().for_each(|booking| booking.cancel(now())),
             Request::Order(_) if before.is_some() && booking.as_ref().is_none_or(|it| it.is_over(now())) => {
-                return Ok(Response { booking, refusal: Some("the booking is over".to_owned()) });
+                return Ok(self.response(booking, Some("the booking is over".to_owned())));
             }
             Request::Order(order) => {
                 let buyer = buyer.unwrap_or(self.accounts.me);
@@ -96,7 +100,11 @@ impl Bookings {
             self.publish_sales(&rows).await?;
             stored.map_err(unstored)?;
         }
-        Ok(Response { booking, refusal })
+        Ok(self.response(booking, refusal))
+    }
+
+    fn response(&self, booking: Option<Booking>, refusal: Option<String>) -> Response {
+        Response { copy: booking.as_ref().map(|booking| SignedBooking::new(&self.identity, booking)), booking, refusal }
     }
 
     async fn publish_sales(&self, rows: &Rows<Sold>) -> Result<(), ApiError> {

@@ -46,7 +46,9 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     let budgets = Budgets::open(budgets, &accounts, negotiation, app.get()?, &alerts).await;
     background::spawn("prepaid_accounts", budgets.clone().share_accounts(app.mesh.clone(), app.stop.clone()));
     background::spawn("budgets", app.provide(budgets).run(app.stop.clone()));
-    let bookings = Bookings::start(accounts.clone(), app.mesh.clone(), negotiation.clone(), &app.stop);
+    let key = app.identity.signing_key().clone();
+    let identity = consensus_billing::Identity { me: app.me, federation: app.membership.federation.id, key };
+    let bookings = Bookings::start(accounts.clone(), identity, app.mesh.clone(), negotiation.clone(), &app.stop);
     app.provide(bookings.context("reading the bookings")?);
     let credit_notes = CreditNotes::new(accounts.clone(), app.mesh.clone(), alerts.clone());
     background::spawn("credit_notes", app.provide(credit_notes).run(app.stop.clone()));

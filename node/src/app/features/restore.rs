@@ -3,7 +3,7 @@
 use crate::app::App;
 use anyhow::Context as _;
 use node_backup::CatchUp;
-use node_billing::Accounts;
+use node_billing::{Accounts, Bookings};
 use node_registry::dictionary::DictionaryService;
 use node_tasks::records::TaskRecords;
 use node_telemetry::background;
@@ -22,7 +22,8 @@ pub(super) async fn accounts(app: &mut App) -> anyhow::Result<()> {
     let (accounts, tasks) = (app.get::<Accounts>()?, Arc::clone(app.placement()?.negotiation.read_model()));
     accounts.serve_documents(&app.mesh);
     let (accounts, stop) = (app.config.billing.enabled.then_some(accounts), app.stop.clone());
-    let finish = app.get::<CatchUp>()?.finish(tasks, accounts, app.registry.clone(), app.restart.clone());
+    let bookings = app.get::<Bookings>()?;
+    let finish = app.get::<CatchUp>()?.finish(tasks, accounts, bookings, app.registry.clone(), app.restart.clone());
     background::spawn_finite("restore", async move { stop.run_until_cancelled(finish).await.unwrap_or(Ok(())) });
     Ok(())
 }
