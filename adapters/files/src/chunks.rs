@@ -7,6 +7,8 @@
 use cpi::ids::ContentDigest;
 use fastcdc::v2020::FastCDC;
 use std::io;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
 
 /// Smaller content travels whole.
 pub const CHUNKED_BYTES_MIN: u64 = 8 << 20;
@@ -19,6 +21,9 @@ pub const ENTRY_BYTES: usize = 36;
 const AVERAGE_BYTES: usize = 1 << 20;
 /// Enough for about 8 TiB.
 const LIST_BYTES_MAX: u64 = 256 << 20;
+
+/// Writes queued for a [`BackgroundChunker`].
+const WRITES_WAITING: usize = 32;
 
 /// One entry of a [`ChunkList`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +164,41 @@ impl io::Write for Chunker {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Computes a chunk list on a second thread, once the content is known to be large.
+#[derive(Debug, Default)]
+pub struct BackgroundChunker {
+    start: Vec<u8>,
+    thread: Option<(mpsc::SyncSender<Vec<u8>>, JoinHandle<ChunkList>)>,
+}
+
+impl BackgroundChunker {
+    /// Appends content. Blocking.
+    pub fn update(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if let Some((writes, _)) = &self.thread {
+            return writes.send(bytes.to_vec()).map_err(io::Error::other);
+        }
+        self.start.extend_from_slice(bytes);
+        if self.start.len() as u64 >= CHUNKED_BYTES_MIN {
+            let (writes, received) = mpsc::sync_channel::<Vec<u8>>(WRITES_WAITING);
+            let start = std::mem::take(&mut self.start);
+            let thread = std::thread::Builder::new().spawn(move || {
+                let mut chunker = Chunker::default();
+                std::iter::once(start).chain(received).for_each(|bytes| chunker.update(&bytes));
+                chunker.finish()
+            })?;
+            self.thread = Some((writes, thread));
+        }
+        Ok(())
+    }
+
+    /// `None` for small content.
+    pub fn finish(self) -> Option<ChunkList> {
+        let (writes, thread) = self.thread?;
+        drop(writes);
+        thread.join().ok()
     }
 }
 

@@ -1,8 +1,8 @@
 //! An artifact being written: hashed and encrypted into a temporary file, then renamed once it is complete and synced.
 
-use crate::chunked::lists::BackgroundChunker;
 use crate::error::PutError;
 use crate::store::ArtifactStore;
+use adapter_files::chunks::BackgroundChunker;
 use cpi::ids::{ContentDigest, MemberId};
 use node_storage::encrypted::cipher::{HEAD_BYTES, PIECE_BYTES, SEALED_PIECE_BYTES, Seal, offset_of};
 use node_storage::encrypted::keys::NodeKeys;

@@ -7,6 +7,7 @@
 use super::manifest::PATH_BYTES_MAX;
 use super::{ArchivePart, FilePart, Hashing, Manifest};
 use crate::archive::{ArchiveError, header};
+use crate::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN, ChunkList};
 use cpi::ids::ContentDigest;
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Write};
@@ -34,17 +35,19 @@ pub struct SourceFile {
     modified: Option<SystemTime>,
     /// Read instead of `path`.
     copy: Option<Arc<File>>,
+    /// Those of a large file that is a part, as it was when it was hashed.
+    chunks: Option<Arc<ChunkList>>,
 }
 
 impl SourceFile {
     /// The file at `path`, which has the metadata `meta`.
     pub fn new(path: PathBuf, meta: &Metadata) -> Self {
-        Self { path, size_bytes: meta.len(), modified: meta.modified().ok(), copy: None }
+        Self { path, size_bytes: meta.len(), modified: meta.modified().ok(), copy: None, chunks: None }
     }
 
     /// A copy of what was read from the pipe at `path`.
     pub fn copy_of(path: PathBuf, copy: File, size_bytes: u64) -> Self {
-        Self { path, size_bytes, modified: None, copy: Some(Arc::new(copy)) }
+        Self { path, size_bytes, modified: None, copy: Some(Arc::new(copy)), chunks: None }
     }
 
     fn has_changed(&self) -> bool {
@@ -135,6 +138,11 @@ impl Content {
     /// Writes the content. Blocking.
     pub fn write_to(&self, out: &mut dyn Write) -> Result<(), ArchiveError> {
         self.write(out, &mut |_, file, out| file.write_to(out))
+    }
+
+    /// The chunks of a large file, if [`Part::of`] has hashed it.
+    pub fn chunks(&self) -> Option<&ChunkList> {
+        if let Self::File(file) = self { file.chunks.as_deref() } else { None }
     }
 
     /// Writes only these ascending ranges of the content. Blocking.
@@ -232,11 +240,31 @@ pub struct Part {
 
 impl Part {
     /// Reads and hashes `content`. `progress` receives the length of each piece. Blocking.
-    pub fn of(content: Content, progress: &(dyn Fn(u64) + Sync)) -> Result<Self, ArchiveError> {
-        let mut hashing = Hashing::new(Reporting(progress));
+    pub fn of(mut content: Content, progress: &(dyn Fn(u64) + Sync)) -> Result<Self, ArchiveError> {
+        let is_large = matches!(&content, Content::File(file) if file.size_bytes >= CHUNKED_BYTES_MIN);
+        let mut chunking = Chunking(is_large.then(BackgroundChunker::default), Reporting(progress));
+        let mut hashing = Hashing::new(&mut chunking);
         content.write_to(&mut hashing)?;
         let (digest, size_bytes) = hashing.finish();
+        if let Content::File(file) = &mut content {
+            file.chunks = chunking.0.and_then(BackgroundChunker::finish).map(Arc::new);
+        }
         Ok(Self { digest, size_bytes, content })
+    }
+}
+
+struct Chunking<'a>(Option<BackgroundChunker>, Reporting<'a>);
+
+impl Write for Chunking<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(chunker) = &mut self.0 {
+            chunker.update(bytes)?;
+        }
+        self.1.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -9,7 +9,7 @@
 //! reuse.
 
 use crate::store::ArtifactStore;
-use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList, Chunker};
+use adapter_files::chunks::{ChunkList, Chunker};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::encrypted::cipher::{PIECE_BYTES, Seal};
@@ -17,12 +17,8 @@ use node_storage::encrypted::content::Source;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
-use std::sync::{OnceLock, mpsc};
-use std::thread::JoinHandle;
-
-/// Writes queued for a [`BackgroundChunker`].
-const WRITES_WAITING: usize = 32;
 
 type ProjectOf = dyn Fn(TaskId) -> Option<String> + Send + Sync;
 
@@ -168,38 +164,4 @@ pub(crate) fn read_range(source: &Source, offset: u64, length: u64) -> io::Resul
         pieces.push(piece);
     }
     Ok(pieces)
-}
-
-/// Computes a chunk list on a second thread, once the content is known to be large.
-#[derive(Default)]
-pub(crate) struct BackgroundChunker {
-    start: Vec<u8>,
-    thread: Option<(mpsc::SyncSender<Vec<u8>>, JoinHandle<ChunkList>)>,
-}
-
-impl BackgroundChunker {
-    pub fn update(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if let Some((writes, _)) = &self.thread {
-            return writes.send(bytes.to_vec()).map_err(io::Error::other);
-        }
-        self.start.extend_from_slice(bytes);
-        if self.start.len() as u64 >= CHUNKED_BYTES_MIN {
-            let (writes, received) = mpsc::sync_channel::<Vec<u8>>(WRITES_WAITING);
-            let start = std::mem::take(&mut self.start);
-            let thread = std::thread::Builder::new().spawn(move || {
-                let mut chunker = Chunker::default();
-                std::iter::once(start).chain(received).for_each(|bytes| chunker.update(&bytes));
-                chunker.finish()
-            })?;
-            self.thread = Some((writes, thread));
-        }
-        Ok(())
-    }
-
-    /// `None` for small content.
-    pub fn finish(self) -> Option<ChunkList> {
-        let (writes, thread) = self.thread?;
-        drop(writes);
-        thread.join().ok()
-    }
 }

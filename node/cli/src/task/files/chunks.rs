@@ -45,7 +45,10 @@ pub(super) async fn upload(
     let content = part.content.clone();
     bar.set_message("comparing");
     let list = tokio::task::spawn_blocking(move || {
-        let average = std::env::var(AVERAGE_VARIABLE).ok().and_then(|text| text.parse().ok());
+        let average: Option<usize> = std::env::var(AVERAGE_VARIABLE).ok().and_then(|text| text.parse().ok());
+        if let Some(list) = content.chunks().filter(|_| average.is_none()) {
+            return Ok(list.clone());
+        }
         let mut chunker = average.map_or_else(Chunker::default, Chunker::with_average);
         content.write_to(&mut chunker).map(|()| chunker.finish())
     });
