@@ -4,7 +4,7 @@
 //! and Causeway's tags. Every call may be repeated: `submit` with the same [`RunKey`] returns the existing run.
 
 pub use crate::attach::{AttachError, RunStream, Target};
-use crate::run_key::RunKey;
+pub use crate::run_key::RunKey;
 
 use crate::host::{HostReport, HostRequest};
 use crate::job::{CheckpointFound, FolderHold, RunOptions};

@@ -57,7 +57,7 @@ pub enum HostInput {
 
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
-    withheld: WithheldChips,
+    pub(super) withheld: WithheldChips,
     workers: BTreeMap<HostKey, (String, String, u32)>,
     faulty_in_use: BTreeMap<Attempt, u32>,
     unreachable_since: BTreeMap<Attempt, Monotonic>,
