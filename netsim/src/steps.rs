@@ -56,7 +56,7 @@ impl World {
                     self.feed(node, Input::Fetched { attempt, result });
                 }
             }
-            Event::Checkpoint { node, attempt } => self.save_checkpoint(node, attempt),
+            Event::Checkpoint { node, attempt } => self.save_periodic_checkpoint(node, attempt),
             Event::Stop { node, attempt } => {
                 self.cancel_run(node, attempt);
                 self.perform(node);

@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    pub(crate) fn save_checkpoint(&mut self, node: usize, attempt: Attempt) {
+    pub(crate) fn save_periodic_checkpoint(&mut self, node: usize, attempt: Attempt) {
         let market = self.market();
         if let Some((_, every_ms)) = market.checkpoints.filter(|_| market.running.contains_key(&attempt)) {
             self.update(node, |machine, now| machine.note_own_checkpoint(now, attempt));

@@ -129,7 +129,7 @@ pub enum BookingCommand {
 }
 
 fn time(text: &str) -> Result<Timestamp, &'static str> {
-    let local = || text.parse::<jiff::civil::DateTime>().ok()?.to_zoned(jiff::tz::TimeZone::system()).ok();
+    let local = || text.parse::<jiff::civil::DateTime>().ok()?.to_zoned_datetime(jiff::tz::TimeZone::system()).ok();
     let parsed = text.parse::<Timestamp>().ok().or_else(|| local().map(|time| time.timestamp()));
     parsed.ok_or("expected a date or a time, such as 2027-03-01 or 2027-03-01T08:00+08:00")
 }
