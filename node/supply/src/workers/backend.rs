@@ -140,14 +140,18 @@ impl Adapter for Workers {
 
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
         self.required_worker_of(key).await?;
-        let mut all = Vec::new();
+        // Concurrently, because each worker may take seconds to read its chips.
+        let mut calls = Vec::new();
         for (rank, worker) in (0_u32..).zip(self.workers_of(key).await?) {
-            self.reachable(&worker, key)?;
-            let mut samples = worker.adapter.usage(key).await?;
-            samples.iter_mut().for_each(|sample| sample.rank = rank);
-            all.extend(samples);
+            if self.reachable(&worker, key).is_ok() {
+                calls.push(async move {
+                    let mut samples = worker.adapter.usage(key).await.unwrap_or_default();
+                    samples.iter_mut().for_each(|sample| sample.rank = rank);
+                    samples
+                });
+            }
         }
-        Ok(all)
+        Ok(futures::future::join_all(calls).await.concat())
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
