@@ -7,10 +7,16 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 const BUFFER_BYTES: (usize, usize) = (2 << 10, 64 << 10);
 
 /// Copies in both directions, and passes on the end of each. If the run stops reading, the rest of its output is still
-/// delivered. Any other failure ends both directions.
+/// delivered, and further input is discarded: closing with unread input would reset the stream and lose that output.
+/// Any other failure ends both directions.
 pub async fn splice(client: impl AsyncRead + AsyncWrite, run: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-    let ((from_client, to_client), (from_run, to_run)) = (tokio::io::split(client), tokio::io::split(run));
-    let input = async { copy(from_client, to_run).await.map(drop) };
+    let ((mut from_client, to_client), (from_run, to_run)) = (tokio::io::split(client), tokio::io::split(run));
+    let input = async {
+        if copy(&mut from_client, to_run).await?.is_err() {
+            tokio::io::copy(&mut from_client, &mut tokio::io::sink()).await?;
+        }
+        Ok::<(), io::Error>(())
+    };
     let output = async { copy(from_run, to_client).await? };
     tokio::try_join!(input, output).map(drop)
 }
