@@ -8,9 +8,11 @@ use crate::extension::tags;
 use crate::negotiation::booking::Booking;
 use crate::negotiation::cost::amount_in_words;
 use crate::negotiation::external::{Pin, Scores};
+use crate::negotiation::volumes::sites;
 use crate::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::VolumeSite;
 use std::collections::BTreeMap;
 
 /// The bookings of this region's projects, by project and name.
@@ -19,6 +21,12 @@ pub struct Bought {
     all: BTreeMap<(String, String), Booking>,
     /// When they were last set.
     at: Timestamp,
+}
+
+fn is_at(booking: &Booking, site: &VolumeSite) -> bool {
+    site.member == booking.provider
+        && site.pools.contains(&booking.pool)
+        && site.class.as_ref().is_none_or(|class| *class == booking.class)
 }
 
 impl Task {
@@ -34,10 +42,13 @@ impl Origin {
     }
 
     /// Why a project cannot submit a task for the booking with this name.
-    pub(super) fn booking_refusal(&self, project: &str, name: &str) -> Option<Reason> {
+    pub(super) fn booking_refusal(&self, project: &str, name: &str, document: &[u8]) -> Option<Reason> {
         let detail = match self.bought.all.get(&(project.to_owned(), name.to_owned())) {
             None => format!("project {project} has no confirmed booking {name}; see `causeway booking list`"),
             Some(booking) if booking.is_over(self.bought.at) => format!("the booking {name} has ended"),
+            Some(booking) if !sites(document).iter().all(|site| is_at(booking, site)) => {
+                format!("the booking {name} is not for the servers that have the task's volumes")
+            }
             Some(_) => return None,
         };
         Some(Reason::new(ReasonCode::InvalidTask, detail))

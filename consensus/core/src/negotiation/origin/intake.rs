@@ -58,7 +58,9 @@ impl Origin {
             let (project, booking) =
                 (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
             let of_start = flexibility.as_ref().and_then(|it| it.refusal(&submission, booking.is_some()));
-            of_start.or_else(|| self.booking_refusal(project, &booking?)).or_else(|| self.quota_refusal(&submission))
+            of_start
+                .or_else(|| self.booking_refusal(project, &booking?, &submission.document))
+                .or_else(|| self.quota_refusal(&submission))
         };
         if let Some(reason) = refusal {
             out.push(Action::Admitted { task: id, result: Err(reason) });
