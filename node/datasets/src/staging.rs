@@ -156,8 +156,15 @@ impl Datasets {
             store.pin_lasting(id, digests).map(|()| true).map_err(failed)
         };
         if !self.with_store(pin_stored).await? {
-            run.report(format!("fetching {}, {}", input.from, rounded(content.size_bytes)));
-            self.fetch_for_run(run, home, input, content, id).await?;
+            let mut fetching = std::pin::pin!(self.fetch_for_run(run, home, input, content, id));
+            // An earlier report could reach the origin before the acceptance, and be ignored.
+            match tokio::time::timeout(REPORT_INTERVALS.0, &mut fetching).await {
+                Ok(fetched) => fetched?,
+                Err(_) => {
+                    run.report(format!("fetching {}, {}", input.from, rounded(content.size_bytes)));
+                    fetching.await?;
+                }
+            }
         }
         let unpacking = self.unpack(content, draft, Arc::clone(&done));
         reporting(run, &format!("unpacking {}", input.from), &done, content.size_bytes, unpacking).await

@@ -2,10 +2,13 @@
 
 use super::arrays::start;
 use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, history, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, output, shell_task, submit, until};
 use node::cli::Extra;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
+
+/// Prints a file, and what tells one copy of it from another. Fails if the folder is writable.
+const READ: &str = "(cat in/text; stat -c ' %i %z' in/text) > out; test -s in/deep/large && ! touch in/new";
 
 /// Writes the folder `name`, with `text` in a small file and a large file that is a part of its own.
 fn folder(ring: &Ring, name: &str, text: &str) {
@@ -23,12 +26,12 @@ fn reader(name: &str, dataset: &str, script: &str, regions: &[&str]) -> Value {
     task
 }
 
-/// Runs a task. Returns its output and its history.
-async fn run(ring: &Ring, document: &Value) -> (String, String) {
+/// Runs a task, and returns its output.
+async fn run(ring: &Ring, document: &Value) -> String {
     let client = ring.client(0).unwrap();
     let id = start(&client, document).await;
     let out = output(&client, &succeeded(ring, &id).await, "out").await.unwrap();
-    (String::from_utf8(out).unwrap(), history(&client, &id).await.unwrap().join("\n"))
+    String::from_utf8(out).unwrap()
 }
 
 fn show(ring: &Ring, dataset: &str) -> Value {
@@ -57,17 +60,15 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     folder(&ring, "words", "one");
     assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
     assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
-    let script = "cat in/text > out; test -s in/deep/large && ! touch in/new";
-    let (out, events) = run(&ring, &reader("first", "words", script, &["r1"])).await;
-    assert!(out == "one" && events.contains("fetching data:words@1"), "{out} {events}");
+    let first = run(&ring, &reader("first", "words", READ, &["r1"])).await;
+    assert!(first.starts_with("one "), "{first}");
     ring.kill_and_restart(1).await.unwrap();
-    let (_, events) = run(&ring, &reader("second", "words", script, &["r1"])).await;
-    assert!(!events.contains("fetching"), "{events}");
+    assert_eq!(run(&ring, &reader("second", "words", READ, &["r1"])).await, first);
     assert_eq!(show(&ring, "words")["cached_in"], json!(["r1"]));
 
     let client = ring.client(0).unwrap();
     let sleeper = start(&client, &reader("sleeper", "words", "sleep 60", &["r1"])).await;
-    let mut later = reader("later", "words", script, &["r1"]);
+    let mut later = reader("later", "words", READ, &["r1"]);
     later["after_any"] = json!(["sleeper"]);
     let waiting = start(&client, &later).await;
     folder(&ring, "words", "two");
@@ -82,12 +83,12 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     await_cache(&ring, 1, &["data:words@1 of r0"]).await;
     let reset = Extra { body: Some(json!({})), ..Extra::default() };
     provider.call(reqwest::Method::PUT, "/v1/dataset-cache", reset).await.unwrap();
-    ok(&ring, &format!("task cancel {sleeper}"));
-    assert_eq!(output(&client, &succeeded(&ring, &waiting).await, "out").await.unwrap(), b"one");
+    ok(&ring, &format!("task cancel {sleeper} -y"));
+    assert_eq!(output(&client, &succeeded(&ring, &waiting).await, "out").await.unwrap(), first.as_bytes());
 
     ok(&ring, "data delete words@1 -y");
     await_cache(&ring, 1, &[]).await;
-    let missing = submit(&client, &reader("gone", "words@1", script, &[]), "gone").await.unwrap_err().to_string();
+    let missing = submit(&client, &reader("gone", "words@1", READ, &[]), "gone").await.unwrap_err().to_string();
     assert!(missing.contains("has no dataset words@1"), "{missing}");
     ok(&ring, "data get words saved");
     for file in ["text", "deep/large"] {
@@ -113,7 +114,7 @@ async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_input
     let writer = start(&client, &writer).await;
     let mut next = reader("next", "clean", "cat in/text > out", &["r1"]);
     next["after"] = json!([writer]);
-    assert_eq!(run(&ring, &next).await.0, "RAW");
+    assert_eq!(run(&ring, &next).await, "RAW");
     let clean = show(&ring, "clean");
     assert_eq!((&clean["stored_in"], &clean["classifications"]), (&json!(["r1"]), &json!(["internal"])));
     assert_eq!(succeeded(&ring, &writer).await["artifacts"], json!([]));
@@ -124,7 +125,7 @@ async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_input
     ok(&ring, "data delete clean --from r1 -y");
     ok(&ring, "data copy raw --to r1");
     ok(&ring, "data delete raw --from r0 -y");
-    assert_eq!(run(&ring, &reader("back", "raw", "cat in/text > out", &["r0"])).await.0, "raw");
+    assert_eq!(run(&ring, &reader("back", "raw", "cat in/text > out", &["r0"])).await, "raw");
     ok(&ring, "data delete raw -y");
     await_cache(&ring, 1, &[]).await;
 }
@@ -148,7 +149,7 @@ async fn projects_are_apart_and_a_folder_of_the_site_never_leaves() {
     let register = format!("data register site {}", site.display());
     assert!(refusal(ada(&format!("{register} --project vision"))).contains("adapters"));
     ok(&ring, &register);
-    assert_eq!(run(&ring, &reader("site", "site", "cat in/text > out", &[])).await.0, "here");
+    assert_eq!(run(&ring, &reader("site", "site", "cat in/text > out", &[])).await, "here");
     refused(&ring, "data copy site --to r1", "never leaves");
     refused(&ring, "data get site saved", "never leaves");
     refusal(ada("data show site --project default"));
@@ -170,12 +171,10 @@ async fn a_worker_keeps_a_dataset_across_its_restart() {
     expect(&ring, "a:ready:0", 1).await;
     folder(&ring, "words", "one");
     ok(&ring, "data put words words");
-    let script = "cat in/text > out; test -s in/deep/large && ! touch in/new";
-    let (out, events) = run(&ring, &reader("first", "words", script, &[])).await;
-    assert!(out == "one" && events.contains("sending data:words@1"), "{out} {events}");
+    let first = run(&ring, &reader("first", "words", READ, &[])).await;
+    assert!(first.starts_with("one "), "{first}");
     machine.kill();
     machine.start(&ring);
     expect(&ring, "a:ready:0", 1).await;
-    let (out, events) = run(&ring, &reader("second", "words", script, &[])).await;
-    assert!(out == "one" && !events.contains("sending"), "{out} {events}");
+    assert_eq!(run(&ring, &reader("second", "words", READ, &[])).await, first);
 }

@@ -167,6 +167,13 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
     client.output.say(if cost.is_empty() { text } else { format!("{text}; {label} {cost}") });
+    if let Some(place) = task.place.as_ref().filter(|_| task.state == "succeeded") {
+        let document = part(client, "/document").await;
+        let outputs = items(&document["document"]["outputs"]).iter();
+        for name in outputs.filter_map(|output| output["to"].as_str()?.strip_prefix(cpi::task::job::DATASET_SCHEME)) {
+            client.output.say(format!("the dataset {name} stays in {}; see `causeway data show {name}`", place.region));
+        }
+    }
 }
 
 /// What a task is doing, according to its events.
