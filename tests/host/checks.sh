@@ -77,9 +77,8 @@ outbound_reaches_a_neighbour_but_not_the_host() {
   mkdir www
   head -c 20M /dev/urandom > www/file
   # The resolver listens where systemd-resolved does.
-  echo 'neighbour.test 198.51.100.2' > names
   echo 'nameserver 127.0.0.53' > /etc/resolv.conf
-  systemd-run --quiet busybox dnsd -i 127.0.0.53 -c /root/names
+  dnsmasq --listen-address=127.0.0.53 --bind-interfaces --no-resolv --address=/neighbour.test/198.51.100.2
   systemd-run --quiet busybox httpd -f -p 8000 -h /root/www
   systemd-run --quiet ip netns exec neighbour busybox httpd -f -p 8000 -h /root/www
   for host in 127.0.0.1 198.51.100.1 10.0.2.15 neighbour.test; do eventually curl -4fsI "http://$host:8000/file"; done

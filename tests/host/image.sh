@@ -8,7 +8,7 @@ folder=${1:?usage: image.sh FOLDER}
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
 mirror=${mirror:-http://deb.debian.org/debian}
 packages=linux-image-cloud-amd64,systemd-sysv,udev,dbus,dbus-user-session,libpam-systemd,apparmor,openssh-server,e2fsprogs
-packages+=,ca-certificates,slirp4netns,nftables,iproute2,procps,curl,jq,busybox-static,rpm
+packages+=,ca-certificates,slirp4netns,nftables,iproute2,procps,curl,jq,busybox-static,dnsmasq-base,rpm
 
 mkdir -p "$(dirname "$folder")"
 draft=$(mktemp -d "$folder.XXXXXX")
