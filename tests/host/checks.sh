@@ -150,6 +150,7 @@ tasks_and_results_survive_a_power_cut() {
   causeway task wait "${tasks[0]}" --timeout 10m
   causeway task artifacts "${tasks[1]}" --output fetched
   seq 20000 | cmp - fetched/result
+  [ -z "$(find /var/lib/causeway/runs -name request.json -empty)" ]
 }
 # start_saving NUMBER: a task that succeeds only if it is restored from a checkpoint that it saved after SIGTERM.
 start_saving() {

@@ -79,8 +79,9 @@ impl Runs {
             if name == super::volumes::VOLUMES {
                 continue;
             }
-            if name.starts_with('.') {
-                // Partly created or partly removed when the node died.
+            // Partly created or partly removed when the node died, or not yet on the disk at a power cut.
+            let is_torn = entry.path().join(folder::REQUEST).metadata().is_ok_and(|request| request.len() == 0);
+            if name.starts_with('.') || is_torn {
                 if let Err(error) = remove_tree(&entry.path()) {
                     tracing::warn!(folder = name, %error, "failed to remove a leftover folder");
                 }

@@ -75,7 +75,7 @@ pub fn stop_runs(runs_dir: &Path, limit: Duration) -> io::Result<Stopped> {
             if entry.file_name().to_string_lossy().starts_with('.') || !run.path(folder::REQUEST).exists() {
                 continue;
             }
-            if run.path(folder::EXIT).exists() || (run.supervisor().is_some() && !run.is_supervised()) {
+            if has_ended(&run) {
                 stopped.undelivered += 1;
                 continue;
             }
@@ -91,6 +91,13 @@ pub fn stop_runs(runs_dir: &Path, limit: Duration) -> io::Result<Stopped> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// After a power cut, a run's files may be empty. Only a run of this boot can still be waiting for its supervisor.
+fn has_ended(run: &RunFolder) -> bool {
+    let is_starting =
+        || run.supervisor().is_none() && run.read_record().is_ok_and(|record| record.boot_id == clock::boot_id());
+    run.path(folder::EXIT).exists() || !(is_starting() || run.is_supervised())
 }
 
 fn interrupt(run: &RunFolder, grace_ms_max: u64) -> io::Result<()> {
@@ -113,6 +120,17 @@ pub fn cancel(runs_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_that_a_power_cut_left_empty_does_not_count_as_running() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = RunFolder(dir.path().join("run"));
+        std::fs::create_dir(&run.0).unwrap();
+        for name in [folder::REQUEST, folder::LOCK] {
+            File::create(run.path(name)).unwrap();
+        }
+        assert_eq!(stop_runs(dir.path(), Duration::ZERO).unwrap().running, 0);
+    }
 
     #[test]
     fn a_shutdown_closes_the_machine_until_it_reboots_or_is_cancelled() {

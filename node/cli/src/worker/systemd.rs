@@ -30,6 +30,8 @@ fn unit(program: &Path, folder: &Path) -> String {
 Description=Causeway worker
 After=network-online.target remote-fs.target nss-lookup.target
 Wants=network-online.target
+# A node on the same machine must stop later, to receive the checkpoints.
+After=causeway.service
 
 [Service]
 ExecStart={program} worker run --dir {folder}
