@@ -150,6 +150,8 @@ async fn projects_are_apart_and_a_folder_of_the_site_never_leaves() {
     assert!(refusal(ada(&format!("{register} --project vision"))).contains("adapters"));
     ok(&ring, &register);
     assert_eq!(run(&ring, &reader("site", "site", "cat in/text > out", &[])).await, "here");
+    let plan = admin.post("/v1/plans", reader("away", "site", "true", &["r1"])).await;
+    assert!(plan.is_err() || plan.as_ref().is_ok_and(|plan| plan["feasible"] == false), "{plan:?}");
     refused(&ring, "data copy site --to r1", "never leaves");
     refused(&ring, "data get site saved", "never leaves");
     refusal(ada("data show site --project default"));

@@ -1,5 +1,5 @@
 //! Keeps a task where its lasting volumes are: the origin ranks only their pools, and the provider takes only their
-//! machine.
+//! machine. A dataset that is a folder of the site limits the pools likewise.
 
 use super::document::read_document;
 use super::external::{Pin, Scores};
@@ -33,16 +33,23 @@ pub(super) fn host_of(document: &[u8]) -> Option<HostKey> {
     sites(document).first()?.host.as_deref().map(host_key)
 }
 
-/// The pin to the pools that have a task's volumes. The origin has checked that they are all in one place.
+/// The pin to the pools that have a task's volumes, and see its folders of the site. The origin has checked that the
+/// volumes are all in one place.
 pub(super) fn pin_of(task: &TaskDocument) -> Option<Scores> {
-    let site = sites_of(task).next()?;
-    let (pool, class) = (site.pools.join(",").into(), site.class.as_deref().unwrap_or_default().into());
-    Some(Scores::Pinned(Box::new(Pin { member: site.member, pool, class })))
+    let folders = || task.job.pinned_datasets().filter(|dataset| !dataset.pools.is_empty());
+    let (member, mut pools, class) = match sites_of(task).next() {
+        Some(site) => (site.member, site.pools.clone(), site.class.as_deref().unwrap_or_default()),
+        None => folders().next().map(|folder| (folder.home, folder.pools.clone(), ""))?,
+    };
+    pools.retain(|pool| folders().all(|folder| folder.home == member && folder.pools.contains(pool)));
+    Some(Scores::Pinned(Box::new(Pin { member, pool: pools.join(",").into(), class: class.into() })))
 }
 
-/// Replaces `scores` with that pin, if the task has volumes.
+/// Replaces `scores` with that pin, if the task has one. Only volumes replace another pin.
 pub(super) fn pin(scores: &mut Scores, document: &[u8]) {
-    if let Some(pinned) = with_volumes(document).as_ref().and_then(pin_of) {
+    let has_folder = scores.pin().is_none() && str::from_utf8(document).is_ok_and(|text| text.contains("\"pools\""));
+    let task = if has_folder { read_document(document).ok() } else { with_volumes(document) };
+    if let Some(pinned) = task.as_ref().and_then(pin_of) {
         *scores = pinned;
     }
 }

@@ -6,7 +6,6 @@ use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
 use async_trait::async_trait;
-use consensus_core::negotiation::Preferences;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
 use cpi::residency::{admits, common_areas, narrowed};
@@ -44,20 +43,6 @@ pub fn restrictions_of(spec: &TaskDocument) -> Option<(Vec<String>, Vec<String>)
     classifications.sort();
     classifications.dedup();
     Some((areas, classifications))
-}
-
-/// A task's preferences, limited to the pools that see its site folders.
-pub(super) fn preferences_of(spec: &TaskDocument) -> Result<Preferences, TaskError> {
-    let mut sites = spec.job.pinned_datasets().filter(|dataset| !dataset.pools.is_empty()).peekable();
-    if sites.peek().is_none() {
-        return Ok(Preferences::of(spec)?);
-    }
-    let quoted = |pools: &[String]| pools.iter().map(|pool| format!("{pool:?}")).collect::<Vec<_>>().join(", ");
-    let pools = sites.map(|dataset| format!("pool in ({})", quoted(&dataset.pools)));
-    let clauses: Vec<String> = spec.placement.filter.iter().map(|own| format!("({own})")).chain(pools).collect();
-    let mut limited = spec.spec.clone();
-    limited.placement.filter = Some(clauses.join(" and "));
-    Ok(Preferences::of(&limited)?)
 }
 
 impl TaskService {

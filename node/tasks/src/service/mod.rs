@@ -415,7 +415,7 @@ impl TaskService {
             return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
         }
         let inputs = inputs.into_iter().filter(|(digest, _)| !hidden.contains(digest));
-        let wishes = Preferences { inputs: long_contents(inputs), ..datasets::preferences_of(spec)? };
+        let wishes = Preferences { inputs: long_contents(inputs), ..Preferences::of(spec)? };
         Ok((document_of(spec)?, need, wishes))
     }
 

@@ -212,7 +212,9 @@ impl Task {
 
     /// Whether it is a verification probe. Repeating a lost one would only load a faulty provider further.
     pub fn is_probe(&self) -> bool {
-        self.scores.pin().is_some() && self.booking().is_none() && !self.features.contains(JobFeatures::LASTING_VOLUMES)
+        let has_files =
+            [JobFeatures::LASTING_VOLUMES, JobFeatures::DATASETS].iter().any(|it| self.features.contains(*it));
+        self.scores.pin().is_some() && self.booking().is_none() && !has_files
     }
 
     /// Whether it was cancelled or has passed its deadline.

@@ -28,8 +28,13 @@ fn refuse(request: &RankingRequest<'_>, clause: Clause, code: ReasonCode, detail
 
 /// Why a pin keeps a task from `place`. A probe's pin gives no reason.
 fn lacks_volumes(features: JobFeatures, place: impl std::fmt::Display) -> String {
-    let has_volumes = features.contains(JobFeatures::LASTING_VOLUMES);
-    if has_volumes { format!("{place} does not have the task's volumes") } else { String::new() }
+    if features.contains(JobFeatures::LASTING_VOLUMES) {
+        format!("{place} does not have the task's volumes")
+    } else if features.contains(JobFeatures::DATASETS) {
+        format!("{place} does not see the folder of the task's dataset")
+    } else {
+        String::new()
+    }
 }
 
 /// The shapes of each variant, computed once for all regions and only if some digest lists shapes.
