@@ -145,6 +145,13 @@ async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() 
     ];
     let ring = node(&settings, pool(&chips)).await;
 
+    for (gpus, expected) in [("910B3:0.5", "cannot allocate 0.5 chips"), ("T4", "has AMMI300X, HWA910B3, NVH800S80")] {
+        let mut task = shell_task("refused", "true", &[]);
+        task["resources"]["gpus"] = json!(gpus);
+        let plan = ring.client(0).unwrap().post("/v1/plans", task).await.unwrap().to_string();
+        assert!(plan.contains(expected), "{plan}");
+    }
+
     for (name, gpus, expected) in [
         ("first", "910B3:1", "davinci4 davinci_manager cuda=unset ascend=0 hip=unset"),
         ("second", "910B3:1", "davinci5 davinci_manager cuda=unset ascend=0 hip=unset"),
@@ -156,13 +163,6 @@ async fn ascend_and_amd_chips_are_renumbered_and_declared_chips_get_no_device() 
     assert!(doctor(&ring).contains("chip 3 of the node's machine is quarantined: npu-smi reports Alarm"));
     let findings = doctor(&ring);
     assert!(findings.contains("chips local") && findings.contains("chip NVH800S80 was not detected"), "{findings}");
-
-    for (gpus, expected) in [("910B3:0.5", "cannot allocate 0.5 chips"), ("T4", "has AMMI300X, HWA910B3, NVH800S80")] {
-        let mut task = shell_task("refused", "true", &[]);
-        task["resources"]["gpus"] = json!(gpus);
-        let plan = ring.client(0).unwrap().post("/v1/plans", task).await.unwrap().to_string();
-        assert!(plan.contains(expected), "{plan}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
