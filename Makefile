@@ -39,8 +39,7 @@ BACKENDS ?= local rest slurm kubernetes openstack vmware containers
 OLD_COMMIT ?= db17c1c
 # make focus
 PYTHON ?= python3.12
-# Runs have users of their own, who must be able to read it.
-PYTORCH ?= /opt/causeway-pytorch
+PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \

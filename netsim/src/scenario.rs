@@ -55,7 +55,7 @@ pub fn live(scenario: &Scenario, lines: bool) -> (Report, World) {
 
 /// Runs a crowded random scenario in which most tasks ask for spot capacity, and preempted runs take time to stop.
 pub(crate) fn live_with_spot(seed: u64, lines: bool) -> (Report, World) {
-    simulate(&Scenario { regions: 3, tasks: 120, ..Scenario::of(seed) }, true, lines)
+    simulate(&Scenario { regions: 3, tasks: 80, ..Scenario::of(seed) }, true, lines)
 }
 
 /// The fields of the `n`th task in a scenario with spot capacity.

@@ -43,7 +43,7 @@ async fn a_guest_saves_its_work_for_the_owner_resumes_and_pays_the_spot_price() 
     until(WAIT_TIMEOUT, is_running).await.unwrap();
     until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {guest}")).contains("ready") }).await.unwrap();
 
-    let mut owner = shell_task("owner", "true", &["r1"]);
+    let mut owner = shell_task("owner", "touch out", &["r1"]);
     owner["resources"]["cpu"] = json!(8);
     let owner = ended(&ring.client(1).unwrap(), &start(&ring, 1, &owner).await, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(owner["state"], "succeeded", "{owner}");
@@ -80,7 +80,7 @@ async fn a_series_survives_a_restart_and_another_region_waits_for_its_cheap_hour
     ring.all_see_all().await.unwrap();
     assert!(cli(&ring, 1, "pool series main").contains(&cheap.to_string()));
 
-    let mut task = shell_task("patient", "true", &["r1"]);
+    let mut task = shell_task("patient", "touch out", &["r1"]);
     task["start"] = json!("best");
     std::fs::write(&document, task.to_string()).unwrap();
     let plan = || cli(&ring, 0, &format!("task plan {}", document.display()));

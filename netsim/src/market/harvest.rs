@@ -80,7 +80,7 @@ fn submit(world: &mut World, template: &Submission, run_ms: u64) {
 fn template(principal: &str, chips: u64, limit_ms: u64, capacity: Option<&str>) -> Submission {
     let ranks = chips.div_ceil(8).max(1);
     let each = (chips / ranks).max(1);
-    let resources = json!({ "gpus": each, "cpu": each, "memory": "1 GiB", "storage": "1 GiB" });
+    let resources = json!({ "chips": { "count": each }, "cpu": each, "memory": "1 GiB", "storage": "1 GiB" });
     let mut fields =
         json!({ "resources": resources, "ranks": ranks, "max_runtime": limit_ms.div_ceil(HOUR_MS) * 3_600 });
     if let Some(capacity) = capacity {

@@ -101,7 +101,14 @@ async fn torchrun_trains_on_two_machines_without_options() {
             "--foreground",
         ]);
         join.args(["--cores", "2", "--memory", "4G", "--storage", "2G", "--dir"]).arg(&folder);
-        machines.push(Machine::of(join.stderr(Stdio::null()).spawn().unwrap(), folder));
+        let mut joined = Machine::of(join.stderr(Stdio::null()).spawn().unwrap(), folder.clone());
+        network.wait_for(0, &["worker", "show", &format!("w{at}")], |worker| worker["state"] == "ready").await.unwrap();
+        joined.kill();
+        let config = std::fs::read_to_string(folder.join("worker.toml")).unwrap();
+        std::fs::write(folder.join("worker.toml"), format!("{config}readable = [{pytorch:?}]\n")).unwrap();
+        let mut run = Command::new(network.launcher(at));
+        run.args(["worker", "run", "--dir"]).arg(&folder).stderr(Stdio::null());
+        machines.extend([joined, Machine::of(run.spawn().unwrap(), folder)]);
     }
     let are_ready = |list: &Value| items(list).iter().filter(|worker| worker["state"] == "ready").count() == 2;
     network.wait_for(0, &["worker", "list"], are_ready).await.unwrap();

@@ -90,6 +90,12 @@ impl RunRecord {
     pub fn is_rank(&self) -> bool {
         self.request.env.contains_key(adapter_contract::gang::RANKS_VARIABLE)
     }
+
+    /// The name of its cgroup. The ranks of a gang have the same key, and their workers may share a machine.
+    pub fn group_name(&self) -> String {
+        let rank = self.request.env.get(adapter_contract::gang::RANK_VARIABLE).and_then(|it| it.parse::<u32>().ok());
+        name_of(&self.request.key) + &rank.map_or_else(String::new, |rank| format!("-{rank}"))
+    }
 }
 
 /// Identifies the process that holds the lock.

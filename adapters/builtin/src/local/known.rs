@@ -136,7 +136,7 @@ impl Runs {
         if let Ok(Some(end)) = self.folder(name).read_end() {
             return Some(end);
         }
-        let mut group = self.controllers.group_of(name);
+        let mut group = self.controllers.group_of(&record.group_name());
         if let Some(group) = group.as_mut() {
             group.adopt_freezer();
         }

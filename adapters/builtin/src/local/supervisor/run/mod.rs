@@ -232,7 +232,7 @@ impl<'a> Supervision<'a> {
         };
         let logs = Logs::open(&folder.0, launch.settings.log_bytes_max, &secrets)?;
         let processes_max = limits::processes_max(launch.settings.processes_max, request.need.cpu_milli);
-        let group = launch.controllers.group_of(name);
+        let group = launch.controllers.group_of(&record.group_name());
         if let Some(group) = &group
             && let Err(error) = group.create(&launch.controllers, &request.need, processes_max)
         {
