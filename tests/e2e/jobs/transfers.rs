@@ -71,7 +71,7 @@ async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_no
     let mut ring = Ring::start(options).await.unwrap();
     let with_chips = |name: &str, max_runtime: &str| {
         let mut document = shell_task(name, "touch out", &["r1"]);
-        document["resources"]["chips"] = json!({ "count": 8 });
+        document["resources"]["chips"] = json!({ "count": 8, "kind": "GPU" });
         (document["max_runtime"], document["grace_period"]) = (json!(max_runtime), json!("1s"));
         document
     };
