@@ -40,12 +40,9 @@ impl Limits {
         (self.section.window_bytes / active).max(WINDOW_BYTES_MIN)
     }
 
-    /// The streams to each member for one transfer. Each fills its socket's buffer whatever the cap.
+    /// The streams to each member for one transfer.
     pub fn streams(&self) -> usize {
-        match self.receive.bytes_per_second {
-            0 => self.section.streams,
-            rate => self.section.streams.min(rate.div_ceil(STREAM_RATE_MIN) as usize),
-        }
+        self.section.streams.min(self.receive.streams_max().into())
     }
 }
 
@@ -71,6 +68,14 @@ pub(crate) struct Pacer {
 impl Pacer {
     fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, free_at: Mutex::new(Instant::now()) }
+    }
+
+    /// The streams that are of use within the cap. More would only leave more chunks incomplete.
+    pub fn streams_max(&self) -> u8 {
+        match self.bytes_per_second {
+            0 => u8::MAX,
+            rate => u8::try_from(rate.div_ceil(STREAM_RATE_MIN)).unwrap_or(u8::MAX),
+        }
     }
 
     /// The most to take at once, so that no stream waits long enough to count as stalled.

@@ -122,6 +122,13 @@ impl FileProgress {
         state.files.entry(self.digest).or_default().1 += bytes;
     }
 
+    /// Takes back bytes that arrived, and were of no use.
+    pub fn retract(&self, bytes: u64) {
+        let mut state = self.all.state();
+        let (_, done_bytes) = state.files.entry(self.digest).or_default();
+        *done_bytes = done_bytes.saturating_sub(bytes);
+    }
+
     /// Counts bytes that were copied from an artifact of the same project.
     pub fn reuse(&self, bytes: u64) {
         self.add(bytes);

@@ -104,7 +104,8 @@ pub(super) enum Chunked {
 
 /// The list is being computed.
 pub(super) const LIST_PENDING: u8 = 0;
-/// Then come 32 bytes that stand for the task's project or are zero, the list's 64-bit length, and the list.
+/// Then come a byte with the most streams that are of use, 32 bytes that stand for the task's project or are zero, the
+/// list's 64-bit length, and the list.
 pub(super) const LIST_FOLLOWS: u8 = 1;
 /// The artifact travels whole.
 pub(super) const LIST_ABSENT: u8 = 2;

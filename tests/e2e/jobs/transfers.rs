@@ -66,7 +66,7 @@ async fn only_changes_travel_within_a_project_and_a_download_continues() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_nodes() {
-    let each = vec!["[transfers]\nsend_bytes_per_second = 500000\nstreams = 1".to_owned()];
+    let each = vec!["[transfers]\nsend_bytes_per_second = 500000".to_owned()];
     let options = RingOptions { nodes: 2, servers: 1, each, ..RingOptions::default() };
     let mut ring = Ring::start(options).await.unwrap();
     let with_chips = |name: &str, max_runtime: &str| {
@@ -81,7 +81,7 @@ async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_no
     until(WAIT_TIMEOUT, || async { progress().await["region"] == "r1" }).await.unwrap();
     let short = submit(&client, &with_chips("short", "5s"), "short").await.unwrap();
     assert_eq!(ended(&client, short["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    until(WAIT_TIMEOUT, || async { progress().await["done_bytes"].as_u64() > Some(3 << 20) }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { progress().await["done_bytes"].as_u64() > Some(5 << 20) }).await.unwrap();
     let view = progress().await;
     assert_eq!((&view["region"], &view["total_bytes"]), (&json!("r1"), &json!(48 * MIB)), "{view}");
     assert!(view["seconds_left"].as_u64() > Some(0), "{view}");
@@ -93,5 +93,5 @@ async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_no
     let client = ring.client(0).unwrap();
     let task = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&task["state"], &task["runs"]), (&json!("succeeded"), &json!(1)), "{:?}", history(&client, &id).await);
-    assert!(fetched(&ring, 1, "resumed_bytes")[0] > MIB);
+    assert!(fetched(&ring, 1, "resumed_bytes")[0] > 0);
 }

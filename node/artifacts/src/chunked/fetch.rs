@@ -37,6 +37,7 @@ pub(crate) struct Listed {
     size_bytes: u64,
     /// The sender's name for the task's project.
     label: Option<ContentDigest>,
+    streams_max: usize,
     promise: Arc<Promise>,
 }
 
@@ -97,9 +98,16 @@ impl ArtifactFetcher {
         let promise = move || store.promise(size_bytes, store.partial_bytes(&member.to_string(), &digest));
         let promise = tokio::task::spawn_blocking(promise).await.unwrap_or_else(|error| Err(broken_task(error)));
         let promise = Arc::new(promise.map_err(|error| ListFailure::Refused(error.into()))?);
+        let streams_max = usize::from(in_time(stream.read_u8()).await.map_err(ListFailure::Broken)?.max(1));
         let (label, bytes) = read_list(&mut stream, size_bytes).await.map_err(ListFailure::Broken)?;
         let list = ChunkList::parse(bytes, size_bytes).map_err(|_| corrupt())?;
-        Ok(Some(Listed { list, size_bytes, label: (label != [0; 32]).then_some(ContentDigest(label)), promise }))
+        Ok(Some(Listed {
+            list,
+            size_bytes,
+            label: (label != [0; 32]).then_some(ContentDigest(label)),
+            streams_max,
+            promise,
+        }))
     }
 
     /// Fetches the chunks that `member` listed, on behalf of `origin`.
@@ -170,6 +178,7 @@ impl ArtifactFetcher {
         let helpers = wanted.also_from.iter().copied().filter(|helper| ![member, self.me].contains(helper));
         for from in helpers.chain([member]) {
             let is_usable = Arc::new(OnceCell::new_with((from == member).then_some(true)));
+            let count = if from == member { count.min(listed.streams_max) } else { count };
             for _ in 0..count {
                 let (streams, is_usable, fetcher) = (Arc::clone(&streams), Arc::clone(&is_usable), self.clone());
                 running.spawn(async move {

@@ -122,9 +122,10 @@ impl ArtifactServer {
         if length > ChunkList::bytes_max(size_bytes) {
             return stream.write_u8(LIST_ABSENT).await;
         }
-        let head = [&[LIST_FOLLOWS][..], &label[..], &length.to_be_bytes()[..]].concat();
+        let limits = self.store.limits();
+        let head = [&[LIST_FOLLOWS, limits.send.streams_max()][..], &label[..], &length.to_be_bytes()[..]].concat();
         stream.write_all(&head).await?;
-        self.store.limits().send.write(stream, list.as_bytes()).await
+        limits.send.write(stream, list.as_bytes()).await
     }
 
     async fn send_ranges(

@@ -129,12 +129,13 @@ impl Streams {
             let bytes = self.read(&mut stream, chunk.size_bytes as usize).await?;
             let verify = move || (ContentDigest::of(&bytes) == chunk.digest).then_some(bytes);
             let Some(bytes) = tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)? else {
+                self.progress.retract(chunk.size_bytes);
                 return Err(Interruption::Refused(FetchError::Corrupt { member, digest }));
             };
             requests.pop_front();
             self.is_helped.fetch_or(member != self.first, Ordering::Relaxed);
-            if self.queue.deliver(offset, bytes) {
-                self.progress.add(chunk.size_bytes);
+            if !self.queue.deliver(offset, bytes) {
+                self.progress.retract(chunk.size_bytes);
             }
             *failures = 0;
             depth = if requested.elapsed() < LATENCY_TARGET { depth + 1 } else { depth - 1 };
@@ -146,11 +147,18 @@ impl Streams {
         let (pacer, mut bytes, mut filled) = (&self.limits.receive, vec![0; length], 0);
         while filled < length {
             let end = length.min(filled + pacer.slice_bytes());
-            let count = timeout(STALL, stream.read(&mut bytes[filled..end])).await??;
+            let read = timeout(STALL, stream.read(&mut bytes[filled..end])).await;
+            let count = match read.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(count @ 1..) => count,
+                ended => {
+                    self.progress.retract(filled as u64);
+                    return Err(Interruption::Broken(
+                        ended.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()),
+                    ));
+                }
+            };
             filled += count;
-            if count == 0 {
-                return Err(Interruption::Broken(io::ErrorKind::UnexpectedEof.into()));
-            }
+            self.progress.add(count as u64);
             self.received.fetch_add(count as u64, Ordering::Relaxed);
             pacer.take(count).await;
         }
