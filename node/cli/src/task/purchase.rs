@@ -37,7 +37,7 @@ fn starts_text(starts: &StartsView) -> Option<String> {
     let (now, best) = (starts.now.as_ref().filter(|now| **now != starts.best)?, &starts.best);
     let figures = |it: &StartView| {
         let cost = if it.currency.is_empty() { "no charge".to_owned() } else { price(it.cost_micro, &it.currency) };
-        format!("{cost}, {:.2} kg CO2e in {}/{}", it.co2e_g as f64 / 1000.0, it.region, it.pool)
+        format!("{cost}, {} g CO2e in {}/{}", it.co2e_g, it.region, it.pool)
     };
     Some(format!(
         "start now: {}\nbest start, at {}: {}; `start: best` waits for it",
