@@ -26,6 +26,15 @@ const COLUMNS: &[Column] = &[
     wide("PROBLEM", "problem", Kind::Text),
 ];
 
+const QUOTE_COLUMNS: &[Column] = &[
+    column("NAME", "name", Kind::Text),
+    column("REGION", "region", Kind::Text),
+    column("PLACE", "host|pools", Kind::Text),
+    column("SIZE", "size_bytes", Kind::Bytes),
+    column("PER DAY", "price", Kind::Text),
+    wide("SHARED", "shared", Kind::Text),
+];
+
 const HOSTED_COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
     column("OWNER", "origin", Kind::Text),
@@ -135,7 +144,7 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
             (new.region, new.pool, new.host) = (keeper, pool, host);
             let query = vec![("dry_run", dry_run.then(|| "true".to_owned()))];
             let volume = client.call(Method::POST, "/v1/volumes", Extra { query, ..Extra::json(&new) }).await?;
-            show(context, volume, COLUMNS, "name")?;
+            show(context, volume, if dry_run { QUOTE_COLUMNS } else { COLUMNS }, "name")?;
             context.output.say(match dry_run {
                 true => "nothing was created".to_owned(),
                 false => format!(

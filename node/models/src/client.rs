@@ -128,7 +128,9 @@ impl HubClient {
             (_, Some("RevisionNotFound")) => Failure::Invalid("it has no such branch, tag or commit".to_owned()),
             (_, Some("EntryNotFound")) => Failure::Invalid(format!("{responded} for a file that it lists")),
             (_, Some("GatedRepo")) => Failure::Denied("it is gated: its terms must be accepted at the hub".to_owned()),
-            (401 | 403 | 404, _) => Failure::Denied(format!("it is private or does not exist ({responded})")),
+            (401 | 403 | 404, _) => {
+                Failure::Denied(format!("it is private, or it or its revision does not exist ({responded})"))
+            }
             (408 | 416 | 425 | 429 | 500..=599, _) => {
                 let wait = retry_after(response.headers());
                 let mut paused_until = lock(&self.paused_until);

@@ -208,7 +208,10 @@ async fn download(
         if began.elapsed() >= report_at {
             let pace = match progress.view().bytes_per_second {
                 0 => "waiting for the hub".to_owned(),
-                rate => format!("{}/s, about {} min left", size_text(rate), ((total - now) / rate).div_ceil(60)),
+                rate => match (total - now) / rate {
+                    seconds @ ..120 => format!("{}/s, about {seconds} s left", size_text(rate)),
+                    seconds => format!("{}/s, about {} min left", size_text(rate), seconds / 60),
+                },
             };
             run.report(format!("downloading {name}: {} of {}, {pace}", size_text(now), size_text(total)));
             report_at += report_at.min(REPORT_EVERY.1);

@@ -82,7 +82,7 @@ fn check_size(size_bytes: u64) -> Result<(), ApiError> {
 fn refused(reason: Reason) -> ApiError {
     let hint = "`causeway volume list` and `causeway volume quota` show the project's volumes and limits.";
     let code = match reason.code {
-        ReasonCode::Contended => Code::Conflict,
+        ReasonCode::Contended => return ApiError::new(Code::Conflict, reason.detail).hint("See `causeway ps`."),
         ReasonCode::QuotaExceeded | ReasonCode::InvalidTask => Code::Refused,
         _ => ApiError::from(reason.clone()).code,
     };

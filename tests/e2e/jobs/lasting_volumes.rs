@@ -57,7 +57,7 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
 
     let fill = "head -c 20000000 /dev/zero > c/large";
     assert_says(&ring, "default", &task(&format!("{fill}; sleep 50"), &["cache:c"]), "causeway volume resize").await;
-    prints(&ring, 0, "volume resize cache --size 8MiB", 2, "can only grow");
+    prints(&ring, 0, "volume resize cache --size 8MiB", 1, "can only grow");
     prints(&ring, 0, "volume resize cache --size 32MiB", 0, "48.000000 CNY");
     assert_says(&ring, "default", &task(&format!("{fill}; echo fits > out"), &["cache:c"]), "fits").await;
     let client = ring.client(0).unwrap();
