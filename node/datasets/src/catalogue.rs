@@ -82,7 +82,8 @@ impl Datasets {
 
     /// Refuses a region that is outside a version's residency, or not cleared for it.
     pub(crate) fn check_admits(&self, name: &str, version: &Version, member: MemberId) -> Result<(), ApiError> {
-        let refused = |why: String| ApiError::new(Code::Refused, why);
+        let hint = "A version's restrictions never change; `causeway data put` adds one with others.";
+        let refused = |why: String| ApiError::new(Code::Refused, why).hint(hint);
         let residency = self.tasks()?.residency_for(&version.residency, &version.classifications);
         let residency = residency.map_err(|error| refused(format!("{name}: {}", error.message)))?;
         let members = self.parts.members.load();
