@@ -119,7 +119,7 @@ pub(crate) struct Download<'a> {
     pub repository: Repository<'a>,
     pub snapshot: &'a Snapshot,
     pub folder: &'a Path,
-    /// The bytes that are on the disk.
+    /// The bytes that have arrived.
     pub done: &'a AtomicU64,
 }
 
@@ -200,6 +200,7 @@ impl Download<'_> {
             let end = match response.chunk().await {
                 Ok(Some(piece)) => {
                     block.extend_from_slice(&piece);
+                    self.done.fetch_add(piece.len() as u64, Ordering::Relaxed);
                     // One byte too many already makes the file wrong.
                     (partial.written + block.len() as u64 > file.size_bytes).then_some(Ok(()))
                 }
@@ -208,7 +209,6 @@ impl Download<'_> {
                 Err(error) => Some(Err(error.into())),
             };
             if end.is_some() || block.len() >= BLOCK_BYTES {
-                self.done.fetch_add(block.len() as u64, Ordering::Relaxed);
                 let full = std::mem::take(&mut block);
                 partial = on_disk(move || partial.append(&full)).await?;
             }
