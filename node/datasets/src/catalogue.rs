@@ -130,6 +130,7 @@ impl Datasets {
         let key = known.map_or_else(|| self.append(&mut batch, project, &dataset.name, &new), Ok)?;
         VERSIONS.put(&mut batch, &key, &new);
         DROPS.delete(&mut batch, &(self.me, new.id));
+        ORDERS.delete(&mut batch, &(new.id, self.me));
         self.records().commit(batch).await.map_err(failed)?;
         Ok(((key, new), is_new))
     }
