@@ -200,6 +200,12 @@ pub fn chip_kind(model: &str, dictionary: &Dictionary) -> ChipKind {
     dictionary.chips.iter().find(|chip| chip.code.code == model).map_or(ChipKind::Gpu, |chip| chip.kind)
 }
 
+/// A name such as `A100` stands for the first model that a task with that name accepts.
+fn chip_model(name: &str, dictionary: &Dictionary) -> ChipModel {
+    let model = dictionary.recognise_chip(name).first().map_or(name, |chip| chip.code.code.as_str()).to_owned();
+    ChipModel { kind: chip_kind(&model, dictionary), model }
+}
+
 /// Builds a site's single pool, with one class per kind of server.
 fn pool_of(site: &Site, servers: &[ServerRow], dictionary: &Dictionary) -> OwnPool {
     let mut kinds: BTreeMap<(u64, u64, &str, u32), u32> = BTreeMap::new();
@@ -211,7 +217,7 @@ fn pool_of(site: &Site, servers: &[ServerRow], dictionary: &Dictionary) -> OwnPo
         kinds.into_iter().enumerate().map(|(index, ((cpu_milli, memory_mib, model, chips), servers))| ServerClass {
             name: format!("c{index}"),
             cpu_model: "X".to_owned(),
-            chip: (chips > 0).then(|| ChipModel { model: model.to_owned(), kind: chip_kind(model, dictionary) }),
+            chip: (chips > 0).then(|| chip_model(model, dictionary)),
             per_server: Quantity {
                 cpu_milli,
                 memory_bytes: memory_mib << 20,
