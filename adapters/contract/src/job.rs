@@ -15,6 +15,15 @@ pub const ORIGIN_VARIABLE: &str = "CAUSEWAY_ORIGIN";
 /// runner uses it for the platform's own kill delay.
 pub const GRACE_VARIABLE: &str = "CAUSEWAY_GRACE_MS";
 
+/// The variable of a run's `env` in which a backend that starts the runner gets the size of the run's inputs, in whole
+/// GiB, unless that is 0. They come on top of the run's storage, and the time to receive them is part of its limit.
+pub const INPUT_GIB_VARIABLE: &str = "CAUSEWAY_INPUT_GIB";
+
+/// The bytes that [`INPUT_GIB_VARIABLE`] stands for.
+pub fn runner_input_bytes(request: &crate::contract::RunRequest) -> u64 {
+    request.env.get(INPUT_GIB_VARIABLE).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0).saturating_mul(1 << 30)
+}
+
 /// The variable of a run's `env` that holds the task's `args` as a JSON list, if it has that field. Only a backend with
 /// the job feature `ARGS` gets it.
 pub const ARGS_VARIABLE: &str = "CAUSEWAY_ARGS";

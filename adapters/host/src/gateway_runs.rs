@@ -7,7 +7,7 @@ use crate::remote::PluginAdapter;
 use crate::setting::Hint;
 use crate::unit::Unit;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunRequest, RunState, RunStatus};
-use adapter_contract::job::RunOptions;
+use adapter_contract::job::{INPUT_GIB_VARIABLE, RunOptions, runner_input_bytes};
 use adapter_protocol::wire::{WireError, proto, sending_ms};
 use adapter_runner::RunnerGateway;
 use adapter_runner::gateway::GatewayView;
@@ -96,6 +96,11 @@ impl PluginAdapter {
         if matches!(view.state, RunState::Ended(_)) || view.known_runner {
             return Ok(RunStatus { key, state: view.state });
         }
+        let lengths = request.inputs.iter().filter_map(|input| Some(input.source.metadata().ok()?.len()));
+        let input_gib = lengths.fold(0, u64::saturating_add) >> 30;
+        request.env.remove(INPUT_GIB_VARIABLE);
+        request.env.extend((input_gib > 0).then(|| (INPUT_GIB_VARIABLE.to_owned(), input_gib.to_string())));
+        let extra_ms = extra_ms.saturating_add(sending_ms(runner_input_bytes(&request)));
         // The runner enforces the task's time limit. The platform's must not cut short what follows it.
         request.max_runtime_ms = request.max_runtime_ms.saturating_add(extra_ms);
         let mut wire = proto::SubmitRequest::from(request);

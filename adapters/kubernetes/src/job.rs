@@ -209,7 +209,9 @@ pub(super) fn job(request: &RunRequest, context: &JobContext<'_>) -> Result<RunO
     let mut job = convert(context, "submit", source, device)?;
     let template = &mut job["spec"]["template"];
     crate::lasting::mount(&mut template["spec"], request);
-    let claim_template = pod::complete_run(template, context, &request.need, device)?;
+    let mut need = request.need;
+    need.storage_bytes = need.storage_bytes.saturating_add(adapter_contract::job::runner_input_bytes(request));
+    let claim_template = pod::complete_run(template, context, &need, device)?;
     if let Some(grace_ms) = request.env.get(GRACE_VARIABLE).and_then(|text| text.parse::<u64>().ok()) {
         let seconds = grace_ms.div_ceil(1000) + if context.runner.is_some() { REPORT_SECONDS } else { 0 };
         template["spec"]["terminationGracePeriodSeconds"] = json!(seconds.clamp(1, SECONDS_MAX));

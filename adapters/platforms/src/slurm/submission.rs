@@ -47,7 +47,8 @@ impl JobTime {
         let is_shortened = (time.runtime_ms, time.linger_ms) != (wanted_ms, linger_ms);
         let Some(limit) = limits.minutes.filter(|_| is_shortened) else { return Ok(time) };
         let sending_ms = UPLOAD_MS + adapter_protocol::wire::sending_ms(request.need.storage_bytes);
-        let added_ms = grace_ms.saturating_add(linger_ms).saturating_add(sending_ms);
+        let receiving_ms = adapter_protocol::wire::sending_ms(adapter_contract::job::runner_input_bytes(request));
+        let added_ms = grace_ms.saturating_add(linger_ms).saturating_add(sending_ms).saturating_add(receiving_ms);
         if request.max_runtime_ms.saturating_sub(added_ms) > limit * MINUTE_MS {
             let why = format!("Slurm limits jobs in pool {} to {limit} min", request.pool);
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
