@@ -9,7 +9,7 @@ use node_api::problem::{ApiError, Code};
 use node_mesh::{CallError, Endpoint, StreamClass};
 use std::error::Error;
 
-const COPIES: Endpoint<(), Vec<SignedBooking>> = Endpoint::new("bookings.copies").bytes_max(1 << 10, 4 << 20);
+const COPIES: Endpoint<(), Vec<SignedBooking>> = Endpoint::new("bookings.copies").bytes_max(1 << 10, 2 << 20);
 /// Maximum number of copies that a buyer returns, those that end last.
 const COPIES_MAX: usize = 1_000;
 
