@@ -85,11 +85,13 @@ impl Queued {
         }
     }
 
-    /// The region in which it reserves. It moves only for half the wait, because it loses its reservation.
-    fn home(&self, now: Monotonic, regions: &[MemberId]) -> Option<MemberId> {
+    /// The region in which it reserves. It moves only for half the wait, because it loses its reservation. Until there
+    /// are estimates, tasks are spread by their ids.
+    fn home(&self, now: Monotonic, id: TaskId, regions: &[MemberId]) -> Option<MemberId> {
+        let spread = id.0.iter().map(|byte| usize::from(*byte)).sum::<usize>() % regions.len().max(1);
         let listings = self.listings.iter().filter(|listing| regions.contains(&listing.member));
         let wait = |it: &&Listing| it.start.map_or(u64::MAX, |at| at.since_ms(now)) / (1 + u64::from(it.reserves));
-        listings.min_by_key(|it| (wait(it), !it.reserves)).map(|it| it.member).or(regions.first().copied())
+        listings.min_by_key(|it| (wait(it), !it.reserves)).map(|it| it.member).or(regions.get(spread).copied())
     }
 }
 
@@ -159,7 +161,7 @@ impl Origin {
             (listing_in(member).map_or(2, |it| u8::from(!it.reserves)), member.0.wrapping_sub(me.0))
         });
         regions.truncate(regions_at(position));
-        let home = queue.home(now.mono, &regions);
+        let home = queue.home(now.mono, id, &regions);
         for member in regions {
             let (reserves, has_calendar) = (Some(member) == home, out.supports(member, CALENDAR));
             let before = task.queue.listings.iter().copied().find(|listing| listing.member == member);

@@ -125,6 +125,8 @@ pub(in crate::negotiation) struct Calendar {
     /// The call of the task whose ask is being answered.
     answered_call: Option<Call>,
     reservations: Vec<Reservation>,
+    /// In each class that has all the reservations that it may have, the first task that went without.
+    unserved: BTreeMap<Place, (Claim, Way)>,
     /// The allocations in some classes, by server and then by latest end. They are valid until the provider changes.
     tenants: BTreeMap<Place, Vec<Tenant>>,
     tenants_changes: u64,
@@ -277,6 +279,7 @@ impl Provider {
         });
         calendar.reservations.retain_mut(|reservation| remap(&mut reservation.way));
         calendar.calls.clear();
+        calendar.unserved.clear();
         if !calendar.bookings.is_empty() {
             self.timers.arm(super::Due::Bookings, Monotonic::default());
         }

@@ -40,6 +40,7 @@ impl Provider {
         self.expire(now.mono);
         let held: BTreeSet<TaskId> = self.holds.keys().map(|attempt| attempt.task).collect();
         self.calendar.tenants.clear();
+        self.calendar.unserved.clear();
         // Calls only reduce it.
         let mut reclaimable = BTreeMap::new();
         for (_, task) in self.queue(now.mono) {
@@ -154,10 +155,15 @@ impl Provider {
             // Further reservations leave half of the class to the other tasks.
             let half = self.capacity.open_servers(way.place.0, way.place.1) as usize / 2;
             let is_allowed = count < self.calendar.policy.reservations_max
-                && (count == 0 || reserved.len() + way.ranks as usize <= half)
-                && (is_useful(&self.capacity.free(way.place.0, way.place.1), &way.each)
-                    || self.has_spot(way.place, |_| true));
+                && (count == 0 || reserved.len() + way.ranks as usize <= half);
             if !was_firm && !is_allowed {
+                if claim.host.is_none() && claim.span.booking.is_none() {
+                    self.calendar.unserved.entry(way.place).or_insert((*claim, *way));
+                }
+                continue;
+            }
+            let has_room = is_useful(&self.capacity.free(way.place.0, way.place.1), &way.each);
+            if !was_firm && !has_room && !self.has_spot(way.place, |_| true) {
                 continue;
             }
             self.load_tenants(now, way.place);
@@ -207,6 +213,6 @@ impl Provider {
 }
 
 /// Whether `free` has some of what a task of the size `each` mainly needs.
-fn is_useful(free: &Quantity, each: &Quantity) -> bool {
+pub(super) fn is_useful(free: &Quantity, each: &Quantity) -> bool {
     if each.chip_milli > 0 { free.chip_milli > 0 } else { free.cpu_milli > 0 }
 }

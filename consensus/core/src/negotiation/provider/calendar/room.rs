@@ -1,5 +1,6 @@
 //! Admission against the calendar: the servers that a task may take now without delaying a reservation.
 
+use super::review::is_useful;
 use super::{Place, Reservation, Span, Turn, Way};
 use crate::negotiation::amount::{elapsed_in_words, in_words_for};
 use crate::negotiation::capacity::{Placement, Seat, Slot};
@@ -127,6 +128,19 @@ impl Provider {
         self.calendar.reservations.iter().filter(binds).collect()
     }
 
+    /// Whether a task must leave the whole class to a smaller share or a higher priority, which waits with more tasks
+    /// than can reserve. Otherwise small tasks would keep every unreserved server, whatever the weights.
+    fn must_yield(&self, claim: &Claim, way: &Way) -> bool {
+        let Some((other, wanted)) = self.calendar.unserved.get(&way.place) else { return false };
+        let starts = self.calendar.reservations.iter().filter(|it| it.way.place == way.place).map(|it| it.start);
+        !claim.is_preemptible
+            && claim.span.booking.is_none()
+            && is_useful(&way.each, &wanted.each)
+            && self.calendar.listed.contains_key(&other.task)
+            && starts.max().is_some_and(|start| start < claim.end())
+            && self.turn(claim.now.mono, other, wanted).group < self.turn(claim.now.mono, claim, way).group
+    }
+
     /// The best servers that a task may take now, with `each` on each of `ranks`.
     pub(in crate::negotiation::provider) fn find_room(
         &self,
@@ -157,9 +171,11 @@ impl Provider {
         ranks: u32,
         claim: &Claim,
     ) -> impl Fn(u32) -> bool {
-        let reservations = self.reservations_against(claim, &Way { place, each: *each, ranks });
+        let way = Way { place, each: *each, ranks };
+        let (reservations, must_yield) = (self.reservations_against(claim, &way), self.must_yield(claim, &way));
         move |server| {
-            self.spares_loans(place, server, each, claim.end())
+            !must_yield
+                && self.spares_loans(place, server, each, claim.end())
                 && reservations.iter().all(|it| it.spares(server, each))
                 && !self.is_shut(place, server, claim)
         }
