@@ -6,7 +6,7 @@ import { call } from './ring';
 test('a file that is written in the terminal is downloaded from the files', async ({ page }) => {
   const id = await submit('entered', 'sleep 300');
   await openAs(page, 'submitter', `/tasks/${id}?tab=terminal`);
-  const terminal = page.getByRole('group', { name: 'Terminal' });
+  const terminal = page.getByRole('group', { name: 'Terminal' }).locator('.xterm-rows');
   await expect(terminal).toContainText('$');
   await page.keyboard.type("mkdir made; echo '<b>'$((6 * 7)) | tee made/page.html; exit 3\n");
   await expect(terminal).toContainText('<b>42');

@@ -26,7 +26,8 @@ causeway task run mpi.yaml --wait --logs
 prints 'sum 41' causeway logs mpi
 
 causeway workspace create lab --size 600MiB --memory 900M --storage 300M
-python3 -m venv client
+# The Python that the run has too.
+/usr/bin/python3 -m venv client
 client/bin/pip install --quiet websocket-client
 client/bin/pip download --quiet --dest wheels jupyterlab
 tar -c wheels | causeway exec lab -- sh -ec 'tar -x -C "$TMPDIR"; python3 -m venv .local
