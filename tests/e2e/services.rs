@@ -312,7 +312,8 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
             let text = content["example"].as_str().map(str::to_owned);
             (kind, text.unwrap_or_else(|| content["example"].to_string()))
         });
-        if operation.about["requestBody"].is_object() && body.is_none() {
+        // The body and the query of an upload in chunks depend on each other, so no example alone is valid.
+        if (operation.about["requestBody"].is_object() && body.is_none()) || operation.path.ends_with("/chunks") {
             continue;
         }
         let headers = vec![("If-Match".to_owned(), "\"1\"".to_owned())];
