@@ -39,6 +39,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30 * 86_400);
 const DRAFT_IDLE_MAX: Duration = Duration::from_secs(86_400);
 /// Eviction keeps a tenth of the disk free for other writers, up to this.
 const RESERVE_BYTES_MAX: u64 = 100 << 30;
+/// A folder that was used this recently is not evicted merely to keep that reserve.
+const RECENT: Duration = Duration::from_secs(3600);
 
 /// Why a folder cannot be cached.
 #[derive(Debug, thiserror::Error)]
@@ -345,11 +347,14 @@ impl FolderCache {
             (unwanted, state.reserved_bytes.saturating_add(bytes))
         };
         let used = folders.iter().map(|(_, folder)| folder.size_bytes).fold(coming, u64::saturating_add);
-        let kept_free = self.free_bytes_min.saturating_add((total / 10).min(RESERVE_BYTES_MAX));
-        let mut excess = used.saturating_sub(limit).max(kept_free.saturating_add(coming).saturating_sub(free));
+        let needed = self.free_bytes_min.saturating_add(coming);
+        let mut excess = used.saturating_sub(limit).max(needed.saturating_sub(free));
+        let mut lacking = needed.saturating_add((total / 10).min(RESERVE_BYTES_MAX)).saturating_sub(free);
         folders.sort_by_key(|(key, folder)| (!unwanted.contains(key), folder.used));
         for (key, folder) in folders.iter().filter(|(_, folder)| folder.runs == 0) {
-            if excess > 0 || unwanted.contains(key) || folder.used.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
+            let idle_max = if lacking > 0 { RECENT } else { IDLE_MAX };
+            if excess > 0 || unwanted.contains(key) || folder.used.elapsed().is_ok_and(|idle| idle > idle_max) {
+                lacking = lacking.saturating_sub(folder.size_bytes);
                 self.unlist(key)?;
                 excess = excess.saturating_sub(folder.size_bytes);
             }
