@@ -293,7 +293,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
 }
 
 /// Operations whose examples refer to resources that this node lacks. They parse, but are then rejected.
-const NAMES_OTHERS: &[&str] = &["workspaces_create", "identifiers_revise", "adapters_begin_test", "operations_begin"];
+const NAMES_OTHERS: &[&str] = &["volumes_create", "workspaces_create", "identifiers_revise", "adapters_begin_test", "operations_begin"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_are_accepted_and_responses_match_the_schema() {
@@ -310,7 +310,9 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
         let bodies = operation.about["requestBody"]["content"].as_object().cloned().unwrap_or_default();
         let body = bodies.into_iter().find(|(_, content)| !content["example"].is_null()).map(|(kind, content)| {
             let text = content["example"].as_str().map(str::to_owned);
-            (kind, text.unwrap_or_else(|| content["example"].to_string()))
+            let text = text.unwrap_or_else(|| content["example"].to_string());
+            // A series takes only points near the present.
+            (kind, text.replace("2027-01-31T09:00:00+08:00", &jiff::Timestamp::now().to_string()))
         });
         // The body and the query of an upload in chunks depend on each other, so no example alone is valid.
         if (operation.about["requestBody"].is_object() && body.is_none()) || operation.path.ends_with("/chunks") {

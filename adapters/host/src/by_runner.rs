@@ -75,7 +75,7 @@ fn ended_by_platform(view: &GatewayView, end: &RunEnd) -> RunEnd {
         Some(code) if view.state == RunState::Starting && is_refusal(code) => Reason::new(code, detail),
         // NVIDIA's container hook reports a driver that is too old for the image only in its message.
         _ if !view.known_runner && detail.contains("nvidia-container-cli: requirement error") => {
-            Reason::new(ReasonCode::BackendUnsupported, detail)
+            Reason::new(ReasonCode::ChipUnavailable, detail)
         }
         _ if !view.known_runner => {
             let code = end.exit_code.map(|code| format!(" with exit code {code}")).unwrap_or_default();

@@ -71,6 +71,7 @@ pub struct VolumeSize {
 
 /// A lasting volume. Start from `default()`, because fields may be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = LastingVolumeView)]
 #[non_exhaustive]
 pub struct VolumeView {
     /// The id that its receipts and its backend use.

@@ -160,6 +160,15 @@ export interface paths {
 		put: operations["artifacts_put"];
 		head: operations["artifacts_head"];
 	};
+	"/v1/artifacts/{digest}/chunks": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["artifacts_continue_upload"];
+		post: operations["artifacts_begin_upload"];
+	};
 	"/v1/artifacts/{digest}/places": {
 		parameters: {
 			query?: never;
@@ -215,6 +224,47 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["audit_verify"];
+	};
+	"/v1/booking-offers": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["bookings_offers"];
+	};
+	"/v1/bookings": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["bookings_list"];
+		post: operations["bookings_create"];
+	};
+	"/v1/bookings/{booking}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["bookings_get"];
+	};
+	"/v1/bookings/{booking}/cancel": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["bookings_cancel"];
+	};
+	"/v1/bookings/{booking}/extend": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["bookings_extend"];
 	};
 	"/v1/budgets": {
 		parameters: {
@@ -381,6 +431,58 @@ export interface paths {
 		};
 		get: operations["credit_history"];
 	};
+	"/v1/dataset-cache": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_cache"];
+		put: operations["datasets_set_cache"];
+	};
+	"/v1/dataset-cache/guests/{region}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["datasets_drop_guest"];
+	};
+	"/v1/datasets": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_list"];
+	};
+	"/v1/datasets/{dataset}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_get"];
+		put: operations["datasets_put"];
+		delete: operations["datasets_delete"];
+	};
+	"/v1/datasets/{dataset}/copies/{region}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["datasets_copy"];
+		delete: operations["datasets_delete_copy"];
+	};
+	"/v1/datasets/{dataset}/fetch": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_fetch"];
+	};
 	"/v1/dictionary": {
 		parameters: {
 			query?: never;
@@ -465,6 +567,22 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["pools_evict"];
+	};
+	"/v1/hosted-volumes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_list_hosted"];
+	};
+	"/v1/hosted-volumes/{volume}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["volumes_delete_hosted"];
 	};
 	"/v1/hosts": {
 		parameters: {
@@ -1189,6 +1307,15 @@ export interface paths {
 		};
 		post: operations["pools_drain"];
 	};
+	"/v1/pools/{pool}/exec": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_get_exec"];
+		put: operations["pools_set_exec"];
+	};
 	"/v1/pools/{pool}/inventory": {
 		parameters: {
 			query?: never;
@@ -1197,6 +1324,16 @@ export interface paths {
 		};
 		get: operations["pools_inventory"];
 	};
+	"/v1/pools/{pool}/series": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_series"];
+		post: operations["pools_add_points"];
+		delete: operations["pools_remove_series"];
+	};
 	"/v1/pools/{pool}/signal": {
 		parameters: {
 			query?: never;
@@ -1204,6 +1341,15 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["pools_signal"];
+	};
+	"/v1/pools/{pool}/spot": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_set_spot"];
+		delete: operations["pools_remove_spot"];
 	};
 	"/v1/pools/{pool}/uncordon": {
 		parameters: {
@@ -1691,6 +1837,22 @@ export interface paths {
 		};
 		get: operations["tasks_explain"];
 	};
+	"/v1/tasks/{id}/file": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_file"];
+	};
+	"/v1/tasks/{id}/folder": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_folder"];
+	};
 	"/v1/tasks/{id}/logs": {
 		parameters: {
 			query?: never;
@@ -1755,6 +1917,14 @@ export interface paths {
 		};
 		post: operations["tasks_retry"];
 	};
+	"/v1/tasks/{id}/stream": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_stream"];
+	};
 	"/v1/tasks/{id}/ticket": {
 		parameters: {
 			query?: never;
@@ -1762,6 +1932,22 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["tasks_ticket"];
+	};
+	"/v1/tasks/{id}/transfer": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_transfer"];
+	};
+	"/v1/tasks/{id}/usage": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_task_usage"];
 	};
 	"/v1/tasks:counts": {
 		parameters: {
@@ -1840,6 +2026,49 @@ export interface paths {
 		};
 		put: operations["users_set_password"];
 	};
+	"/v1/volume-quotas": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_list_quotas"];
+	};
+	"/v1/volume-quotas/partners/{region}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["volumes_set_partner_quota"];
+	};
+	"/v1/volume-quotas/projects/{project}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["volumes_set_project_quota"];
+	};
+	"/v1/volumes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_list"];
+		post: operations["volumes_create"];
+	};
+	"/v1/volumes/{volume}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_get"];
+		delete: operations["volumes_delete"];
+		patch: operations["volumes_resize"];
+	};
 	"/v1/vouchers": {
 		parameters: {
 			query?: never;
@@ -1898,6 +2127,14 @@ export interface paths {
 		};
 		post: operations["workers_drain"];
 	};
+	"/v1/workers/{worker}/network": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["workers_set_network"];
+	};
 	"/v1/workers/{worker}/uncordon": {
 		parameters: {
 			query?: never;
@@ -1913,6 +2150,40 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["workers_invite"];
+	};
+	"/v1/workspaces": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["workspaces_list"];
+		post: operations["workspaces_create"];
+	};
+	"/v1/workspaces/{workspace}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["workspaces_get"];
+		delete: operations["workspaces_delete"];
+	};
+	"/v1/workspaces/{workspace}/start": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workspaces_start"];
+	};
+	"/v1/workspaces/{workspace}/stop": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workspaces_stop"];
 	};
 	"/version": {
 		parameters: {
@@ -1975,6 +2246,9 @@ export interface components {
 			pools?: string[];
 			prices?: components["schemas"]["PriceChanges"];
 			skip_job?: boolean;
+		};
+		AddPoints: {
+			points: components["schemas"]["SeriesPoint"][];
 		};
 		AdditionState: "running" | "succeeded" | "failed" | "cancelled";
 		AdditionStep: "connect" | "pools" | "gateway" | "job" | "register";
@@ -2185,6 +2459,40 @@ export interface components {
 			volumes?: components["schemas"]["VolumeRequest"][];
 			webhook?: components["schemas"]["Webhook"] | null;
 		};
+		BookingExtension: {
+			price_hour_micro_max?: number | null;
+			until: string;
+		};
+		BookingOfferView: {
+			chip_milli: number;
+			chip_model?: string | null;
+			class: string;
+			cpu_milli: number;
+			currency: string;
+			delayed: boolean;
+			from: string;
+			memory_bytes: number;
+			pool: string;
+			price_hour_micro: number;
+			region: string;
+			servers: number;
+			total_micro: number;
+			until: string;
+		};
+		BookingOffers: {
+			items: components["schemas"]["BookingOfferView"][];
+			unreachable: string[];
+		};
+		BookingState: "requested" | "confirmed" | "active" | "ended" | "cancelled" | "refused";
+		BookingView: {
+			buyer: string;
+			id: string;
+			name?: string | null;
+			problem?: string | null;
+			project?: string | null;
+			state: components["schemas"]["BookingState"];
+			terms: components["schemas"]["BookingOfferView"];
+		};
 		Budget: {
 			amount_minor: number;
 			currency: string;
@@ -2235,6 +2543,7 @@ export interface components {
 		} | {
 			verdict: "not_comparable";
 		};
+		CapacityKind: "guaranteed" | "spot" | "auto";
 		CapacityRow: {
 			chip_pooling_rate?: number | null;
 			chip_utilisation?: number | null;
@@ -2270,6 +2579,11 @@ export interface components {
 			failure?: string | null;
 			instead?: string | null;
 			state: string;
+		};
+		ChangeSpot: {
+			discount_permille?: number | null;
+			min_runtime_ms?: number | null;
+			notice_ms?: number | null;
 		};
 		ChangedDecision: {
 			after?: string | null;
@@ -2316,6 +2630,7 @@ export interface components {
 			task: string;
 		};
 		ChargingTermsView: {
+			declared_chips?: boolean;
 			egress_bytes_max: number;
 			egress_gib_micro: number;
 			rates: components["schemas"]["RatePeriodView"][];
@@ -2365,6 +2680,16 @@ export interface components {
 			kind?: components["schemas"]["ChipKind"] | null;
 			milli?: number | null;
 			model?: string | null;
+		};
+		ChipUsageView: {
+			load_permille?: number | null;
+			memory_bytes?: number | null;
+			memory_total_bytes?: number | null;
+			power_mw?: number | null;
+		};
+		ChunkRange: {
+			from: number;
+			to: number;
 		};
 		ClassField: "servers" | "cpu_model" | "cores" | "memory" | "storage" | "chips";
 		ClassForm: {
@@ -2553,6 +2878,46 @@ export interface components {
 			certificate?: string | null;
 			region: string;
 			url?: string | null;
+		};
+		DatasetCacheSettings: {
+			guest_bytes_max?: number | null;
+			shared_dir?: string | null;
+			shared_pools?: string[];
+			shared_size_bytes?: number | null;
+			size_bytes?: number | null;
+		};
+		DatasetCacheView: {
+			guest_bytes: number;
+			guest_limit_bytes: number;
+			items: components["schemas"]["HeldDatasetView"][];
+			limit_bytes: number;
+			settings: components["schemas"]["DatasetCacheSettings"];
+			used_bytes: number;
+		};
+		DatasetCopyView: {
+			detail?: string | null;
+			done_bytes: number;
+			failed: boolean;
+			region: string;
+		};
+		DatasetView: {
+			cached_in: string[];
+			classifications: string[];
+			copying: components["schemas"]["DatasetCopyView"][];
+			created_at: string;
+			created_by: string;
+			digest?: string | null;
+			files?: number | null;
+			name: string;
+			pools: string[];
+			project: string;
+			reference: string;
+			residency: string[];
+			site_folder?: string | null;
+			size_bytes?: number | null;
+			stored_in: string[];
+			task?: string | null;
+			version: number;
 		};
 		DatedLedgerEntry: components["schemas"]["LedgerEntryView"] & {
 			date?: string;
@@ -2778,6 +3143,13 @@ export interface components {
 			server: number;
 			task: string;
 		};
+		HeldDatasetView: {
+			label: string;
+			place: string;
+			runs: number;
+			size_bytes: number;
+			used_at: string;
+		};
 		HostFault: {
 			chip?: string | null;
 			host: string;
@@ -2892,11 +3264,14 @@ export interface components {
 		};
 		InputFile: {
 			digest?: components["schemas"]["ContentDigest"] | null;
+			exclude?: string[];
 			executable?: boolean;
 			folder?: boolean;
 			from?: string | null;
+			include?: string[];
 			path: string;
 			size_bytes?: number | null;
+			token_secret?: string;
 		};
 		InventoryView: {
 			pool: components["schemas"]["PoolView"];
@@ -3196,11 +3571,32 @@ export interface components {
 			payee: string;
 			payer: string;
 		};
+		NetworkedWorker: components["schemas"]["WorkerView"] & components["schemas"]["WorkerNetwork"];
 		NewAppeal: {
 			entry: number;
 			holder?: string | null;
 			reason: string;
 			subject?: string | null;
+		};
+		NewBooking: {
+			class: string;
+			currency: string;
+			duration_s: number;
+			from?: string | null;
+			name: string;
+			pool: string;
+			price_hour_micro_max: number;
+			region: string;
+			servers: number;
+		};
+		NewDataset: {
+			classifications?: string[] | null;
+			digest?: string | null;
+			files?: number | null;
+			pools?: string[];
+			residency?: string[] | null;
+			site_folder?: string | null;
+			size_bytes?: number | null;
 		};
 		NewGrant: {
 			group?: string | null;
@@ -3282,6 +3678,13 @@ export interface components {
 			password?: string | null;
 			service?: boolean;
 		};
+		NewVolume: {
+			host?: string | null;
+			name: string;
+			pool?: string | null;
+			region?: string | null;
+			size_bytes: number;
+		};
 		NewVoucher: {
 			amount_micro: number;
 			currency: string;
@@ -3290,6 +3693,13 @@ export interface components {
 			issuer: string;
 			partner?: string | null;
 			project?: string | null;
+		};
+		NewWorkspace: {
+			name: string;
+			pool?: string | null;
+			region?: string | null;
+			size_bytes?: number | null;
+			spec?: components["schemas"]["WorkspaceSpec"];
 		};
 		Nothing: Record<string, never>;
 		Notification: {
@@ -3556,6 +3966,19 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_BookingView: {
+			items: {
+				buyer: string;
+				id: string;
+				name?: string | null;
+				problem?: string | null;
+				project?: string | null;
+				state: components["schemas"]["BookingState"];
+				terms: components["schemas"]["BookingOfferView"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_BudgetView: {
 			items: {
 				currency: string;
@@ -3675,6 +4098,29 @@ export interface components {
 				ratings: components["schemas"]["CreditRating"][];
 				score: number;
 				subject: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_DatasetView: {
+			items: {
+				cached_in: string[];
+				classifications: string[];
+				copying: components["schemas"]["DatasetCopyView"][];
+				created_at: string;
+				created_by: string;
+				digest?: string | null;
+				files?: number | null;
+				name: string;
+				pools: string[];
+				project: string;
+				reference: string;
+				residency: string[];
+				site_folder?: string | null;
+				size_bytes?: number | null;
+				stored_in: string[];
+				task?: string | null;
+				version: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -3866,6 +4312,11 @@ export interface components {
 				state: string;
 				version?: string | null;
 			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_NetworkedWorker: {
+			items: (components["schemas"]["WorkerView"] & components["schemas"]["WorkerNetwork"])[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -4077,6 +4528,7 @@ export interface components {
 				has_tariff?: boolean;
 				price_warnings?: components["schemas"]["PriceWarning"][];
 				require_chips?: boolean;
+				spot?: components["schemas"]["SpotView"] | null;
 				unpriced?: boolean;
 			})[];
 			next_page_token?: string | null;
@@ -4319,6 +4771,7 @@ export interface components {
 				};
 				egress_gib_micro?: number;
 				server_hour_micro?: number;
+				spot?: components["schemas"]["SpotView"] | null;
 				storage_tib_hour_micro?: number;
 			})[];
 			next_page_token?: string | null;
@@ -4445,6 +4898,16 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_VolumeQuotaView: {
+			items: {
+				kind: string;
+				limit_bytes?: number | null;
+				name: string;
+				used_bytes: number;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_VolumeView: {
 			items: {
 				class: string;
@@ -4476,22 +4939,20 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
-		Page_WorkerView: {
+		Page_WorkspaceView: {
 			items: {
-				address?: string | null;
-				capacity?: components["schemas"]["QuantityView"] | null;
-				chip_model?: string | null;
-				class?: string | null;
-				drained: boolean;
-				joined_at: string;
+				created_at: string;
+				created_by: string;
+				detail?: string | null;
 				name: string;
-				notes: string[];
-				pool: string;
-				runs: number;
-				runs_images: boolean;
-				server?: number | null;
-				state: components["schemas"]["WorkerState"];
-				version?: string | null;
+				project: string;
+				region: string;
+				spec: components["schemas"]["WorkspaceSpec"];
+				state: components["schemas"]["WorkspaceState"];
+				stops_in_s?: number | null;
+				task?: string | null;
+				volume: string;
+				without_chips: boolean;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4766,6 +5227,9 @@ export interface components {
 			state: components["schemas"]["PoolLifeCycle"];
 			values?: components["schemas"]["ClassValue"][];
 		};
+		PoolExec: {
+			allowed: boolean;
+		};
 		PoolForm: {
 			backend?: string | null;
 			carbon?: string | null;
@@ -4882,7 +5346,9 @@ export interface components {
 			summary: string;
 		};
 		PricedPlanView: components["schemas"]["PlanView"] & {
+			declared_chips?: string[];
 			purchase?: components["schemas"]["PurchaseView"] | null;
+			starts?: components["schemas"]["StartsView"] | null;
 		};
 		PricedPool: components["schemas"]["PoolView"] & {
 			class_prices?: {
@@ -4892,6 +5358,7 @@ export interface components {
 			has_tariff?: boolean;
 			price_warnings?: components["schemas"]["PriceWarning"][];
 			require_chips?: boolean;
+			spot?: components["schemas"]["SpotView"] | null;
 			unpriced?: boolean;
 		};
 		ProbeResources: {
@@ -4955,14 +5422,17 @@ export interface components {
 			chip_milli: number;
 			chip_model?: string | null;
 			cpu_milli: number;
+			declared_chips?: boolean;
 			defaults: string[];
 			max_runtime_s: number;
 			memory_bytes: number;
 			placed: boolean;
+			preemptions?: number;
 			price?: components["schemas"]["PurchasePrice"] | null;
 			ranks: number;
 			refusal?: components["schemas"]["ReasonView"] | null;
 			region?: string | null;
+			spot?: components["schemas"]["SpotView"] | null;
 			storage_bytes: number;
 		};
 		Quantity: {
@@ -5001,6 +5471,13 @@ export interface components {
 			running_tasks: components["schemas"]["LimitView"];
 			stored_bytes: components["schemas"]["LimitView"];
 			weight: number;
+		};
+		RankUsageView: {
+			chips: components["schemas"]["ChipUsageView"][];
+			cpu_milli?: number | null;
+			disk_bytes?: number | null;
+			memory_bytes?: number | null;
+			rank: number;
 		};
 		RatePeriodView: {
 			from: string;
@@ -5269,6 +5746,17 @@ export interface components {
 			force?: boolean;
 			signing_key: string;
 		};
+		RunFileView: {
+			is_folder: boolean;
+			modified_at: string;
+			name: string;
+			size_bytes: number;
+		};
+		RunFolderView: {
+			entries: components["schemas"]["RunFileView"][];
+			path: string;
+			truncated: boolean;
+		};
 		RunReportView: {
 			kept: components["schemas"]["ArtifactView"][];
 			kept_until?: string | null;
@@ -5333,9 +5821,10 @@ export interface components {
 		};
 		Scope: "pool" | "node" | "chips" | "chip";
 		ScratchVolume: {
+			home?: boolean;
 			name: string;
 			path: string;
-			size: components["schemas"]["ByteSize"];
+			size?: components["schemas"]["ByteSize"];
 		};
 		SecretValue: {
 			value: string;
@@ -5345,6 +5834,19 @@ export interface components {
 			project: string;
 			updated_at: string;
 			updated_by: string;
+		};
+		SeriesPoint: {
+			carbon_g_per_kwh?: number | null;
+			chip_hour_micro?: number | null;
+			cpu_core_hour_micro?: number | null;
+			memory_gib_hour_micro?: number | null;
+			time: string;
+		};
+		SeriesView: {
+			currency: string;
+			hours: components["schemas"]["SeriesPoint"][];
+			known_hours: number;
+			last_known?: string | null;
 		};
 		ServerAttributes: {
 			cores: number;
@@ -5402,6 +5904,7 @@ export interface components {
 			price_hour_micro?: number | null;
 			provider_key: string;
 			result?: string | null;
+			spot?: components["schemas"]["SpotView"] | null;
 			start_in_ms?: number | null;
 			wall_ms?: number | null;
 		};
@@ -5420,7 +5923,28 @@ export interface components {
 			accounts: components["schemas"]["PartnerAccount"][];
 			shares: components["schemas"]["PartnerShare"][];
 		};
+		SpotView: {
+			discount_permille: number;
+			min_runtime_ms: number;
+			notice_ms: number;
+		};
 		StableKey: string;
+		StartTime: string;
+		StartView: {
+			at: string;
+			co2e_g: number;
+			cost_micro: number;
+			currency: string;
+			pool: string;
+			region: string;
+		};
+		StartWorkspace: {
+			without_chips?: boolean;
+		};
+		StartsView: {
+			best: components["schemas"]["StartView"];
+			now?: components["schemas"]["StartView"] | null;
+		};
 		StatedCapacity: {
 			gflops: number;
 			precision: components["schemas"]["Precision"];
@@ -5562,6 +6086,7 @@ export interface components {
 			};
 			egress_gib_micro?: number;
 			server_hour_micro?: number;
+			spot?: components["schemas"]["SpotView"] | null;
 			storage_tib_hour_micro?: number;
 		};
 		TariffFile: {
@@ -5629,7 +6154,9 @@ export interface components {
 			after_any?: string[];
 			args?: string[] | null;
 			array?: components["schemas"]["TaskArray"] | null;
+			booking?: string | null;
 			budget?: components["schemas"]["Budget"] | null;
+			capacity?: components["schemas"]["CapacityKind"] | null;
 			checkpoint?: components["schemas"]["Checkpoint"] | null;
 			command?: string[];
 			deadline?: components["schemas"]["DurationText"] | null;
@@ -5650,15 +6177,27 @@ export interface components {
 			on_partition?: components["schemas"]["OnPartition"];
 			outputs?: components["schemas"]["OutputFile"][];
 			placement?: components["schemas"]["Placement"];
+			price_per_tonne?: number | null;
 			priority?: number;
 			ranks?: number;
 			resources?: components["schemas"]["Resources"];
 			retry?: components["schemas"]["Retry"];
 			secrets?: string[];
+			start?: components["schemas"]["StartTime"] | null;
 			user?: components["schemas"]["ImageUser"] | null;
 			variants?: components["schemas"]["Variant"][];
 			volumes?: components["schemas"]["ScratchVolume"][];
 			workdir?: string | null;
+		};
+		TaskUsageView: {
+			chip_energy_mwh?: number | null;
+			chips_idle: boolean;
+			chips_idle_s: number;
+			history: components["schemas"]["UsagePoint"][];
+			now?: components["schemas"]["UsagePoint"] | null;
+			ranks: components["schemas"]["RankUsageView"][];
+			recent: components["schemas"]["UsagePoint"][];
+			summary?: components["schemas"]["UsagePoint"] | null;
 		};
 		TaskView: {
 			array?: components["schemas"]["ArrayView"] | null;
@@ -5780,6 +6319,29 @@ export interface components {
 			project?: string | null;
 			reference: string;
 		};
+		TransferView: {
+			bytes_per_second: number;
+			done_bytes: number;
+			region?: string | null;
+			reused_bytes: number;
+			seconds_left?: number | null;
+			total_bytes: number;
+		};
+		UploadView: {
+			is_stored: boolean;
+			missing: components["schemas"]["ChunkRange"][];
+			next_chunk: number;
+		};
+		UsagePoint: {
+			at: string;
+			chip_load_permille?: number | null;
+			chip_memory_bytes?: number | null;
+			chip_power_mw?: number | null;
+			cpu_milli?: number | null;
+			disk_bytes?: number | null;
+			measured_ms: number;
+			memory_bytes?: number | null;
+		};
 		UsageRow: {
 			chip_hours_micro: number;
 			co2e_mg?: number | null;
@@ -5836,11 +6398,24 @@ export interface components {
 			region: string;
 			version: string;
 		};
+		VolumeQuotaChange: {
+			limit_bytes?: number | null;
+		};
+		VolumeQuotaView: {
+			kind: string;
+			limit_bytes?: number | null;
+			name: string;
+			used_bytes: number;
+		};
 		VolumeRequest: {
 			class?: string;
 			name: string;
 			size_bytes: number;
 		};
+		VolumeSize: {
+			size_bytes: number;
+		};
+		VolumeState: "ready" | "creating" | "lost" | "deleting" | "deleted";
 		VolumeView: {
 			class: string;
 			free_bytes: number;
@@ -5882,6 +6457,10 @@ export interface components {
 			pool: string;
 			token: string;
 		};
+		WorkerNetwork: {
+			domain?: string | null;
+			rank_address?: string | null;
+		};
 		WorkerState: "ready" | "not_ready" | "draining" | "drained" | "offline";
 		WorkerView: {
 			address?: string | null;
@@ -5898,6 +6477,34 @@ export interface components {
 			server?: number | null;
 			state: components["schemas"]["WorkerState"];
 			version?: string | null;
+		};
+		WorkspaceSpec: {
+			cpu?: string | null;
+			env?: {
+				[key: string]: string;
+			};
+			gpus?: string | null;
+			idle_after_s?: number | null;
+			image?: string | null;
+			max_runtime?: string | null;
+			memory?: string | null;
+			secrets?: string[];
+			storage?: string | null;
+		};
+		WorkspaceState: "starting" | "running" | "stopping" | "stopped";
+		WorkspaceView: {
+			created_at: string;
+			created_by: string;
+			detail?: string | null;
+			name: string;
+			project: string;
+			region: string;
+			spec: components["schemas"]["WorkspaceSpec"];
+			state: components["schemas"]["WorkspaceState"];
+			stops_in_s?: number | null;
+			task?: string | null;
+			volume: string;
+			without_chips: boolean;
 		};
 	};
 	responses: {
@@ -6879,6 +7486,85 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	artifacts_continue_upload: {
+		parameters: {
+			query: {
+				from: number;
+				to: number;
+			};
+			header?: never;
+			path: {
+				digest: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/octet-stream": string;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["UploadView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	artifacts_begin_upload: {
+		parameters: {
+			query: {
+				size_bytes: number;
+			};
+			header?: never;
+			path: {
+				digest: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/octet-stream": string;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["UploadView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	tasks_datum_places: {
 		parameters: {
 			query?: {
@@ -7103,6 +7789,194 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	bookings_offers: {
+		parameters: {
+			query?: {
+				chip_model?: string;
+				chips?: number;
+				servers?: number;
+				from?: string;
+				duration_s?: number;
+				region?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingOffers"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	bookings_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	bookings_create: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewBooking"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	bookings_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				booking: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	bookings_cancel: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				booking: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	bookings_extend: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				booking: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["BookingExtension"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	budgets_list: {
@@ -7898,6 +8772,325 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	datasets_cache: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetCacheView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_set_cache: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DatasetCacheSettings"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetCacheView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	datasets_drop_guest: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				region: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_list: {
+		parameters: {
+			query?: {
+				name?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_put: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+			};
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewDataset"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	datasets_delete: {
+		parameters: {
+			query?: {
+				force?: boolean;
+			};
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_copy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+				region: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_delete_copy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+				region: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_fetch: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	dictionary_get: {
 		parameters: {
 			query?: {
@@ -8357,6 +9550,60 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	volumes_list_hosted: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_VolumeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_delete_hosted: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	hosts_list: {
@@ -11942,6 +13189,72 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	pools_get_exec: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolExec"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_set_exec: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PoolExec"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolExec"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	pools_inventory: {
 		parameters: {
 			query?: never;
@@ -11959,6 +13272,99 @@ export interface operations {
 				content: {
 					"application/json": components["schemas"]["InventoryView"];
 				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_series: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SeriesView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_add_points: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["AddPoints"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SeriesView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_remove_series: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
 			};
 			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
@@ -12006,6 +13412,70 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	pools_set_spot: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ChangeSpot"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SpotView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_remove_spot: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	pools_uncordon: {
@@ -14305,6 +15775,70 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_file: {
+		parameters: {
+			query?: {
+				path?: string;
+				rank?: number;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/octet-stream": string;
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_folder: {
+		parameters: {
+			query?: {
+				path?: string;
+				rank?: number;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RunFolderView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_logs: {
 		parameters: {
 			query?: {
@@ -14572,6 +16106,37 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	tasks_stream: {
+		parameters: {
+			query?: {
+				target?: string;
+				rank?: number;
+				csrf_token?: string;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			101: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_ticket: {
 		parameters: {
 			query?: never;
@@ -14607,6 +16172,64 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	tasks_transfer: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TransferView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_task_usage: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskUsageView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	tasks_counts: {
@@ -15045,6 +16668,272 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	volumes_list_quotas: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_VolumeQuotaView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_set_partner_quota: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				region: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeQuotaChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeQuotaView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	volumes_set_project_quota: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeQuotaChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeQuotaView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	volumes_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_VolumeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_create: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewVolume"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeView"];
+				};
+			};
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	volumes_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_delete: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_resize: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeSize"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	prepaid_vouchers: {
 		parameters: {
 			query?: {
@@ -15206,7 +17095,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_WorkerView"];
+					"application/json": components["schemas"]["Page_NetworkedWorker"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15232,7 +17121,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["WorkerView"];
+					"application/json": components["schemas"]["NetworkedWorker"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15295,6 +17184,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["WorkerView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workers_set_network: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["WorkerNetwork"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["NetworkedWorker"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15382,6 +17308,190 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	workspaces_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workspaces_create: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewWorkspace"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workspaces_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workspaces_delete: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	workspaces_start: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["StartWorkspace"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workspaces_stop: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	node_version: {

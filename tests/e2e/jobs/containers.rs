@@ -139,6 +139,7 @@ async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
     let done = end(&ring, &id).await;
     assert_eq!(done["state"], "succeeded", "its only attempt was used: {done}");
     assert_eq!(printed(&ring, &id).await, "/usr/local/cuda/compat:/usr/local/nvidia/lib64\n");
+    assert_eq!(events().matches("run_ended").count(), 2, "the old driver was tried again: {}", events());
     let purchase = client.get(&format!("/v1/tasks/{id}/purchase"), vec![]).await.unwrap();
     assert_eq!(purchase["declared_chips"], false, "{purchase}");
 }
@@ -236,7 +237,16 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
         let id = start(&ring, &stored).await;
         assert_eq!(end(&ring, &id).await["state"], "succeeded");
     }
-    assert_fails(&ring, &task("never-allowed", &closed, "true"), "transfer_failed").await;
+    let mut unstored = task("never-allowed", &closed, "true");
+    unstored["max_runtime"] = json!("1m");
+    assert_fails(&ring, &unstored, "transfer_failed").await;
+    unstored["max_runtime"] = json!("1d");
+    let id = start(&ring, &unstored).await;
+    let events = || ok(&ring, 0, &format!("task events {id}"));
+    let waits = until(WAIT_TIMEOUT, || async { events().contains("waiting for the registry") }).await;
+    assert!(waits.is_ok(), "{}", events());
+    ok(&ring, 0, &format!("task cancel {id}"));
+    assert_eq!(end(&ring, &id).await["state"], "cancelled");
     until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
     assert_eq!(shell(dir, "./podman ps --all --quiet"), "");
 }

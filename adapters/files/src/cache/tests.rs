@@ -1,3 +1,5 @@
+//! Tests of the cache of folders.
+
 use super::*;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 

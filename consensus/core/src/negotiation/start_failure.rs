@@ -16,6 +16,7 @@ pub fn start_failure(pool: &str, reason: Reason) -> Reason {
             | ReasonCode::PoolCordoned
             | ReasonCode::AdapterDown
             | ReasonCode::BackendUnsupported
+            | ReasonCode::ChipUnavailable
             | ReasonCode::NotPermitted
     );
     if !is_platforms {

@@ -43,6 +43,10 @@ pub(crate) const OVERLAY: &str = "overlay";
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long a registry may take to name the layers of an image that this machine has already.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between pulls of an image that is not stored, while its registry is down.
+const REGISTRY_RETRY: Duration = Duration::from_secs(5);
+/// The longest wait for such a registry.
+const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// An image that is unpacked in [`IMAGES`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -158,6 +162,8 @@ pub(crate) struct Pull<'a> {
     pub options: &'a ImageOptions,
     pub runs_dir: &'a Path,
     pub folder: &'a RunFolder,
+    /// The longer the run, the longer it waits for a registry that is down.
+    pub max_runtime: Duration,
 }
 
 impl Pull<'_> {
@@ -187,7 +193,22 @@ impl Pull<'_> {
         let record = NameRecord::of(self.runs_dir, reference, self.login);
         let (stored, logins) = (record.read(), engine::logins(reference, self.login, self.options)?);
         let timeout = stored.is_some().then_some(REGISTRY_TIMEOUT);
-        match (session.pull(reference, &logins, timeout, &|text: String| self.progress(&text))?, stored) {
+        let give_up = std::time::Instant::now() + (self.max_runtime / 60).min(REGISTRY_WAIT_MAX);
+        let pulled = loop {
+            match session.pull(reference, &logins, timeout, &|text: String| self.progress(&text))? {
+                Err(PullFailure::Unavailable(reason))
+                    if stored.is_none()
+                        && reason.code == ReasonCode::TransferFailed
+                        && std::time::Instant::now() + REGISTRY_RETRY < give_up =>
+                {
+                    self.progress(&format!("waiting for the registry: {}", reason.detail));
+                    std::thread::sleep(REGISTRY_RETRY);
+                    session.cancel.check()?;
+                }
+                pulled => break pulled,
+            }
+        };
+        match (pulled, stored) {
             (Ok(()), _) => {
                 let image = session.inspect(reference)?;
                 record.write(&image, session.folder)?;

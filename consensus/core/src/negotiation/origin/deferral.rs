@@ -76,11 +76,11 @@ impl Origin {
         let Some(way) = task.need.variants.first().filter(|_| !starts.is_empty()) else { return false };
 
         let kind = usize::from(has_chips(&task.need));
-        if !self.deferrals.tasks.contains_key(&id) {
+        if let std::collections::btree_map::Entry::Vacant(entry) = self.deferrals.tasks.entry(id) {
             // Only the part within the window competes for it.
             let hours = task.need.max_runtime_ms.min(WINDOW_MS) as f64 / HOUR_MS as f64;
             let work = (units(&size_range(way)[0], kind == 1) as f64 * hours) as u32;
-            self.deferrals.tasks.insert(id, (kind, work.into()));
+            entry.insert((kind, work.into()));
             self.deferrals.own[kind] += u64::from(work);
             self.timers.arm_once(Due::Backlog, now.mono.plus_ms(1_000));
         }

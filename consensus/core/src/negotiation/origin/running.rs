@@ -514,7 +514,7 @@ fn is_retryable(task: &Task, outcome: &RunOutcome) -> bool {
     let code = outcome.exit_code.or(signal.map(|signal| signal.saturating_add(128)));
     let by_code = code.is_some_and(|code| task.retry.on_exit.contains(&code));
     by_code
-        || task.cause == Cause::BookingEnd
+        || matches!(task.cause, Cause::BookingEnd | Cause::StartFailure)
         || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
 }
 

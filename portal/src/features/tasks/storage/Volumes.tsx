@@ -58,7 +58,7 @@ const states = enumeration({
   deleted: ['Deleted by its region', '已被所在区域删除', 'warning'],
 });
 
-type Volume = Schema['VolumeView'];
+type Volume = Schema['LastingVolumeView'];
 
 interface Draft {
   name: string;

@@ -22,7 +22,10 @@ const STARTS_MAX: usize = 256;
 const STEP_MS: u64 = 300_000;
 
 /// When each open server of a class is free of runs, and the spans for which it is sold.
-struct Availability(Vec<(u32, Timestamp, Vec<(Timestamp, Timestamp)>)>);
+struct Availability(Vec<(u32, Timestamp, Periods)>);
+
+/// Periods of time, each with its start and end.
+type Periods = Vec<(Timestamp, Timestamp)>;
 
 impl Availability {
     /// The servers that are free throughout a span.
