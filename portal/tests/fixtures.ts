@@ -1,7 +1,7 @@
 // Every test fails on a console error that it did not announce, and can check a page with axe.
 import { expect, test as base } from '@playwright/test';
 import axe from 'axe-core';
-import { call, node, PASSWORD } from './ring';
+import { call, HOME, node, PASSWORD } from './ring';
 
 export { expect };
 
@@ -63,7 +63,7 @@ export async function fillDialog(page, button, fields = {}) {
 }
 
 /** Submits a shell script and returns the task's id. */
-export async function submit(name, script, more = {}) {
+export async function submit(name, script, more = {}, project?) {
   const task = { name, command: ['sh', '-c', script], resources: { cpu: 1, memory: '256Mi' }, ...more };
-  return (await call('POST', '/v1/tasks', task)).id;
+  return (await call('POST', '/v1/tasks', task, HOME, project)).id;
 }

@@ -4,7 +4,7 @@ import { expect, openAs, submit, test } from './fixtures';
 import { call } from './ring';
 
 test('a file that is written in the terminal is downloaded from the files', async ({ page }) => {
-  const id = await submit('entered', 'sleep 300');
+  const id = await submit('entered', 'sleep 300', {}, 'browser');
   await openAs(page, 'submitter', `/tasks/${id}?tab=terminal`);
   const terminal = page.getByRole('group', { name: 'Terminal' }).locator('.xterm-rows');
   await expect(terminal).toContainText('$');

@@ -12,7 +12,10 @@ async function visit(page, address) {
 /** An address without the names and ids in it, so that one page of each kind is visited. */
 function kind(address) {
   const path = address.split('?')[0];
-  return path.replace(/^(\/tasks|\/resources\/pools|\/\w+\/\w+)\/(?!new$|storage$|datasets$|decode$).+/, '$1/x');
+  return path.replace(
+    /^(\/tasks|\/resources\/pools|\/\w+\/\w+)\/(?!new$|storage$|volumes$|datasets$|decode$).+/,
+    '$1/x',
+  );
 }
 
 async function crawl(page, role, inspect) {

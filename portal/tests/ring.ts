@@ -32,11 +32,12 @@ export function cli(args, { region = HOME, input = '' } = {}) {
 }
 
 /** Calls the API as the region's administrator. */
-export async function call(method, path, body?, region = HOME) {
+export async function call(method, path, body?, region = HOME, project?) {
   const { url, api_key_file } = node(region);
   const headers = {
     Authorization: `Bearer ${readFileSync(api_key_file, 'utf8').trim()}`,
     'Content-Type': 'application/json',
+    ...(project && { 'X-Project': project }),
   };
   const response = await fetch(url + path, { method, headers, body: body && JSON.stringify(body) });
   const text = await response.text();

@@ -89,7 +89,12 @@ test('a viewer gets no controls, and the node refuses what the page does not off
   await openAs(page, 'viewer', `/tasks/${id}`);
   await expect(page.getByRole('heading', { name: 'watched' })).toBeVisible();
   await expect(page.getByRole('button', { name: /Cancel|Rerun/ })).toHaveCount(0);
-  await expect(page.getByRole('navigation').getByRole('link', { name: /Billing|Supply|New task/ })).toHaveCount(0);
+  const menu = page.getByRole('navigation', { name: 'Main menu' });
+  await expect(menu.getByRole('link', { name: /Supply|New task/ })).toHaveCount(0);
+  // Bookings are the only page of this section that a viewer may read.
+  await menu.getByRole('link', { name: 'Billing' }).click();
+  await expect(page.getByRole('heading', { name: 'Bookings', exact: true })).toBeVisible();
+  await expect(menu.locator('a[href^="/billing"]')).toHaveCount(1);
   for (const path of ['/tasks/new', '/admin/scheduling', '/billing/invoices']) {
     await page.goto(path);
     await expect(page.getByText('You do not have permission')).toBeVisible();

@@ -60,7 +60,7 @@ test('a volume is priced, created, grown and removed', async ({ page }) => {
 test('a running task shows what it uses', async ({ page }) => {
   const id = await submit('measured', 'sleep 600');
   await openAs(page, 'admin', `/tasks/${id}`);
-  await page.getByRole('tab', { name: 'Usage' }).click();
+  await page.locator('.tab-links').getByRole('link', { name: 'Usage' }).click();
   await expect(page.locator('.stat', { hasText: 'Memory in use' })).toContainText(/peak \d/);
   await expect(page.getByRole('img', { name: 'Cores in use' }).locator('canvas')).toBeVisible();
   await expectAccessible(page);

@@ -293,7 +293,8 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
 }
 
 /// Operations whose examples refer to resources that this node lacks. They parse, but are then rejected.
-const NAMES_OTHERS: &[&str] = &["volumes_create", "workspaces_create", "identifiers_revise", "adapters_begin_test", "operations_begin"];
+const NAMES_OTHERS: &[&str] =
+    &["volumes_create", "workspaces_create", "identifiers_revise", "adapters_begin_test", "operations_begin"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_are_accepted_and_responses_match_the_schema() {

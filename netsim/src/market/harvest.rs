@@ -113,10 +113,11 @@ impl HarvestArgs {
             world.run_until(tick_ms);
             let usage = world.machine(0).project_usage("spot");
             let waiting = usage.open_tasks.saturating_sub(usage.running_tasks) as usize;
-            for _ in (waiting..WAITING).filter(|_| tick_ms >= from_ms && !self.without_spot) {
+            let missing = if tick_ms >= from_ms && !self.without_spot { WAITING.saturating_sub(waiting) } else { 0 };
+            for _ in 0..missing {
                 submit(&mut world, &spot, START_MS + WORK_MS);
-                sizes.push(0);
             }
+            sizes.resize(sizes.len() + missing, 0);
         }
         let (mut guaranteed_ms, mut spot_ms, mut kept_ms) = (0, 0, 0);
         let (mut waits_ms, mut handovers_ms) = (Vec::new(), Vec::new());

@@ -47,6 +47,7 @@ pub(crate) fn complete_with(needs: &Needs, generated: OpenApi) -> Value {
         ("LedgerEntryView", Page::<LedgerEntryView>::schema()),
         ("PartnerStatement", Page::<PartnerStatement>::schema()),
         ("TariffView", Page::<TariffView>::schema()),
+        ("WorkerView", Page::<node_api::workers::WorkerView>::schema()),
     ];
     more.extend(pages.map(|(item, schema)| (format!("Page_{item}"), schema)));
     for (name, schema) in more {

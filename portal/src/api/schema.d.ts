@@ -3349,6 +3349,24 @@ export interface components {
 			transport_key: string;
 			waiting_for?: string | null;
 		};
+		LastingVolumeView: {
+			created_at: string;
+			created_by: string;
+			currency: string;
+			host?: string | null;
+			id: string;
+			name: string;
+			origin: string;
+			pools: string[];
+			price_hour_micro: number;
+			problem?: string | null;
+			project: string;
+			region: string;
+			shared: boolean;
+			size_bytes: number;
+			state: components["schemas"]["VolumeState"];
+			used_bytes?: number | null;
+		};
 		LearnedView: {
 			bytes_per_s_max?: number | null;
 			bytes_per_s_min?: number | null;
@@ -4278,6 +4296,28 @@ export interface components {
 				id: string;
 				region?: string | null;
 				state: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_LastingVolumeView: {
+			items: {
+				created_at: string;
+				created_by: string;
+				currency: string;
+				host?: string | null;
+				id: string;
+				name: string;
+				origin: string;
+				pools: string[];
+				price_hour_micro: number;
+				problem?: string | null;
+				project: string;
+				region: string;
+				shared: boolean;
+				size_bytes: number;
+				state: components["schemas"]["VolumeState"];
+				used_bytes?: number | null;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -9568,7 +9608,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_VolumeView"];
+					"application/json": components["schemas"]["Page_LastingVolumeView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -16785,7 +16825,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_VolumeView"];
+					"application/json": components["schemas"]["Page_LastingVolumeView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -16815,7 +16855,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["VolumeView"];
+					"application/json": components["schemas"]["LastingVolumeView"];
 				};
 			};
 			201: {
@@ -16823,7 +16863,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["VolumeView"];
+					"application/json": components["schemas"]["LastingVolumeView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -16856,7 +16896,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["VolumeView"];
+					"application/json": components["schemas"]["LastingVolumeView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -16916,7 +16956,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["VolumeView"];
+					"application/json": components["schemas"]["LastingVolumeView"];
 				};
 			};
 			400: components["responses"]["E400"];

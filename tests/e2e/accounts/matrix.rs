@@ -88,6 +88,14 @@ async fn call(base: &str, operation: &Operation, token: Option<&str>, project: &
         "operations_look" => request.json(&json!({})),
         "grants_create" => request.json(&json!({ "role": "viewer", "user": "absent", "project": project.name })),
         _ if operation.about["requestBody"].is_null() => request,
+        // These parse the body before they look for the project.
+        _ if ["/v1/bookings", "/v1/datasets", "/v1/volumes", "/v1/workspaces"]
+            .iter()
+            .any(|prefix| operation.path.starts_with(prefix))
+            && operation.about["x-permission-scope"] == "project" =>
+        {
+            request.json(&operation.about["requestBody"]["content"]["application/json"]["example"])
+        }
         _ => request.json(&json!({ "not_a_field": true })),
     };
     let response = request.send().await.unwrap();
@@ -111,6 +119,7 @@ fn is_expected(operation: &Operation, holder: &Holder, project: &Project, status
         ("project", _) if !holder.holds(permission, holder.project) => status == 403,
         // The tasks have no checkpoint; `jobs::checkpoints` reads one.
         ("project", "GET") if operation.path.ends_with("/checkpoint") => status == 404,
+        ("project", "HEAD") if names_object && !holder.holds("outputs", here) => status == 404,
         ("project", _) if holder.holds(permission, here) => admitted && !(names_object && status == 404),
         // A list leaves the other project out. Its objects, and the project itself, appear not to exist.
         ("project", "GET") if !names_object => admitted,

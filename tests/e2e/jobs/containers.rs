@@ -240,7 +240,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let mut unstored = task("never-allowed", &closed, "true");
     unstored["max_runtime"] = json!("1m");
     assert_fails(&ring, &unstored, "transfer_failed").await;
-    unstored["max_runtime"] = json!("1d");
+    (unstored["name"], unstored["max_runtime"]) = (json!("patient"), json!("1d"));
     let id = start(&ring, &unstored).await;
     let events = || ok(&ring, 0, &format!("task events {id}"));
     let waits = until(WAIT_TIMEOUT, || async { events().contains("waiting for the registry") }).await;

@@ -85,7 +85,7 @@ impl Forward<'_> {
                     Err(error) if error.exit() == Exit::Denied => return Err(error),
                     // `Other` is the local program closing its connection.
                     Ok(()) | Err(CliError::Other(_)) => {}
-                    Err(error) => context.output.say(&format!("port {}: {error}", self.port)),
+                    Err(error) => context.output.say(format!("port {}: {error}", self.port)),
                 },
             }
         }

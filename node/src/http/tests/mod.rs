@@ -245,7 +245,7 @@ async fn the_document_is_complete() {
             }
             let responses = operation["responses"].as_object().expect("responses");
             assert!(
-                responses.keys().any(|status| status.starts_with(['2', '3'])),
+                responses.keys().any(|status| status.starts_with(['2', '3']) || status == "101"),
                 "{method} {path} has no good answer"
             );
             assert!(responses.contains_key("500"), "{method} {path} has no error list");
@@ -393,6 +393,9 @@ const REPEATABLE: &[&str] = &[
     "/v1/scheduling-policy:preview",
     "/v1/tasks/{id}/cancel",
     "/v1/tasks/{id}/ticket",
+    "/v1/volume-quotas/partners/{region}",
+    "/v1/volume-quotas/projects/{project}",
+    "/v1/volumes/{volume}",
     "/v1/artifacts",
     "/v1/artifacts/{digest}",
     "/v1/artifacts/{digest}/chunks",

@@ -37,15 +37,27 @@ pub async fn show(plugins: Supply, Path(name): Path<String>) -> Result<Json<Netw
     Ok(Json(plugins.workers().with_network(view)))
 }
 
+/// A worker's new place in the network.
+#[derive(Debug, serde::Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetWorkerNetwork {
+    /// All ranks of a task run in one domain. Null for the default one.
+    domain: Option<String>,
+    /// The IP address at which other ranks reach it. Null for the one that it connects from.
+    rank_address: Option<String>,
+}
+
 /// Replaces a worker's network domain and its address for other ranks. Existing runs continue.
-#[utoipa::path(put, path = "/v1/workers/{worker}/network", tag = "workers", request_body = WorkerNetwork,
+#[utoipa::path(put, path = "/v1/workers/{worker}/network", tag = "workers", request_body = SetWorkerNetwork,
     params(("worker" = String, Path, description = "The worker's name")),
     responses((status = 200, description = "The worker", body = NetworkedWorker)))]
 pub async fn set_network(
     plugins: Supply,
     Path(name): Path<String>,
-    Json(network): Json<WorkerNetwork>,
+    Json(request): Json<SetWorkerNetwork>,
 ) -> Result<Json<NetworkedWorker>, ApiError> {
+    let mut network = WorkerNetwork::default();
+    (network.domain, network.rank_address) = (request.domain, request.rank_address);
     let plugins = plugins?.0;
     plugins.workers().set_network(&name, network).await?;
     plugins.announce_workers().await?;

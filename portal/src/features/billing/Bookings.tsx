@@ -34,7 +34,10 @@ const t = texts({
     '其上运行的任务将被停止，服务器将被释放。仅对已过去的时间计费。',
   ],
   empty: ['No bookings', '暂无预订'],
-  emptyHint: ['A task runs on a booking by giving its name in booking.', '任务在 booking 中填写预订名称，即可在其上运行。'],
+  emptyHint: [
+    'A task runs on a booking by giving its name in booking.',
+    '任务在 booking 中填写预订名称，即可在其上运行。',
+  ],
 });
 
 const states = enumeration({

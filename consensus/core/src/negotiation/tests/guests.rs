@@ -80,7 +80,9 @@ fn an_evicted_task_moves_without_using_an_attempt_and_does_not_return() {
     net.feed(2, Input::Evict { task: task_id(1), why: String::new() });
     assert_eq!((placed_again(&mut net), net.end(0, task_id(1))), (None, None), "both decline it, and it waits");
     net.wait(3_600_000);
-    assert!(placed_again(&mut net).is_some());
+    // The longest pause between rounds may pass first.
+    let placed = placed_again(&mut net).or_else(|| placed_again(&mut net));
+    assert!(placed.is_some(), "{:?} {:?}", net.end(0, task_id(1)), net.nodes[0].disk.decisions.last());
     net.come_to_rest();
     assert_eq!(net.end(0, task_id(1)), Some(None));
 }

@@ -55,6 +55,9 @@ fn origin_only_raises_its_limit_for_at_most_three_rounds() {
     // A region that always wants a little more.
     let (mut limits, mut price) = (Vec::new(), 200_000);
     while let Some((.., Message::Ask(ask))) = net.mail.pop() {
+        if ask.mode == crate::negotiation::message::AskMode::Quote {
+            continue;
+        }
         limits.push(ask.limits.price_hour_micro_max.unwrap());
         price += 10_000;
         let decline = Decline {

@@ -126,7 +126,9 @@ fn retry_budget_limits_hedges_when_all_regions_time_out() {
     }
     net.mail.clear();
     net.wait(net.config.ask_deadline_ms_min + net.config.award_grace_ms);
-    let hedges = net.mail.iter().filter(|(.., message)| matches!(message, Message::Ask(_))).count();
+    // Quotes list the tasks that wait.
+    let is_hedge = |message: &Message| matches!(message, Message::Ask(ask) if ask.mode != crate::negotiation::message::AskMode::Quote);
+    let hedges = net.mail.iter().filter(|(.., message)| is_hedge(message)).count();
     assert_eq!(hedges, 20 + 200 / 10, "what an origin begins with, and a tenth of its asks");
     assert_eq!(net.provider(0).origin_stats().waiting, 200 - hedges);
 }

@@ -69,8 +69,7 @@ pub(super) async fn download(
     });
     let (mut file, mut hash, mut offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
     bar.reset_eta();
-    let free_bytes =
-        nix::sys::statvfs::statvfs(&path).map(|disk| disk.blocks_available() as u64 * disk.fragment_size() as u64);
+    let free_bytes = nix::sys::statvfs::statvfs(&path).map(|disk| disk.blocks_available() * disk.fragment_size());
     // An archive is unpacked before it is deleted.
     let needed =
         item.size_bytes.saturating_sub(offset).saturating_add(item.unpack_into.as_ref().map_or(0, |_| item.size_bytes));

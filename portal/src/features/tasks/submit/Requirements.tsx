@@ -36,7 +36,10 @@ const t = texts({
   objective: ['Prefer', '调度目标'],
   capacity: ['Capacity', '算力类型'],
   start: ['Start', '启动时间'],
-  startHint: ['now, best, or a time such as 2027-01-31T22:00+08:00.', 'now（立即）、best（最优时段），或具体时间，例如 2027-01-31T22:00+08:00。'],
+  startHint: [
+    'now, best, or a time such as 2027-01-31T22:00+08:00.',
+    'now（立即）、best（最优时段），或具体时间，例如 2027-01-31T22:00+08:00。',
+  ],
   regions: ['Only in these regions', '仅限区域'],
   excluded: ['Not in these regions', '排除区域'],
   residency: ['Data residency', '数据驻留范围'],

@@ -206,7 +206,8 @@ impl<'a> Supervision<'a> {
             let (options, runs_dir) = (&launch.settings.options.images, &launch.runs_dir);
             let access = if launch.sandbox.shared_images.is_some() { Access::Group } else { Access::Owner };
             let max_runtime = std::time::Duration::from_millis(request.max_runtime_ms);
- let job = Pull { image: reference, login, network, access, options, runs_dir, folder: &folder, max_runtime };
+            let job =
+                Pull { image: reference, login, network, access, options, runs_dir, folder: &folder, max_runtime };
             match pull::pull(&job, request, &control, &mut lease_until_ms)? {
                 Ok(pulled) => image = Some(pulled),
                 Err(reason) => return Ok(Err(reason)),
