@@ -165,7 +165,7 @@ impl State {
     fn hugging_face(&mut self, request: &Request, path: &[&str], has_access: bool) -> Option<Response> {
         Some(match path {
             ["api", "models", "acme", name, ..] | ["acme", name, ..]
-                if !["open", "gated"].contains(name) && !(has_access && *name == "private") =>
+                if !(["open", "gated"].contains(name) || has_access && *name == "private") =>
             {
                 refuse(if request.headers.contains_key("authorization") { 404 } else { 401 }, "RepoNotFound")
             }

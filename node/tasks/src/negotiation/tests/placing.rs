@@ -148,7 +148,8 @@ async fn explain_shows_proposals_and_statistics_for_a_task_declined_by_a_full_po
     let queue = view.queue.unwrap();
     assert_eq!((queue.before, queue.region.as_deref(), queue.position), (0, Some("region-2"), Some(0)));
     let (earliest_s, latest_s) = (queue.start_in_s_min.unwrap(), queue.start_in_s_max.unwrap());
-    assert!(0 < earliest_s && earliest_s < latest_s && latest_s <= 3 * RUN_MS / 1000, "{queue:?}");
+    // The run in the way has no history, so the estimate comes from its limit of an hour.
+    assert!(0 < earliest_s && earliest_s < latest_s && latest_s <= 3_600, "{queue:?}");
     let known = &view.learned[0];
     assert!(known.region == "region-2" && known.runs == 1 && known.wait_ms_max.is_some(), "{known:?}");
     assert!((known.run_ms_min..=known.run_ms_max).contains(&Some(RUN_MS)), "{known:?}");

@@ -97,6 +97,9 @@ function DraftFields({ project }: { project: string }): ReactNode {
     enabled: NAME.test(draft.name) && draft.size_bytes > 0,
     placeholderData: keepPreviousData,
     retry: false,
+    // Creating the volume refreshes all other queries. This one would then be refused, since the name is taken.
+    staleTime: 'static',
+    gcTime: 0,
   });
   return (
     <>
