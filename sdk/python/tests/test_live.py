@@ -70,7 +70,7 @@ def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
 def test_a_booking_is_bought_extended_and_cancelled(client):
     day = timedelta(days=1)
     start = datetime.now(UTC).replace(microsecond=0) + 30 * day
-    offer = client.booking_offers(day, start=start)[0]
+    offer = client.booking_offers(day, servers=4, start=start)[0]  # the whole pool
     booking = client.book("next-month", offer)
     assert (booking.state, booking.terms.start, booking.terms.end) == ("confirmed", start, start + day)
     with pytest.raises(ApiError):

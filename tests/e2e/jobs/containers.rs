@@ -245,7 +245,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let events = || ok(&ring, 0, &format!("task events {id}"));
     let waits = until(WAIT_TIMEOUT, || async { events().contains("waiting for the registry") }).await;
     assert!(waits.is_ok(), "{}", events());
-    ok(&ring, 0, &format!("task cancel {id}"));
+    ok(&ring, 0, &format!("task cancel {id} --yes"));
     assert_eq!(end(&ring, &id).await["state"], "cancelled");
     until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
     assert_eq!(shell(dir, "./podman ps --all --quiet"), "");

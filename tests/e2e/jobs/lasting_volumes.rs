@@ -67,7 +67,7 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
     let user = start(&ring, &task("sleep 50", &["cache:c"])).await;
     reaches(&ring, &user, "running").await;
     prints(&ring, 0, "volume delete cache -y", 5, &user);
-    prints(&ring, 0, &format!("cancel {user}"), 0, "");
+    prints(&ring, 0, &format!("cancel {user} --yes"), 0, "");
     until(WAIT_TIMEOUT, || async { cli(&ring, 0, "volume delete cache -y").0 == 0 }).await.unwrap();
     let id = volume["id"].as_str().unwrap();
     until(WAIT_TIMEOUT, || async { !cli(&ring, 1, "volume list --hosted").1.contains(id) }).await.unwrap();
