@@ -15,7 +15,7 @@ LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contr
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh examples/run.sh packaging/postinst packaging/prerm \
-	packaging/postrm scripts/package-programs.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
+	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
 LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/src/ring/long_link.py examples scripts/api tests/chat
 # A stage uses all cores, not a share of make's job slots.
@@ -203,8 +203,8 @@ torchrun: build ## train with PyTorch on two workers in network namespaces (need
 	test -x "$(PYTORCH)/bin/torchrun" || micromamba create --yes --quiet --prefix "$(PYTORCH)" --override-channels --channel conda-forge pytorch-cpu
 	CAUSEWAY_PYTORCH="$(PYTORCH)" $(CARGO) test --workspace --test e2e -- --ignored --nocapture gangs::
 
-wheel: ## the Python SDK as a wheel, in dist/
-	$$(scripts/python.sh)/pip wheel --quiet --no-deps --no-build-isolation --wheel-dir dist sdk/python
+wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (options: scripts/wheel.sh)
+	@$(if $(PROGRAMS),,scripts/setup.sh && scripts/rocksdb.sh &&) CARGO="$(CARGO)" scripts/wheel.sh
 
 examples: build ## run examples/ on three local regions (needs root and conda; slow). EXAMPLES=sweep selects one
 	@scripts/setup.sh test

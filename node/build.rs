@@ -10,7 +10,7 @@ fn main() {
 
 fn checked_out_commit() -> Option<String> {
     // A source archive may be unpacked inside another repository, whose commit is not ours.
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         let path = git(&["rev-parse", "--git-path", name])?;

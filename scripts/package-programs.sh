@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # package-programs.sh FOLDER PROGRAM...: builds these programs for glibc 2.28 and a static causeway-runner, into FOLDER.
-# scripts/package.sh calls this and describes the variables.
+# scripts/package.sh calls this and describes the variables. RUNNER=no leaves the runner out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 folder=$1
@@ -19,5 +19,8 @@ if [ "${GLIBC:-}" != system ]; then
   grep -qs 'conda-forge"$' .cargo/rocksdb.toml || export ROCKSDB_COMPILE=1
 fi
 "${CARGO:-cargo}" build --locked --profile "$PROFILE" --workspace "${programs[@]/#/--bin=}"
-runner=$(scripts/runner.sh)
-install -D -t "$folder" "${programs[@]/#/$CARGO_TARGET_DIR/${PROFILE/#dev/debug}/}" "$runner"
+install -D -t "$folder" "${programs[@]/#/$CARGO_TARGET_DIR/${PROFILE/#dev/debug}/}"
+if [ "${RUNNER:-}" != no ]; then
+  runner=$(scripts/runner.sh)
+  install -t "$folder" "$runner"
+fi

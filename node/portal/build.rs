@@ -1,35 +1,60 @@
-//! Embeds the compressed files in `dist`: writes a table of their URL paths and contents to `OUT_DIR/files.rs`.
+//! Embeds the portal's build and the manual: writes tables of their paths and contents to `OUT_DIR`.
 
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The manual's files outside `docs`, by their paths in the repository.
+const PAGES: [&str; 9] = [
+    "README.md",
+    "README.zh.md",
+    "ARCHITECTURE.md",
+    "BENCHMARKS.md",
+    "CHANGELOG.md",
+    "configs/node.toml",
+    "examples/README.md",
+    "sdk/python/README.md",
+    "tests/released/README.md",
+];
+
 fn main() -> io::Result<()> {
-    let folder = |variable| PathBuf::from(std::env::var_os(variable).expect("cargo sets it"));
     println!("cargo::rerun-if-changed=dist");
     let mut paths = Vec::new();
-    let dist = folder("CARGO_MANIFEST_DIR").join("dist");
-    if dist.is_dir() {
-        collect(&dist, "", &mut paths)?;
+    if Path::new("dist").is_dir() {
+        collect(Path::new("dist"), "", &mut paths)?;
     }
-    paths.sort();
-    let mut table = String::new();
-    for path in paths {
-        let file = format!("/dist{path}.gz");
-        let _ = writeln!(table, r#"({path:?}, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), {file:?}))),"#);
+    let compressed = paths.iter().filter_map(|path| Some((path.strip_suffix(".gz")?, format!("/dist{path}"))));
+    write_table("files.rs", compressed.collect())?;
+
+    let mut pages = PAGES.map(str::to_owned).to_vec();
+    for path in PAGES.iter().chain(&["docs"]) {
+        println!("cargo::rerun-if-changed=../../{path}");
     }
-    std::fs::write(folder("OUT_DIR").join("files.rs"), format!("&[\n{table}]\n"))
+    collect(Path::new("../../docs"), "docs", &mut pages)?;
+    pages.retain(|path| [".md", ".png", ".toml"].iter().any(|suffix| path.ends_with(suffix)));
+    write_table("manual.rs", pages.iter().map(|path| (path.as_str(), format!("/../../{path}"))).collect())
 }
 
-/// Adds the URL path of each `.gz` file below `folder`, whose own URL path is `prefix`.
+/// Writes a sorted table. A row is a name, and the path of its file from this crate's folder.
+fn write_table(name: &str, mut rows: Vec<(&str, String)>) -> io::Result<()> {
+    rows.sort();
+    let mut table = String::new();
+    for (path, file) in rows {
+        let _ = writeln!(table, r#"({path:?}, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), {file:?}))),"#);
+    }
+    let folder = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it"));
+    std::fs::write(folder.join(name), format!("&[\n{table}]\n"))
+}
+
+/// Adds the path of each file below `folder`, whose own path is `prefix`. Editors' hidden files are left out.
 fn collect(folder: &Path, prefix: &str, paths: &mut Vec<String>) -> io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let path = format!("{prefix}/{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
             collect(&entry.path(), &path, paths)?;
-        } else if let Some(path) = path.strip_suffix(".gz") {
-            paths.push(path.to_owned());
+        } else if !path.contains("/.") {
+            paths.push(path);
         }
     }
     Ok(())

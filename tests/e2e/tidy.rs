@@ -26,7 +26,7 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("consensus-credit", &["rocksdb", "openraft", "tokio"]),
     ("netsim", &["rocksdb", "openraft", "tokio"]),
     ("node-import", &["rocksdb", "openraft", "tokio"]),
-    ("node-cli", &["rocksdb", "openraft", "libp2p"]),
+    ("node-client", &["rocksdb", "openraft", "libp2p"]),
     ("node", &["kube", "adapter-kubernetes", "adapter-platforms"]),
     ("causeway-adapter-skeleton", &["cpi"]),
 ];
@@ -54,7 +54,7 @@ const CONFINED: &[(&str, &[&str])] = &[
             "node/tasks/src/negotiation/tests/",
         ],
     ),
-    ("clap_complete", &["node/src/cli/"]),
+    ("clap_complete", &["node/src/cli/", "node/client/"]),
 ];
 
 /// The folders of pure code.

@@ -1,5 +1,6 @@
 //! The directory in memory, and the changes to it that are also its stored rows.
 
+use crate::invitations::Invitation;
 use crate::roles::built_in;
 use jiff::Timestamp;
 use node_api::access::{Permissions, Rights};
@@ -85,6 +86,9 @@ pub(crate) enum Change {
     Role(String, Option<Role>),
     Grant(String, Option<Grant>),
     Token(String, Option<Token>),
+    /// Stored in a table of its own, because earlier releases refuse a change that they do not know.
+    #[serde(skip)]
+    Invitation(String, Option<Invitation>),
 }
 
 impl Change {
@@ -97,6 +101,7 @@ impl Change {
             Self::Role(name, value) => ("role", name, value.is_some()),
             Self::Grant(id, value) => ("grant", id, value.is_some()),
             Self::Token(id, value) => ("token", id, value.is_some()),
+            Self::Invitation(id, value) => ("invitation", id, value.is_some()),
         };
         (format!("{kind}/{name}"), exists)
     }
@@ -112,6 +117,7 @@ pub(crate) struct Directory {
     /// By id, which begins with the holder.
     pub grants: BTreeMap<String, Grant>,
     pub tokens: BTreeMap<String, Token>,
+    pub invitations: BTreeMap<String, Invitation>,
     /// Counts the changes that may affect anyone's rights.
     pub revision: u64,
     /// Token ids by user.
@@ -135,6 +141,7 @@ impl Directory {
             Change::Group(name, value) => Change::Group(name.clone(), set(&mut self.groups, &name, value)),
             Change::Role(name, value) => Change::Role(name.clone(), set(&mut self.roles, &name, value)),
             Change::Grant(id, value) => Change::Grant(id.clone(), set(&mut self.grants, &id, value)),
+            Change::Invitation(id, value) => Change::Invitation(id.clone(), set(&mut self.invitations, &id, value)),
             Change::Token(id, value) => {
                 if let Some(old) = self.tokens.get(&id) {
                     self.tokens_by_user.remove(&(old.user.clone(), id.clone()));

@@ -10,6 +10,7 @@
 mod directory;
 mod grants;
 mod groups;
+mod invitations;
 mod links;
 mod password;
 mod projects;

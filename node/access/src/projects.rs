@@ -73,6 +73,7 @@ impl Access {
             let mut changes: Vec<Change> = grants().map(|(id, _)| Change::Grant(id.clone(), None)).collect();
             let tokens = directory.tokens.iter().filter(|(_, token)| token.project.as_deref() == Some(name));
             changes.extend(tokens.filter_map(|(id, token)| token.revoke(id)));
+            changes.extend(directory.cancel_invitations(|invitation| invitation.project == name));
             changes.push(Change::Project(name.to_owned(), Some(removed)));
             Ok((changes, ()))
         })

@@ -1,6 +1,7 @@
 //! The service: loads the directory, applies changes to it atomically, and validates what requests have in common.
 
 use crate::directory::{Change, Directory, Project};
+use crate::invitations::Invitation;
 use crate::links::Links;
 use crate::password::Hasher;
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -17,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Skipping a damaged row could revive a revoked token.
 const DIRECTORY: Table<String, Change> = Table::json(tables::ACCESS);
+/// By id. A lost row only cancels its invitation.
+const INVITATIONS: Table<String, Invitation> = Table::versioned::<1>(tables::PROJECT_INVITATIONS).skipping_damaged();
 /// By project and name. This crate only deletes them.
 const SECRETS: Table<(String, String), Vec<u8>> = Table::plain(tables::PROJECT_SECRETS);
 /// By project and name. This crate only checks whether a project has any.
@@ -61,6 +64,10 @@ impl Access {
         directory.apply(Change::Project(DEFAULT_PROJECT.to_owned(), Some(default)));
         for change in records.iter().flat_map(|records| DIRECTORY.rows(records).values()) {
             directory.apply(change?);
+        }
+        for row in records.iter().flat_map(|records| INVITATIONS.rows(records)) {
+            let (id, invitation) = row?;
+            directory.invitations.insert(id, invitation);
         }
         let (directory, changed) = (RwLock::new(directory), watch::Sender::new(()));
         let (hasher, links) = (Hasher::default(), Links::default());
@@ -131,6 +138,10 @@ impl Access {
             }
             let mut batch = RecordBatch::default();
             for change in &changes {
+                if let Change::Invitation(id, invitation) = change {
+                    INVITATIONS.set(&mut batch, id, invitation.as_ref());
+                    continue;
+                }
                 if let Change::Project(name, _) = change {
                     // A project is only created or removed, and has no secrets after either.
                     SECRETS.delete_within(&mut batch, name);
@@ -234,4 +245,4 @@ pub(crate) fn now() -> Timestamp {
 }
 
 #[cfg(test)]
-golden::tables!(json: DIRECTORY; binary: SECRETS);
+golden::tables!(json: DIRECTORY, INVITATIONS; binary: SECRETS);

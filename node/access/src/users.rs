@@ -107,6 +107,7 @@ impl Access {
             let mut changes = vec![Change::User(name.to_owned(), None)];
             changes.extend(directory.grants_of("user", name).map(|(id, _)| Change::Grant(id.clone(), None)));
             changes.extend(directory.tokens_of(name).filter_map(|(id, token)| token.revoke(id)));
+            changes.extend(directory.cancel_invitations(|invitation| invitation.invited_by == name));
             Ok((changes, ()))
         })
         .await

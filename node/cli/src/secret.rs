@@ -2,7 +2,7 @@
 
 use crate::exit::CliError;
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
-use std::io::{BufRead as _, Read as _, Write as _};
+use std::io::{BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 /// More than the longest password, in bytes.
 const BYTES_MAX: u64 = 8 << 10;
@@ -32,6 +32,15 @@ pub(crate) fn read(label: &str) -> Result<String, CliError> {
         Err(_) => drop(stdin.lock().take(BYTES_MAX).read_until(b'\n', &mut line)?),
     }
     parse(&line).map_err(|problem| CliError::usage(format!("{}: {problem}", label.to_lowercase())))
+}
+
+/// Reads a new password; twice from a terminal, where it cannot be seen.
+pub(crate) fn read_twice(label: &str) -> Result<String, CliError> {
+    let password = read(label)?;
+    if std::io::stdin().is_terminal() && read("Repeat it")? != password {
+        return Err(CliError::usage("the passwords differ"));
+    }
+    Ok(password)
 }
 
 /// Discards the lines that were pasted after the one read, which the shell would run. Returns whether there were any.

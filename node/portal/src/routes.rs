@@ -1,6 +1,6 @@
 //! Decides which requests belong to the portal, and serves its page and assets.
 
-use crate::files::{File, PAGE};
+use crate::files::{File, PAGE, manual};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -12,6 +12,8 @@ use tower::ServiceExt as _;
 
 /// The folder of files whose names contain a hash of their content.
 const ASSETS: &str = "/assets/";
+/// The manual: `docs/task.md` below it is a page's source, and `docs/task` the portal's view of it.
+const MANUAL: &str = "/manual/";
 const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";
 /// The content security policy, without the sources of styles.
 const POLICY: &str = "default-src 'none'; script-src 'self'; img-src 'self' data:; font-src 'self'; connect-src 'self'; \
@@ -43,6 +45,7 @@ fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response>
     let mut response = match File::find(path).filter(|_| !is_page) {
         Some(file) => asset(file, accepts(headers, header::ACCEPT_ENCODING, "gzip")),
         None if path.starts_with(ASSETS) => not_found(),
+        None if path.starts_with(MANUAL) => manual_file(&path[MANUAL.len()..], headers)?,
         None if is_page || accepts(headers, header::ACCEPT, "text/html") => page(File::find(PAGE)?),
         // Browsers ask for icons and the like by themselves, which must not be recorded as a denial.
         None if path == "/favicon.ico" || headers.contains_key("sec-fetch-dest") => not_found(),
@@ -94,6 +97,16 @@ fn asset(file: &'static File, as_gzip: bool) -> Response {
         (header::VARY, "accept-encoding"),
     ];
     (headers, as_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]), content).into_response()
+}
+
+/// Serves a file of the manual. For a page's address, a browser gets the application, and other clients the source.
+fn manual_file(path: &str, headers: &HeaderMap) -> Option<Response> {
+    let file = manual(path);
+    if file.is_none() && accepts(headers, header::ACCEPT, "text/html") {
+        return Some(page(File::find(PAGE)?));
+    }
+    let Some((media_type, content)) = file.or_else(|| manual(&format!("{path}.md"))) else { return Some(not_found()) };
+    Some(([(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache")], content).into_response())
 }
 
 fn not_found() -> Response {

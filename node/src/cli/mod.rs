@@ -1,12 +1,11 @@
 //! The `causeway` command line: its top-level commands, and the commands that open a data folder.
 //!
-//! Commands that are HTTP clients of a node are in `node-cli`.
+//! Commands that are HTTP clients of a node are in `node-cli`. Those of [`UserVerb`] are also in the client program.
 
 mod audit;
 mod backup;
 mod completion;
 mod daemon;
-mod help;
 mod man;
 mod registry;
 mod setup;
@@ -15,17 +14,12 @@ mod tests;
 
 pub use crate::compat::cli::*;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use node_cli::access::{group, project, role, token, user};
+use clap::{Parser, Subcommand};
 use node_cli::drain::WithDeadline;
-use node_cli::signin::{contexts, identity, login};
-use node_cli::{adapter, config, dict, doctor, id, member, region, resource, task, vault};
-use node_cli::{block_on, terminal, version};
-use std::io::Write as _;
+use node_cli::program::{self, UserVerb};
+use node_cli::{adapter, config, dict, doctor, id, member, region, resource, vault};
+use node_cli::{block_on, version};
 use std::process::ExitCode;
-
-/// The exit code of `task plan` for every error.
-const PLAN_ERROR: u8 = 255;
 
 /// Regional data centres joined into one computing network.
 #[derive(Debug, Parser)]
@@ -50,35 +44,16 @@ pub struct Cli {
 
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
 enum Command {
-    /// Runs a command as a task, with the current folder, and follows it.
-    Run(Box<task::command::CommandArgs>),
-    /// Lists the accelerators on offer: model, memory, free, start, price.
-    Gpus(node_cli::gpus::GpusArgs),
     #[command(flatten)]
-    Shortcut(task::shortcuts::Shortcut),
-    #[command(flatten)]
-    Enter(node_cli::enter::EnterCommand),
+    User(UserVerb),
     /// Sets up this machine as a region: writes its configuration, founds or joins a federation, and can start the node.
     Setup(Box<setup::SetupArgs>),
     /// Runs this region's node until SIGTERM or SIGINT.
     Node(daemon::NodeArgs),
     /// Founds a federation, with this node as its first member.
     Init(daemon::InitArgs),
-    /// Logs in with a password, single sign-on or an API token.
-    Login(login::LoginArgs),
-    /// Revokes the saved session and forgets its token.
-    Logout,
-    /// Shows who you are at the node, and your permissions.
-    Whoami,
-    /// Prints and opens a one-time login link to the web portal.
-    Portal(node_cli::portal::PortalArgs),
-    /// Checks your permissions.
-    #[command(subcommand)]
-    Auth(identity::AuthCommand),
-    /// Saved logins: list, show, use, remove.
-    #[command(subcommand, alias = "profile")]
-    Context(contexts::ContextCommand),
     /// Identifiers: encode, decode, register, resolve, search.
     #[command(subcommand)]
     Id(id::IdCommand),
@@ -111,21 +86,6 @@ enum Command {
     /// Credit scores of regions and partners: list, show, history, formula, appeal, probe, probes.
     #[command(subcommand)]
     Credit(node_cli::credit::CreditCommand),
-    /// Datasets that tasks read with `from: data:NAME`: put, get, list, show, copy, delete, register, cache.
-    #[command(subcommand)]
-    Data(node_cli::data::DataCommand),
-    /// Whole servers for days or months, in any region: offers, create, list, extend, cancel.
-    #[command(subcommand)]
-    Booking(node_cli::billing::booking::BookingCommand),
-    /// Secrets that a project's tasks get as variables: set, list, delete.
-    #[command(subcommand)]
-    Secret(node_cli::project_secret::SecretCommand),
-    /// Folders that keep their files from one task to the next: create, list, get, resize, delete, quota.
-    #[command(subcommand)]
-    Volume(node_cli::volume::VolumeCommand),
-    /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
-    #[command(subcommand)]
-    Quota(node_cli::quota::QuotaCommand),
     /// How this region ranks providers and whose tasks it accepts: show, set, preview, reset.
     #[command(subcommand)]
     Scheduling(node_cli::scheduling::SchedulingCommand),
@@ -144,33 +104,6 @@ enum Command {
     /// Alerts about health, security, budgets, invoices and partners: list, show, acknowledge, remove.
     #[command(subcommand)]
     Alert(node_cli::alert::AlertCommand),
-    /// Tasks: validate, plan, run, follow, cancel, fetch results.
-    #[command(subcommand)]
-    Task(task::TaskVerb),
-    /// Interactive tasks with a lasting home: create, list, open, stop, start, delete.
-    #[command(subcommand)]
-    Workspace(node_cli::workspace::WorkspaceCommand),
-    /// The stored outputs, logs and checkpoints of tasks: list by size, delete.
-    #[command(subcommand)]
-    Result(node_cli::results::ResultCommand),
-    /// Projects, which own tasks and data.
-    #[command(subcommand)]
-    Project(project::ProjectCommand),
-    /// Users and service accounts of this region.
-    #[command(subcommand)]
-    User(user::UserCommand),
-    /// Groups of users.
-    #[command(subcommand)]
-    Group(group::GroupCommand),
-    /// Roles: grant, revoke, and define your own.
-    #[command(subcommand)]
-    Role(role::RoleCommand),
-    /// API tokens: create, list, revoke.
-    #[command(subcommand)]
-    Token(token::TokenCommand),
-    /// What runs cost, as buyer and provider signed it: list, show, verify, dispute, credit, correct, approve.
-    #[command(subcommand)]
-    Receipt(node_cli::billing::agreement::ReceiptVerb),
     /// Reductions of charges: list, approve, reject, withdraw.
     #[command(subcommand)]
     CreditNote(node_cli::billing::credit_note::CreditNoteCommand),
@@ -189,18 +122,9 @@ enum Command {
     /// Settling the debts of several regions with fewer transfers: propose.
     #[command(subcommand)]
     Netting(node_cli::billing::payment::NettingCommand),
-    /// Statistics over time: capacity, tasks, usage, cost.
-    #[command(subcommand)]
-    Report(node_cli::report::ReportCommand),
     /// Prices of this region's pools by date, time of day and partner: set, list, get, delete, test.
     #[command(subcommand)]
     Tariff(node_cli::billing::tariff::TariffCommand),
-    /// Limits on what projects spend: set, list, get, delete.
-    #[command(subcommand)]
-    Budget(node_cli::billing::budget::BudgetCommand),
-    /// Prepaid balances and credit limits of buyers and projects: list, limit, add.
-    #[command(subcommand)]
-    Balance(node_cli::billing::balance::BalanceCommand),
     /// Expiring credit from a named issuer: grant, list, revoke, report.
     #[command(subcommand)]
     Voucher(node_cli::billing::voucher::VoucherCommand),
@@ -253,48 +177,20 @@ enum MemberCommand {
 
 /// Parses the command line, runs the command and returns its exit code.
 pub fn main() -> ExitCode {
-    let cli =
-        match help::for_stdout(Cli::command()).try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
-            Ok(cli) => cli,
-            Err(error) => {
-                let _ = error.print();
-                let is_plan = std::env::args_os().collect::<Vec<_>>().windows(2).any(|words| words == ["task", "plan"]);
-                return match (error.use_stderr(), is_plan) {
-                    (false, _) => ExitCode::SUCCESS,
-                    // The other exit codes of `task plan` are results that scripts act on.
-                    (true, true) => ExitCode::from(PLAN_ERROR),
-                    (true, false) => Exit::Usage.into(),
-                };
-            }
-        };
-    run(cli)
+    program::parse().map_or_else(|code| code, run)
 }
 
 /// Runs a parsed command line.
 pub fn run(cli: Cli) -> ExitCode {
     let Cli { global, command } = cli;
-    let plan = matches!(&command, Command::Task(task::TaskVerb::Other(task::TaskCommand::Plan(_))));
+    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     let context = Context::new(global);
-    let result = perform(command, &context);
-    match result {
-        Ok(exit) => exit.into(),
-        Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
-        Err(error) => {
-            let mut stderr = std::io::stderr().lock();
-            let _ = writeln!(stderr, "error: {}", terminal::lines(&error.to_string()));
-            if let Some(hint) = error.hint() {
-                let _ = writeln!(stderr, "hint: {}", terminal::lines(&hint));
-            }
-            if plan { ExitCode::from(PLAN_ERROR) } else { error.exit().into() }
-        }
-    }
+    program::finish(perform(command, &context), &context, is_plan)
 }
 
 fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
     match command {
-        Command::Gpus(arguments) => block_on(node_cli::gpus::run(arguments, context)),
-        Command::Shortcut(shortcut) => block_on(task::run(shortcut.into(), context)),
-        Command::Enter(command) => block_on(node_cli::enter::run(command, context)),
+        Command::User(verb) => verb.run(context),
         Command::Setup(arguments) => setup::run(*arguments, context),
         Command::Node(arguments) => daemon::node(&arguments),
         Command::Init(arguments) => daemon::init(&arguments, context),
@@ -306,12 +202,6 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Vault(command) => vault::run(command, context),
         Command::Completion(arguments) => completion::run(&arguments),
         Command::Man(arguments) => man::run(&arguments),
-        Command::Login(arguments) => block_on(login::login(arguments, context)),
-        Command::Logout => block_on(login::logout(context)),
-        Command::Whoami => block_on(identity::whoami(context)),
-        Command::Portal(arguments) => block_on(node_cli::portal::run(arguments, context)),
-        Command::Auth(command) => block_on(identity::run(command, context)),
-        Command::Context(command) => contexts::run(command, context),
         Command::Id(command) => block_on(id::run(command, context)),
         Command::Dict(command) => block_on(dict::run(command, context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
@@ -324,32 +214,14 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
-        Command::Data(command) => block_on(node_cli::data::run(command, context)),
-        Command::Secret(command) => block_on(node_cli::project_secret::run(command, context)),
-        Command::Volume(command) => block_on(node_cli::volume::run(command, context)),
-        Command::Quota(command) => block_on(node_cli::quota::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),
         Command::Region(command) => block_on(command.run(context)),
         Command::Adapter(command) => block_on(adapter::run(command, context)),
         Command::Resource(command) => block_on(resource::run(command, context)),
         Command::Alert(command) => block_on(node_cli::alert::run(command, context)),
-        Command::Run(arguments) => block_on(task::command::run(*arguments, context)),
-        Command::Task(command) => block_on(command.run(context)),
-        Command::Workspace(command) => block_on(node_cli::workspace::run(command, context)),
-        Command::Result(command) => block_on(node_cli::results::run(command, context)),
-        Command::Project(command) => block_on(project::run(command, context)),
-        Command::User(command) => block_on(user::run(command, context)),
-        Command::Group(command) => block_on(group::run(command, context)),
-        Command::Role(command) => block_on(role::run(command, context)),
-        Command::Token(command) => block_on(token::run(command, context)),
-        Command::Report(command) => block_on(node_cli::report::run(command, context)),
         Command::CreditNote(command) => block_on(node_cli::billing::credit_note::run(command, context)),
-        Command::Receipt(command) => block_on(node_cli::billing::agreement::run(command, context)),
         Command::Tariff(command) => block_on(node_cli::billing::tariff::run(command, context)),
-        Command::Balance(command) => block_on(node_cli::billing::balance::run(command, context)),
         Command::Voucher(command) => block_on(node_cli::billing::voucher::run(command, context)),
-        Command::Booking(command) => block_on(node_cli::billing::booking::run(command, context)),
-        Command::Budget(command) => block_on(node_cli::billing::budget::run(command, context)),
         Command::Ledger(command) => block_on(node_cli::billing::ledger::run(command, context)),
         Command::Statement(command) => block_on(node_cli::billing::statement::run(command, context)),
         Command::Invoice(command) => block_on(node_cli::billing::invoice::run(command, context)),

@@ -1,6 +1,21 @@
 //! Tests of the whole command line: its definition, help and examples.
 
 use super::*;
+use clap::CommandFactory as _;
+use node_cli::help;
+
+#[test]
+fn the_help_begins_with_run_and_names_exactly_the_commands() {
+    let root = Cli::command();
+    let help = help::grouped(root.clone()).render_long_help().to_string();
+    assert!(help.contains("\n\nRun jobs:\n  run ") && help.contains("--api-key-file"), "{help}");
+    for name in root.get_subcommands().map(clap::Command::get_name) {
+        assert!(help.split([' ', ',', '\n']).any(|word| word == name), "{name}");
+    }
+    for name in help::names() {
+        assert!(root.find_subcommand(name).is_some(), "{name}");
+    }
+}
 
 #[test]
 fn the_command_line_is_well_formed_and_completes_in_every_shell() {

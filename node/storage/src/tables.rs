@@ -33,6 +33,8 @@ tables! {
     // node-access
     /// Projects, users, groups, roles, grants and tokens.
     ACCESS = b'a';
+    /// Unused invitations to projects.
+    PROJECT_INVITATIONS = 0x92;
 
     // node-alerts
     /// Alerts, and the highest id used.

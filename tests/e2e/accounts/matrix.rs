@@ -86,6 +86,7 @@ async fn call(base: &str, operation: &Operation, token: Option<&str>, project: &
         "secrets_set" => request.json(&json!({ "value": "v" })),
         "alerts_test_notification" => request.json(&json!({ "webhook": "-" })),
         "operations_look" => request.json(&json!({})),
+        "projects_invite" => request.json(&json!({ "role": "absent", "project": project.name })),
         "grants_create" => request.json(&json!({ "role": "viewer", "user": "absent", "project": project.name })),
         _ if operation.about["requestBody"].is_null() => request,
         // These parse the body before they look for the project.

@@ -1,6 +1,7 @@
 //! Users, projects, roles, tokens and sessions on real nodes.
 
 mod commands;
+mod invitations;
 mod matrix;
 mod schemathesis;
 mod sessions;

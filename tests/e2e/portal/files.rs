@@ -43,6 +43,15 @@ async fn browsers_get_the_portal_without_credentials_and_other_clients_the_api()
     let head = request(&node, Method::HEAD, script).send().await.unwrap();
     assert_eq!(header(&head, "content-length"), length.to_string());
 
+    for path in ["/manual/docs/reasons/oom.md", "/manual/docs/reasons/oom"] {
+        let source = get(path, "accept", "*/*").await;
+        assert_eq!(header(&source, "content-type"), "text/plain; charset=utf-8");
+        assert!(source.text().await.unwrap().starts_with("# oom\n"), "{path}");
+    }
+    assert!(header(&get("/manual/docs/task", "accept", HTML).await, "content-type").starts_with("text/html"));
+    assert_eq!(header(&get("/manual/docs/images/overview.png", "accept", "*/*").await, "content-type"), "image/png");
+    assert_eq!(get("/manual/Cargo.toml", "accept", "*/*").await.status(), 404);
+
     // Far more than the address may send without credentials.
     for _ in 0..10 {
         assert_eq!(get("/login", "accept", HTML).await.status(), 200);

@@ -14,16 +14,14 @@ use node_http::caller::Caller;
 use node_http::extract::{Json, Service};
 use node_http::state::AppState;
 
-const LOGIN_PAGE: &str = "/login";
-
-/// The URL of the portal's login page: below `oidc.public_url`, or else at the address that the caller used.
-fn login_page(state: &AppState, scheme: Scheme, uri: &Uri, headers: &HeaderMap) -> String {
-    if let Some(url) = state.extension::<Sso>().and_then(|sso| sso.url_of(LOGIN_PAGE).ok()) {
+/// The URL of a page of the portal: below `oidc.public_url`, or else at the address that the caller used.
+pub(super) fn page_url(page: &str, state: &AppState, scheme: Scheme, uri: &Uri, headers: &HeaderMap) -> String {
+    if let Some(url) = state.extension::<Sso>().and_then(|sso| sso.url_of(page).ok()) {
         return url;
     }
     let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let host = host.as_ref().or(uri.authority()).map_or(state.limits().listen.as_str(), Authority::as_str);
-    format!("{}://{host}{LOGIN_PAGE}", scheme.name())
+    format!("{}://{host}{page}", scheme.name())
 }
 
 /// Creates a link that logs one browser in to the portal, with the caller's permissions.
@@ -45,7 +43,7 @@ pub(super) async fn create_link(
     }
     let (code, expires) = access.create_link(&caller, state.key(), request.ttl_s)?;
     // Browsers send the fragment to no server, so the code stays out of proxies' logs.
-    let url = format!("{}#code={code}", login_page(&state, scheme, &uri, &headers));
+    let url = format!("{}#code={code}", page_url("/login", &state, scheme, &uri, &headers));
     let link = LoginLink { url, code, expires_at: expires.to_string() };
     Ok((StatusCode::CREATED, [(header::CACHE_CONTROL, "no-store")], Json(link)).into_response())
 }

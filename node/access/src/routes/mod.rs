@@ -2,6 +2,7 @@
 
 mod grants;
 mod groups;
+mod invitations;
 mod links;
 mod projects;
 mod roles;
@@ -41,6 +42,12 @@ pub fn router() -> OpenApiRouter<AppState> {
         grants::list => SignedIn,
         grants::create => AnyProject(Grant),
         grants::revoke => AnyProject(Grant),
+        invitations::list_invitations => AnyProject(Grant),
+        invitations::invite => AnyProject(Grant),
+        invitations::revoke_invitation => AnyProject(Grant),
+        invitations::inspect_invitation => Open,
+        invitations::accept_invitation => SignedIn,
+        invitations::register => Open,
         tokens::list => SignedIn,
         tokens::create => SignedIn,
         tokens::get => SignedIn,

@@ -1,10 +1,14 @@
 //! Request and response types of access control: projects, users, groups, roles, grants, tokens and sessions.
 
+mod invitation;
 mod link;
 mod owner;
 mod permission;
 mod sso;
 
+pub use invitation::{
+    InvitedUser, IssuedProjectInvitation, NewProjectInvitation, ProjectInvitation, ProjectInvitationCode,
+};
 pub use link::{LoginLink, NewLoginLink, RedeemLoginLink};
 pub use owner::Owner;
 pub(crate) use owner::default_project;

@@ -1,6 +1,7 @@
 //! `project`, `user`, `group`, `role` and `token`: the region's accounts and what they may do.
 
 pub mod group;
+pub mod invitation;
 pub mod project;
 pub mod role;
 pub mod token;

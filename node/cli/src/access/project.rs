@@ -60,7 +60,7 @@ pub async fn run(command: ProjectCommand, context: &Context) -> Result<Exit, Cli
         ProjectCommand::Create { name, description, reuse } => {
             let project = NewProject { name, description: description.unwrap_or_default(), reuse };
             PROJECTS.create(context, &client, &project).await?;
-            context.output.next(format!("causeway role grant submitter --user USER --project {}", project.name));
+            context.output.next(format!("causeway project invite {}", project.name));
         }
         ProjectCommand::List(paging) => PROJECTS.list(context, &client, &paging, Vec::new()).await?,
         ProjectCommand::Show { name } => PROJECTS.show(context, &client, &name).await?,

@@ -8,7 +8,6 @@ use crate::{Client, Context, ListArgs, confirm, secret};
 use clap::Subcommand;
 use node_api::access::{Identity, NewUser, SetPassword, UserChange, UserView};
 use reqwest::Method;
-use std::io::IsTerminal as _;
 
 const USERS: Collection = Collection {
     path: "/v1/users",
@@ -99,7 +98,7 @@ pub async fn run(command: UserCommand, context: &Context) -> Result<Exit, CliErr
     let disabled = |disabled| UserChange { disabled: Some(disabled), ..UserChange::default() };
     match command {
         UserCommand::Create { name, service, password, description } => {
-            let password = password.then(new_password).transpose()?;
+            let password = password.then(|| secret::read_twice("New password")).transpose()?;
             let user = NewUser { name, service, description: description.unwrap_or_default(), password };
             USERS.create(context, &client, &user).await?;
             context.output.next(format!("causeway role grant submitter --user {} --project PROJECT", user.name));
@@ -130,17 +129,8 @@ async fn set_password(context: &Context, client: &Client, name: Option<String>) 
     let name = name.unwrap_or_else(|| me.user.clone());
     let is_change = name == me.user && client.get_as::<UserView>(&USERS.item(&name), Vec::new()).await?.has_password;
     let current_password = is_change.then(|| secret::read("Current password")).transpose()?;
-    let request = SetPassword { password: new_password()?, current_password };
+    let request = SetPassword { password: secret::read_twice("New password")?, current_password };
     client.call(Method::PUT, &format!("{}/password", USERS.item(&name)), Extra::json(&request)).await?;
     context.output.say(format!("set the password of {name}"));
     Ok(())
-}
-
-/// Reads a new password; twice from a terminal, where it cannot be seen.
-fn new_password() -> Result<String, CliError> {
-    let password = secret::read("New password")?;
-    if std::io::stdin().is_terminal() && secret::read("Repeat it")? != password {
-        return Err(CliError::usage("the passwords differ"));
-    }
-    Ok(password)
 }

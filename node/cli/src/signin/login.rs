@@ -2,6 +2,7 @@
 
 use super::select::Selection;
 use super::store::{Contexts, Method, Saved};
+use crate::access::invitation::Link;
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
 use crate::find::{Target, is_loopback};
@@ -35,6 +36,9 @@ pub struct LoginArgs {
     /// Read the password from standard input. That is the default if it is not a terminal.
     #[arg(long, conflicts_with_all = ["sso", "token_stdin"])]
     password_stdin: bool,
+    /// Join a project with this invitation link. If it allows a new account, USER may be a new name.
+    #[arg(long, value_name = "LINK")]
+    invitation: Option<String>,
     /// The name of the context. Default: USER@REGION.
     #[arg(long, value_name = "NAME", value_parser = context_name)]
     name: Option<String>,
@@ -56,8 +60,13 @@ fn client(context: &Context, target: &Target, token: Option<&str>) -> Result<Cli
 /// Logs in, saves the context and makes it current.
 pub async fn login(arguments: LoginArgs, context: &Context) -> Result<Exit, CliError> {
     let (file, contexts) = (context.selector.file()?, context.selector.read()?);
+    let link = arguments.invitation.as_deref().map(Link::parse).transpose()?;
+    let mut wanted = context.wanted().clone();
+    if let Some(link) = &link {
+        (wanted.addr, wanted.region, wanted.data_dir) = (Some(link.address.clone()), None, None);
+    }
     let Selection { target, context: previous } =
-        context.selector.select(context.wanted(), &contexts, installed::running_nodes())?;
+        context.selector.select(&wanted, &contexts, installed::running_nodes())?;
     let address = checked_address(&target)?;
     let user = arguments.account.or(arguments.user);
     let method = match &previous {
@@ -68,14 +77,37 @@ pub async fn login(arguments: LoginArgs, context: &Context) -> Result<Exit, CliE
     };
     let anonymous = client(context, &target, None)?;
     check_node(&anonymous).await?;
+    let invitation = match &link {
+        Some(link) => Some(link.inspect(&anonymous).await?),
+        None => None,
+    };
+    let mut is_new_user = false;
     let token = match method {
         Method::Sso => with_device(&anonymous, context).await?,
         Method::Token => read_token()?,
         Method::Password => {
             let known = user.or_else(|| previous.as_ref().map(|(_, saved)| saved.user.clone()));
-            with_password(&anonymous, known.map_or_else(ask_user, Ok)?).await?
+            let user = known.map_or_else(ask_user, Ok)?;
+            match link.as_ref().filter(|_| invitation.as_ref().is_some_and(|one| one.creates_account)) {
+                None => with_password(&anonymous, user, secret::read("Password")?).await?,
+                Some(link) => {
+                    let password = secret::read_twice("Password")?;
+                    let session = link.register(&anonymous, &user, &password).await?;
+                    is_new_user = session.is_some();
+                    match session {
+                        Some(session) => token_of(session)?,
+                        None => {
+                            context.output.say(format!("user {user} exists; logging in to that account"));
+                            with_password(&anonymous, user, password).await?
+                        }
+                    }
+                }
+            }
         }
     };
+    if let Some(link) = link.as_ref().filter(|_| !is_new_user) {
+        link.accept(&client(context, &target, Some(&token))?).await?;
+    }
     let identity: Reply<Identity> = client(context, &target, Some(&token))?.get_as("/v1/whoami", Vec::new()).await?;
     let same_user = previous.filter(|(_, saved)| saved.user == identity.user && saved.method == method);
     let name = arguments.name.or(same_user.map(|(name, _)| name)).unwrap_or_else(|| identity.principal.clone());
@@ -99,6 +131,9 @@ pub async fn login(arguments: LoginArgs, context: &Context) -> Result<Exit, CliE
     })?;
     let output = &context.output;
     output.say(format!("logged in to {} as {}; the current context is {name}", saved.address, identity.principal));
+    if let Some(invitation) = &invitation {
+        output.say(format!("joined project {} as {}", invitation.project, invitation.role));
+    }
     if let Some(old) = replaced.filter(|old| old.address != saved.address) {
         output.say(format!("note: this replaces the context for {}; --name keeps several", old.address));
     }
@@ -160,8 +195,7 @@ fn token_of(session: Value) -> Result<String, CliError> {
     Ok(token.ok_or_else(|| anyhow::anyhow!("the node's response has no token"))?)
 }
 
-async fn with_password(client: &Client, user: String) -> Result<String, CliError> {
-    let password = secret::read("Password")?;
+async fn with_password(client: &Client, user: String, password: String) -> Result<String, CliError> {
     token_of(client.post("/v1/sessions", json!(NewSession { user, password, cookie: false })).await?)
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
-const RECEIPT_TIMEOUT: Duration = Duration::from_secs(2);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(3);
 const COMMAND_CHARS_MAX: usize = 200;
 /// The first rows of a status.
 const LEADING: &[Column] = &[
@@ -153,7 +153,8 @@ fn time_text(started: Timestamp, limit: Option<i64>, now: Timestamp) -> String {
 /// Reports where and how long an ended task ran, and its cost.
 pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
     let mut task = task.clone();
-    let is_metering = |task: &Value| items(&task["cost"]["totals"]).iter().any(|sum| sum["state"] == "running");
+    let is_open = |sum: &Value| sum["state"] != "confirmed" && sum["state"] != "disputed";
+    let is_metering = |task: &Value| items(&task["cost"]["totals"]).iter().any(is_open);
     add_cost(client, &mut task).await;
     // The last receipt arrives just after the end. Scripts do not wait for it.
     let deadline = Instant::now() + RECEIPT_TIMEOUT;
@@ -161,12 +162,18 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
         tokio::time::sleep(RECEIPT_TIMEOUT / 10).await;
         add_cost(client, &mut task).await;
     }
-    let label = if is_metering(&task.json) { "cost so far" } else { "cost" };
+    let label = if is_metering(&task.json) { "provisional cost" } else { "cost" };
     let mut text = format!("{} {}", task.name, task.state);
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
     client.output.say(if cost.is_empty() { text } else { format!("{text}; {label} {cost}") });
+    if is_metering(&task.json) {
+        client.output.say(format!(
+            "the last receipt is not signed yet; `causeway status {}` will show the final cost",
+            task.short_id
+        ));
+    }
     if let Some(place) = task.place.as_ref().filter(|_| task.state == "succeeded") {
         let document = part(client, "/document").await;
         let outputs = items(&document["document"]["outputs"]).iter();

@@ -92,6 +92,7 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<adapters::PluginProcess>(adapter::PROCESSES, &[]);
     check::<adapters::CaseView>(adapter::CASES, &[]);
     check::<node_api::additions::DiscoveredClass>(adapter::add::CLASSES, &[]);
+    check::<node_api::access::ProjectInvitation>(crate::access::invitation::COLUMNS, &[]);
     check::<node_api::alerts::AlertView>(crate::alert::COLUMNS, &[]);
     check::<node_api::scheduling::ChangedDecision>(crate::scheduling::CHANGED, &[]);
     check::<node_api::scheduling::RefusedGuest>(crate::scheduling::REFUSED, &[]);

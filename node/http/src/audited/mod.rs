@@ -30,6 +30,7 @@ const READS: &[&str] = &[
     "/v1/identifiers:decode",
     "/v1/identifiers:encode",
     "/v1/plans",
+    "/v1/project-invitations:inspect",
     "/v1/tasks:validate",
     "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",

@@ -36,11 +36,17 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// Groups the help at a terminal. A pipe gets one command a line under `Commands:`, which programs read.
-pub(super) fn for_stdout(root: Command) -> Command {
+pub(crate) fn for_stdout(root: Command) -> Command {
     if std::io::stdout().is_terminal() { grouped(root) } else { root }
 }
 
-fn grouped(root: Command) -> Command {
+/// Every command that has a place in the grouped help.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    DESCRIBED.into_iter().chain(GROUPS.into_iter().flat_map(|(_, names)| names.iter().copied()))
+}
+
+/// Gives `root` the grouped help, which lists only the commands that it has.
+pub fn grouped(root: Command) -> Command {
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
     let mut text = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{header}Run jobs:{header:#}\n");
     for name in DESCRIBED {
@@ -48,33 +54,17 @@ fn grouped(root: Command) -> Command {
             root.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string).unwrap_or_default();
         let _ = writeln!(text, "  {literal}{name:<8}{literal:#}{about}");
     }
-    let is_grouped = |name: &&str| DESCRIBED.contains(name) || GROUPS.iter().any(|(_, names)| names.contains(name));
+    let is_grouped = |name: &&str| names().any(|known| known == *name);
     let others: Vec<&str> = root.get_subcommands().map(Command::get_name).filter(|name| !is_grouped(name)).collect();
     let _ = writeln!(text, "\n{header}More commands{header:#} (`causeway help COMMAND` describes one):");
     for (role, names) in GROUPS.into_iter().chain([("Other", others.as_slice())]) {
-        let _ = writeln!(text, "  {role:<17}{literal}{}{literal:#}", names.join(", "));
+        let present: Vec<&str> = names.iter().copied().filter(|name| root.find_subcommand(name).is_some()).collect();
+        if !present.is_empty() {
+            let _ = writeln!(text, "  {role:<17}{literal}{}{literal:#}", present.join(", "));
+        }
     }
     let _ = write!(text, "\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
     // Described values would switch clap to its long layout. `--format` names its values itself.
     root.help_template(text)
         .mut_args(|arg| if arg.get_long() == Some("format") { arg.hide_possible_values(true) } else { arg })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::CommandFactory as _;
-
-    #[test]
-    fn the_help_begins_with_run_and_names_exactly_the_commands() {
-        let root = crate::cli::Cli::command();
-        let help = grouped(root.clone()).render_long_help().to_string();
-        assert!(help.contains("\n\nRun jobs:\n  run ") && help.contains("--api-key-file"), "{help}");
-        for name in root.get_subcommands().map(Command::get_name) {
-            assert!(help.split([' ', ',', '\n']).any(|word| word == name), "{name}");
-        }
-        for name in GROUPS.iter().flat_map(|(_, names)| *names).chain(&DESCRIBED) {
-            assert!(root.find_subcommand(name).is_some(), "{name}");
-        }
-    }
 }

@@ -1,0 +1,74 @@
+//! The client-only program, which the Python wheel installs as `causeway`. It has no node, and no operator's commands.
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+use node_cli::program::{self, UserVerb};
+use node_cli::{CliError, Context, Exit, Global, block_on};
+use std::process::ExitCode;
+
+/// Runs jobs in a Causeway federation.
+#[derive(Debug, Parser)]
+#[command(
+    name = "causeway",
+    bin_name = "causeway",
+    version,
+    propagate_version = true,
+    max_term_width = 110,
+    after_help = "Examples:\n  causeway login alice --addr node.example.org:7480\n  \
+        causeway run --gpus H800:1 --fetch model/ -- python3 train.py\n\n\
+        This is the client. The commands that operate a region come with Causeway's system packages.\n\
+        Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 denied, 5 conflict, 6 unavailable, 7 the task itself failed."
+)]
+struct Cli {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
+enum Command {
+    #[command(flatten)]
+    User(UserVerb),
+    /// Generates shell completions.
+    Completion {
+        /// The shell to generate completions for.
+        #[arg(value_enum)]
+        shell: clap_complete::Shell,
+    },
+    /// Shows the version and commit of this program, and the version of the node if one is reachable.
+    Version,
+}
+
+fn main() -> ExitCode {
+    // This fails only if a provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let Cli { global, command } = match program::parse::<Cli>() {
+        Ok(cli) => cli,
+        Err(code) => return code,
+    };
+    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
+    let context = Context::new(global);
+    let result = match command {
+        Command::User(verb) => verb.run(&context),
+        Command::Completion { shell } => {
+            let mut text = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "causeway", &mut text);
+            node_cli::output::print(&String::from_utf8_lossy(&text)).map(|()| Exit::Ok)
+        }
+        Command::Version => block_on(node_cli::version(&context, env!("CAUSEWAY_COMMIT"))),
+    };
+    program::finish(result.map_err(for_client), &context, is_plan)
+}
+
+/// Replaces advice to start a node, which this program cannot do.
+fn for_client(error: CliError) -> CliError {
+    let advice = match &error {
+        CliError::NoNode(_) => "log in with `causeway login USER --addr HOST:PORT`",
+        CliError::Connect { .. } if !error.to_string().contains("certificate") => {
+            "check the address and your network, or ask the region's operator"
+        }
+        _ => return error,
+    };
+    CliError::Failed { message: format!("{error}\nhint: {advice}"), exit: error.exit() }
+}
