@@ -261,6 +261,7 @@ impl<S: Store> Book<S> {
             let value = Some(store::encode(run));
             self.writes.push(Write { table: Table::Runs, key: store::key_bytes(&[], key), value });
             self.writes.extend(crate::charging::write(key, run));
+            self.writes.extend(crate::charging::streams::write(key, run));
             index(&mut self.state, key, run, (&before, &after), &mut self.writes);
             for transfer in ledger::difference(&before.position, &after.position) {
                 let is_commitment = [&transfer.debit, &transfer.credit].contains(&&Account::Commitments);

@@ -214,7 +214,7 @@ impl<S: Store> Billing<S> {
         }
     }
 
-    /// Applies a fact about a run that this node provides.
+    /// Applies a fact about a run with charging terms.
     pub fn note(&mut self, fact: Fact) {
         self.seller.note(&mut self.book, fact);
     }

@@ -83,7 +83,7 @@ pub struct Usage {
     pub cpu_ms: u64,
     /// Peak memory use as the backend measured it; 0 before the end.
     pub memory_peak_bytes: u64,
-    /// Size of the outputs and logs; 0 before the end.
+    /// Size of the outputs and logs, with the output of streams if egress has a price; 0 before the end.
     pub result_bytes: u64,
     /// Bytes of outputs and logs that were sent to other regions.
     pub egress_bytes: u64,

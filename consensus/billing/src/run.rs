@@ -104,6 +104,9 @@ pub struct Sale {
     /// Present if the run has charging terms. It has a row of its own.
     #[serde(skip)]
     pub(crate) charging: Option<Box<crate::charging::SaleCharging>>,
+    /// What its streams have sent to the buyer, if that has a price. It has a row of its own.
+    #[serde(skip)]
+    pub(crate) streamed_bytes: u64,
 }
 
 impl Sale {
@@ -169,6 +172,9 @@ pub struct Purchase {
     /// Present if the run has charging terms. It has a row of its own.
     #[serde(skip)]
     pub(crate) charging: Option<Box<consensus_core::negotiation::ChargedRun>>,
+    /// The most that its streams can have sent, if that has a price. It has a row of its own.
+    #[serde(skip)]
+    pub(crate) streamed_bytes: u64,
 }
 
 impl Purchase {
@@ -185,6 +191,7 @@ impl Purchase {
             limit: None,
             is_approved: false,
             charging: None,
+            streamed_bytes: 0,
         }
     }
 

@@ -155,6 +155,8 @@ impl Seller {
                     charging.note_saved(checkpoint);
                 }
             }
+            Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
+            Fact::Requested(run, bytes) => crate::charging::streams::note_requested(book, run, bytes),
         }
     }
 
@@ -192,6 +194,7 @@ impl Seller {
                         period: self.current(book, at),
                         marks: Vec::new(),
                         charging: None,
+                        streamed_bytes: 0,
                     };
                     // A meter that starts in a month which has ended must be moved too.
                     self.period.take_if(|period| *period != sale.period);
@@ -232,6 +235,7 @@ impl Seller {
                         sale.supersede(at);
                     }
                     sale.is_settled = true;
+                    sale.add_streams_to_results();
                     // A region has no reason to doubt its own record as the buyer.
                     sale.may_be_lost = sale.buyer == self.me
                         || sale.meter.was_interrupted()
@@ -389,6 +393,7 @@ impl Seller {
                 marks: receipt.earlier.clone(),
                 // Its terms are lost with the lease. The meter has stopped, so the receipt's amount is all that is needed.
                 charging: Some(SaleCharging::new(ChargingTerms::default())),
+                streamed_bytes: 0,
             };
             sale.continue_from(&receipt);
             book.insert((run, Side::Provider), Run::Sale(Box::new(sale)));

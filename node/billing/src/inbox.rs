@@ -100,7 +100,7 @@ impl Inbox {
         }
     }
 
-    fn note(&self, facts: impl Iterator<Item = Fact>) {
+    pub(crate) fn note(&self, facts: impl Iterator<Item = Fact>) {
         self.append(|push| facts.for_each(|fact| push(Input::Noted(now(), fact))));
     }
 

@@ -192,7 +192,7 @@ impl ReceiptIndex {
                     let (key, run) = decode(records, key, row)?;
                     runs.insert(key, run);
                 }
-                (store::Table::State, Some(row)) if memory.building.is_none() => {
+                (store::Table::State, Some(row)) if key.is_empty() && memory.building.is_none() => {
                     INDEXED_STATE.put(&mut batch, &(), row)
                 }
                 _ => {}

@@ -28,6 +28,7 @@ mod rows;
 mod service;
 mod settlement;
 mod store;
+mod streams;
 pub mod tariffs;
 
 pub use bookings::{Bookings, restore_bookings};

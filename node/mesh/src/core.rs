@@ -51,6 +51,8 @@ pub(super) struct Core {
     pub dial_map: BTreeMap<cpi::ids::RegionName, Multiaddr>,
     /// The algorithm with which direct connections send, unless it is the kernel's default.
     pub congestion_control: std::sync::OnceLock<std::ffi::OsString>,
+    /// Serves the tunnels that arrive as direct connections.
+    pub tunnels: std::sync::OnceLock<std::sync::Weak<crate::tunnel::Serve>>,
     pub links: ArcSwap<BTreeMap<MemberId, Arc<Link>>>,
     /// Expelled keys, stored apart from the roster so that the roster can be updated alone.
     pub denied: Mutex<Vec<[u8; 32]>>,

@@ -15,6 +15,7 @@ use crate::core::Core;
 use crate::frame::Welcome;
 use crate::link::Link;
 use crate::stats::add;
+use crate::tunnel::TUNNEL_HEADER;
 use crate::{CallError, Endpoint, MeshHandle, StartMeshError, StreamClass, addresses};
 use bytes::Bytes;
 use cpi::ids::MemberId;
@@ -118,6 +119,10 @@ pub(super) async fn accept(core: Arc<Core>, acceptor: TlsAcceptor, mut diverted:
             let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(&server, acceptor, socket)).await;
             drop(handshake);
             match greeted {
+                Ok(Ok((link, header, stream))) if header[..] == *TUNNEL_HEADER => {
+                    let Some(serve) = server.tunnels.get().and_then(std::sync::Weak::upgrade) else { return };
+                    link.cancel.run_until_cancelled(serve(link.member, Box::new(stream))).await;
+                }
                 Ok(Ok((link, header, stream))) => {
                     let Some(handler) = server.handlers.bulk.clone() else { return };
                     link.cancel.run_until_cancelled(handler.on_bulk(link.member, header, stream)).await;
@@ -134,6 +139,7 @@ async fn greet(core: &Core, acceptor: TlsAcceptor, socket: TcpStream) -> io::Res
         // The kernel may lack it or reserve it for root; its default then applies.
         let _ = nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::TcpCongestion, name);
     }
+    tune(&socket)?;
     let mut stream: Connection = acceptor.accept(BufReader::new(socket)).await?.into();
     let (member, mut token) = (MemberId(stream.read_u64().await?), [0_u8; 32]);
     stream.read_exact(&mut token).await?;
@@ -228,9 +234,19 @@ async fn connect(core: &Core, member: MemberId, credentials: &Credentials, heade
 
 async fn handshake(address: SocketAddr, connector: TlsConnector) -> io::Result<Connection> {
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-    socket.set_nodelay(true)?;
+    tune(&socket)?;
     let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
     Ok(connector.connect(name, BufReader::with_capacity(READ_BYTES, socket)).await?.into())
+}
+
+/// A tunnel may be idle for days. Probes keep it in a NAT's table, and end it 20 s after its peer has vanished.
+fn tune(socket: &TcpStream) -> io::Result<()> {
+    use nix::sys::socket::{setsockopt, sockopt};
+    setsockopt(socket, sockopt::KeepAlive, &true)?;
+    setsockopt(socket, sockopt::TcpKeepIdle, &5)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &3)?;
+    setsockopt(socket, sockopt::TcpKeepCount, &5)?;
+    socket.set_nodelay(true)
 }
 
 /// The member's TCP addresses. An entry of `dial_map` for QUIC stands for the same TCP port.

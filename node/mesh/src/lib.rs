@@ -114,6 +114,7 @@ impl Mesh {
             roster,
             dial_map: dial_map.clone(),
             congestion_control: std::sync::OnceLock::new(),
+            tunnels: std::sync::OnceLock::new(),
             links: ArcSwap::default(),
             denied: Mutex::default(),
             joining: Mutex::default(),

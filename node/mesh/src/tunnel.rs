@@ -1,12 +1,13 @@
 //! Tunnels: long-lived byte streams between members, on which streams into runs are multiplexed.
 //!
-//! They share the connection's window with Raft and leases, so a user of a tunnel must read it continually.
+//! Unless one is a direct connection, it shares the connection's window with Raft and leases, so a user of a tunnel must
+//! read it continually.
 
 use crate::core::Core;
 use crate::frame::{Hello, Welcome, send_welcome};
 use crate::lane::{OPEN_TIMEOUT, send_hello};
 use crate::link::Link;
-use crate::{CallError, MeshError, MeshHandle, StreamClass};
+use crate::{CallError, MeshError, MeshHandle, StreamClass, direct};
 use cpi::ids::MemberId;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -21,6 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/causeway/tunnel/1.0.0");
+/// Marks a direct connection as a tunnel.
+pub(crate) const TUNNEL_HEADER: &[u8] = b"/causeway/tunnel/1.0.0";
 /// The tunnels that one member may have open to this node, including those of a connection that is being replaced.
 const TUNNELS_MAX: usize = 12;
 
@@ -32,7 +35,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> TunnelIo for T {}
 /// A two-way byte stream to another member.
 pub type Tunnel = Box<dyn TunnelIo>;
 
-type Handler = Arc<dyn Fn(MemberId, Tunnel) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(crate) type Serve = dyn Fn(MemberId, Tunnel) -> BoxFuture<'static, ()> + Send + Sync;
+type Handler = Arc<Serve>;
 
 impl MeshHandle {
     /// Opens a tunnel to another member.
@@ -59,11 +63,24 @@ impl MeshHandle {
         Ok(Box::new(stream.compat()))
     }
 
+    /// Like [`Self::open_tunnel`], with a TCP connection of its own if the member takes one from here. Its traffic then
+    /// waits in no queue with that of the mesh's connection. Writes must be flushed.
+    pub async fn open_direct_tunnel(&self, member: MemberId) -> Result<Tunnel, CallError> {
+        let link = self.core.reach(member, OPEN_TIMEOUT).await.map_err(CallError::Mesh)?;
+        if self.is_connected(member)
+            && let Some(stream) = direct::open(self, &link, TUNNEL_HEADER).await
+        {
+            return Ok(Box::new(stream));
+        }
+        self.open_tunnel(member).await
+    }
+
     /// Passes other members' tunnels to `handler` until the mesh stops. Its future is dropped if the member leaves the
     /// roster. Later calls have no effect.
     pub fn serve_tunnels(&self, handler: impl Fn(MemberId, Tunnel) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
         let Ok(mut incoming) = self.core.control.clone().accept(PROTOCOL) else { return };
         let handler: Handler = Arc::new(handler);
+        let _ = self.core.tunnels.set(Arc::downgrade(&handler));
         let core = Arc::clone(&self.core);
         let accept = async move {
             let mut permits: BTreeMap<MemberId, Arc<Semaphore>> = BTreeMap::new();

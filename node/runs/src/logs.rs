@@ -102,11 +102,6 @@ impl LogService {
         &self.table
     }
 
-    /// Counts other bytes of a run that were sent to another member, as those of its logs are counted.
-    pub fn note_egress(&self, key: RunKey, bytes: u64) {
-        (self.note_egress)(key, bytes);
-    }
-
     /// Reads a chunk of a run's log from `member`, which may be this node. Waits up to `wait_ms` for new bytes.
     #[allow(clippy::too_many_arguments, reason = "source, run, stream, range and wait time are independent")]
     pub async fn read(

@@ -1,19 +1,26 @@
 //! The origin's side: finds a task's run, and opens a stream to it.
 
 use crate::activity::{Activity, Counts, weight};
-use crate::watched::Counted;
+use crate::watched::{Counted, REPORT_BYTES, Report, Watched};
 use crate::{Provider, Request};
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_stream::Carriers;
 use cpi::ids::{MemberId, TaskId};
+use futures::FutureExt as _;
 use node_membership::known::KnownMembers;
 use node_mesh::{CallError, MeshHandle};
 use node_tasks::negotiation::TaskReadModel;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
+
+/// What a provider may have sent beyond the origin's count: a step of that count, a window, and buffers.
+const AHEAD_BYTES: u64 = REPORT_BYTES + (8 << 20);
+
+/// By member, and by whether they have TCP connections of their own.
+type AllCarriers = BTreeMap<(MemberId, bool), Arc<Carriers>>;
 
 /// Opens streams into the runs of this region's tasks. Clones share their connections.
 #[derive(Clone)]
@@ -22,14 +29,29 @@ pub struct Streams {
     members: KnownMembers,
     tasks: Arc<TaskReadModel>,
     provider: Provider,
-    carriers: Arc<Mutex<BTreeMap<MemberId, Arc<Carriers>>>>,
+    allows_direct: bool,
+    carriers: Arc<Mutex<AllCarriers>>,
     activities: Arc<Mutex<BTreeMap<TaskId, Weak<Mutex<Counts>>>>>,
 }
 
 impl Streams {
     /// `provider` serves the tasks that run in this region.
     pub fn new(mesh: MeshHandle, members: KnownMembers, tasks: Arc<TaskReadModel>, provider: Provider) -> Self {
-        Self { mesh, members, tasks, provider, carriers: Arc::default(), activities: Arc::default() }
+        Self {
+            mesh,
+            members,
+            tasks,
+            provider,
+            allows_direct: true,
+            carriers: Arc::default(),
+            activities: Arc::default(),
+        }
+    }
+
+    /// Whether SSH, ports and files may use TCP connections of their own, as they do by default.
+    #[must_use]
+    pub fn with_direct(self, allows_direct: bool) -> Self {
+        Self { allows_direct, ..self }
     }
 
     /// Opens a stream into one rank of a task's current run, in one round trip. The caller has checked that `user` may.
@@ -39,8 +61,18 @@ impl Streams {
         if member == self.mesh.me() {
             return self.provider.clone().open(member, request).await;
         }
-        let carriers = Arc::clone(lock(&self.carriers).entry(member).or_default());
-        carriers.open(&request, self.dial(member)).await
+        // A terminal stays on the mesh's connection, which is open already and then carries no copy.
+        let is_direct =
+            self.allows_direct && matches!(request.target, Target::Ssh | Target::Port { .. } | Target::File { .. });
+        let carriers = Arc::clone(lock(&self.carriers).entry((member, is_direct)).or_default());
+        let accounts = self.provider.accounts().clone();
+        accounts.note_requested(run, AHEAD_BYTES);
+        let stream = carriers.open(&request, self.dial(member, is_direct)).await?;
+        let received: Report = Box::new(move |bytes| {
+            accounts.note_requested(run, bytes);
+            Ok(())
+        });
+        Ok(Box::new(Watched::new(stream, std::future::pending().boxed(), received)))
     }
 
     /// The input into a task through all its streams, also those that are open already.
@@ -82,9 +114,11 @@ impl Streams {
         }
     }
 
-    async fn dial(&self, member: MemberId) -> Result<RunStream, AttachError> {
+    async fn dial(&self, member: MemberId, is_direct: bool) -> Result<RunStream, AttachError> {
         let region = self.members.region(member);
-        match self.mesh.open_tunnel(member).await {
+        let opened =
+            if is_direct { self.mesh.open_direct_tunnel(member).await } else { self.mesh.open_tunnel(member).await };
+        match opened {
             Ok(tunnel) => Ok(Box::new(tunnel)),
             Err(CallError::Unsupported { .. }) => {
                 Err(Refusal::Unsupported

@@ -1,13 +1,16 @@
 //! The provider's side: admits an origin's stream, records it, and connects it to the run.
 
-use crate::watched::Watched;
+use crate::watched::{Report, Watched};
 use crate::{Request, describe};
-use adapter_contract::attach::{AttachError, Refusal, RunStream};
+use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
+use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
+use cpi::units::ByteSize;
 use futures::FutureExt as _;
 use node_api::audit::{AuditEntry, AuditOutcome};
+use node_billing::Accounts;
 use node_http::audit::AuditLog;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
@@ -35,6 +38,7 @@ struct Inner {
     me: MemberId,
     members: KnownMembers,
     runs: LogService,
+    accounts: Accounts,
     records: Records,
     audit: Option<AuditLog>,
     /// When the current window began, and what has been recorded in it.
@@ -49,19 +53,43 @@ impl Provider {
         mesh: &MeshHandle,
         members: KnownMembers,
         runs: LogService,
+        accounts: Accounts,
         records: Records,
         audit: Option<AuditLog>,
     ) -> Result<Self, StoreError> {
         let closed_pools = watch::Sender::new(CLOSED_POOLS.get(&records, &())?.unwrap_or_default());
         let (audited, writing) = (Mutex::new((Instant::now(), BTreeSet::new())), tokio::sync::Mutex::new(()));
-        let provider =
-            Self(Arc::new(Inner { me: mesh.me(), members, runs, records, audit, audited, closed_pools, writing }));
+        let provider = Self(Arc::new(Inner {
+            me: mesh.me(),
+            members,
+            runs,
+            accounts,
+            records,
+            audit,
+            audited,
+            closed_pools,
+            writing,
+        }));
         let served = provider.clone();
         mesh.serve_tunnels(move |from, tunnel| {
             let provider = served.clone();
             adapter_stream::serve(Box::new(tunnel), move |request: Request| provider.clone().open(from, request))
         });
         Ok(provider)
+    }
+
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.0.accounts
+    }
+
+    /// Fails if further output of the run would not be paid for.
+    fn check_egress(&self, key: RunKey) -> Result<(), String> {
+        let Some(bytes) = self.0.accounts.spent_egress(key) else { return Ok(()) };
+        Err(format!(
+            "the run has sent all the egress that it can be charged, {}, which is its storage; only exec still works, \
+             with short output. Start it again, or with more storage",
+            ByteSize(bytes)
+        ))
     }
 
     pub(crate) fn allows(&self, pool: &str) -> bool {
@@ -107,15 +135,26 @@ impl Provider {
         if !self.allows(&pool) {
             return Err(Refusal::Denied.because(refused));
         }
+        let is_remote = from != self.0.me;
+        // A user can always get in to save the work.
+        if is_remote && matches!(request.target, Target::Ssh | Target::Port { .. } | Target::File { .. }) {
+            self.check_egress(key).map_err(|why| Refusal::Denied.because(why))?;
+        }
         let stream = adapter.attach(key, request.rank, request.target.clone()).await?;
         let mut pools = self.0.closed_pools.subscribe();
         let closed = async move {
             let _ = pools.wait_for(|closed| closed.contains(&pool)).await;
             refused
         };
-        let runs = (from != self.0.me).then(|| self.0.runs.clone());
-        let sent = move |bytes: u64| runs.iter().for_each(|runs| runs.note_egress(key, bytes));
-        Ok(Box::new(Watched::new(stream, closed.boxed(), Box::new(sent))))
+        let provider = self.clone();
+        let sent: Report = Box::new(move |bytes| {
+            if !is_remote {
+                return Ok(());
+            }
+            provider.0.accounts.note_streamed(key, bytes);
+            provider.check_egress(key)
+        });
+        Ok(Box::new(Watched::new(stream, closed.boxed(), sent)))
     }
 
     fn audit(&self, from: MemberId, request: &Request, outcome: AuditOutcome) {

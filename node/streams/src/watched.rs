@@ -9,19 +9,22 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Output is reported in steps of this size, and at the end.
-const REPORT_BYTES: u64 = 4 << 20;
+pub(crate) const REPORT_BYTES: u64 = 4 << 20;
+
+/// Counts output. An error closes the stream.
+pub(crate) type Report = Box<dyn Fn(u64) -> Result<(), String> + Send>;
 
 /// Reports its output, and can be closed from outside.
 pub(crate) struct Watched {
     stream: RunStream,
     /// Completes with the reason for closing, which then takes its place.
     closed: Result<BoxFuture<'static, String>, String>,
-    report: Box<dyn Fn(u64) + Send>,
+    report: Report,
     unreported: u64,
 }
 
 impl Watched {
-    pub fn new(stream: RunStream, closed: BoxFuture<'static, String>, report: Box<dyn Fn(u64) + Send>) -> Self {
+    pub fn new(stream: RunStream, closed: BoxFuture<'static, String>, report: Report) -> Self {
         Self { stream, closed: Ok(closed), report, unreported: 0 }
     }
 
@@ -41,7 +44,7 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if self.unreported > 0 {
-            (self.report)(self.unreported);
+            let _ = (self.report)(self.unreported);
         }
     }
 }
@@ -52,8 +55,10 @@ impl AsyncRead for Watched {
         this.check(context)?;
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
         this.unreported += (buffer.filled().len() - before) as u64;
-        if this.unreported >= REPORT_BYTES {
-            (this.report)(std::mem::take(&mut this.unreported));
+        if this.unreported >= REPORT_BYTES
+            && let Err(why) = (this.report)(std::mem::take(&mut this.unreported))
+        {
+            this.closed = Err(why);
         }
         Poll::Ready(Ok(()))
     }

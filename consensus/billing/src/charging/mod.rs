@@ -12,9 +12,11 @@ mod closed;
 mod purchase;
 mod rates;
 mod sale;
+pub(crate) mod streams;
 
 pub use closed::invoiced_excess;
 pub(crate) use sale::SaleCharging;
+pub use streams::spent_egress;
 
 use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
@@ -26,7 +28,7 @@ use consensus_core::time::Timestamp;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 
-/// What a provider's billing learns about a run with charging terms. Facts may be repeated.
+/// What billing learns about a run with charging terms. Facts that count no bytes may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Fact {
@@ -34,6 +36,10 @@ pub enum Fact {
     Terms(RunId, ChargingTerms),
     /// The task's custodians have saved a checkpoint of the run.
     Saved(RunId, CheckpointMark),
+    /// Provider: the run has sent this many more bytes to its buyer through exec, SSH, ports or files.
+    Streamed(RunId, u64),
+    /// Buyer: its streams may receive this many more bytes of the run.
+    Requested(RunId, u64),
 }
 
 impl Fact {
@@ -102,7 +108,7 @@ fn attach(store: &impl Store, key: Key, run: &mut Run) -> Result<(), ReadError> 
         Run::Sale(sale) => sale.charging = store::get(store, Table::State, &row_key(key))?,
         Run::Purchase(purchase) => purchase.charging = store::get(store, Table::State, &row_key(key))?,
     }
-    Ok(())
+    streams::attach(store, key, run)
 }
 
 /// A sale with its charging record, which is otherwise left out once a final receipt is agreed.

@@ -55,7 +55,9 @@ impl Purchase {
             (Rates(&award.terms, &charged.terms), charged.terms.offered_at().0, receipt.usage.billed_ms());
         let egress_bytes = match charged.end {
             _ if !receipt.is_closing() || self.is_interrupted() => 0,
-            Some((_, RunEnding::Collected { result_bytes })) => receipt.usage.sent_result_bytes().min(result_bytes),
+            Some((_, RunEnding::Collected { result_bytes })) => {
+                receipt.usage.sent_result_bytes().min(result_bytes.saturating_add(self.streamed_bytes))
+            }
             _ => receipt.usage.sent_result_bytes(),
         };
         let span = from..from.saturating_add(span_ms).saturating_add(OFFER_AGE_MS_MAX);

@@ -178,6 +178,28 @@ fn egress_is_charged_once_for_at_most_the_storage() {
 }
 
 #[test]
+fn streams_are_charged_like_results_if_the_buyer_has_requested_them() {
+    for (streamed, requested, expected) in [(4, 4, Some(5_000)), (12, 12, Some(10_000)), (4, 2, None)] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        world.pass(30_000);
+        world.nodes[0].billing.note(Fact::Requested(deal.run, requested * GIB));
+        world.nodes[1].billing.note(Fact::Streamed(deal.run, streamed * GIB));
+        world.pass(1_000);
+        (0..2).for_each(|node| world.restart(node));
+        let spent = crate::charging::spent_egress(&world.nodes[1].disk, deal.run).unwrap();
+        assert_eq!(spent, (streamed > 10).then_some(10 * GIB));
+        // The results are sent twice, and count once.
+        world.observe(1, Observation::Sent(deal.run, 2 * GIB));
+        succeed(&mut world, deal, 31_000, GIB);
+        match expected {
+            Some(expected) => assert_eq!(world.agreed(deal), 31_000 + expected),
+            None => assert!(world.disputes.iter().any(|dispute| dispute.ground == Ground::Amount)),
+        }
+    }
+}
+
+#[test]
 fn a_buyer_refuses_the_day_rate_at_night_and_egress_beyond_the_results() {
     for (amount, result_bytes) in [(8_000, 0), (2_000 + 2_000, 2 * GIB)] {
         let mut world = World::new(0);

@@ -121,11 +121,12 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (members, runs, audit) =
         (placement.members.clone(), placement.logs.as_ref().clone(), app.services.audit.clone());
-    let provider = node_streams::Provider::start(&app.mesh, members.clone(), runs, app.records.clone(), audit);
+    let provider =
+        node_streams::Provider::start(&app.mesh, members.clone(), runs, app.get()?, app.records.clone(), audit);
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
-    app.provide(streams);
+    app.provide(streams.with_direct(app.added_keys.transfers.direct));
     Ok(())
 }
 
