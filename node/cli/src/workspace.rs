@@ -7,7 +7,7 @@ use crate::output::{Column, Kind, column, print, wide};
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
 use clap::{Args, Subcommand};
 use cpi::units::ByteSize;
-use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceState, WorkspaceView};
+use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
 use reqwest::Method;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
@@ -86,6 +86,8 @@ pub enum WorkspaceCommand {
         #[arg(short, long)]
         detach: bool,
     },
+    /// Changes the chips, image or other resources of a stopped workspace, or the idle time of any.
+    Update(Box<UpdateArgs>),
     /// Stops and deletes a workspace, its home volume and the files in it.
     #[command(visible_alias = "remove")]
     Delete {
@@ -106,6 +108,22 @@ pub struct CreateArgs {
     /// The size of the home volume. Default 20GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     size: Option<u64>,
+    #[command(flatten)]
+    spec: SpecArgs,
+    /// The region that keeps and runs it. Default: with accelerators, that of the best offer; else the node's own.
+    #[arg(long = "in", value_name = "REGION")]
+    keeper: Option<String>,
+    /// A pool of that region.
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
+    /// Return without waiting for it to run.
+    #[arg(short, long)]
+    detach: bool,
+}
+
+/// What a workspace runs on.
+#[derive(Debug, Args)]
+struct SpecArgs {
     /// Container image.
     #[arg(long)]
     image: Option<String>,
@@ -132,15 +150,41 @@ pub struct CreateArgs {
     /// Pass this secret of the project as a variable.
     #[arg(long, value_name = "NAME")]
     secret: Vec<String>,
-    /// The region that keeps and runs it. Default: with accelerators, that of the best offer; else the node's own.
-    #[arg(long = "in", value_name = "REGION")]
-    keeper: Option<String>,
-    /// A pool of that region.
-    #[arg(long, value_name = "NAME")]
-    pool: Option<String>,
-    /// Return without waiting for it to run.
-    #[arg(short, long)]
-    detach: bool,
+}
+
+/// Arguments of `workspace update`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The value none restores a default.\n\nExample:\n  causeway workspace update lab --gpus H800:8 --cpu none"
+)]
+pub struct UpdateArgs {
+    /// The workspace's name.
+    name: String,
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+impl SpecArgs {
+    /// Sets what was given. Variables and secrets are added.
+    fn apply(self, spec: &mut WorkspaceSpec) -> Result<(), CliError> {
+        spec.env.extend(self.env.variables()?);
+        spec.secrets.retain(|name| !self.secret.contains(name));
+        spec.secrets.extend(self.secret);
+        spec.idle_after_s = self.idle.or(spec.idle_after_s);
+        for (field, given) in [
+            (&mut spec.image, self.image),
+            (&mut spec.gpus, self.gpus),
+            (&mut spec.cpu, self.cpu),
+            (&mut spec.memory, self.memory),
+            (&mut spec.storage, self.storage),
+            (&mut spec.max_runtime, self.max_runtime),
+        ] {
+            if given.is_some() {
+                *field = given.filter(|text| text != "none");
+            }
+        }
+        Ok(())
+    }
 }
 
 fn size(text: &str) -> Result<u64, String> {
@@ -160,30 +204,19 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
     let client = context.client()?;
     match command {
         WorkspaceCommand::Create(arguments) => {
-            let CreateArgs {
-                name,
-                size,
-                image,
-                gpus,
-                cpu,
-                memory,
-                storage,
-                max_runtime,
-                idle,
-                env,
-                secret,
-                keeper,
-                pool,
-                detach,
-            } = *arguments;
+            let CreateArgs { name, size, spec, keeper, pool, detach } = *arguments;
             let mut new = NewWorkspace::default();
             (new.name, new.size_bytes, new.region, new.pool) = (name, size, keeper, pool);
-            let spec = &mut new.spec;
-            (spec.image, spec.gpus, spec.cpu, spec.memory, spec.storage) = (image, gpus, cpu, memory, storage);
-            (spec.max_runtime, spec.idle_after_s, spec.env, spec.secrets) =
-                (max_runtime, idle, env.variables()?, secret);
+            spec.apply(&mut new.spec)?;
             let created = client.post_as("/v1/workspaces", &new).await?;
             show_started(context, &client, created, detach).await?;
+        }
+        WorkspaceCommand::Update(arguments) => {
+            let UpdateArgs { name, spec: changes } = *arguments;
+            let mut spec = client.get_as::<WorkspaceView>(&path(&name, ""), Vec::new()).await?.spec.clone();
+            changes.apply(&mut spec)?;
+            let updated = client.call(Method::PUT, &path(&name, "/spec"), Extra::json(&spec)).await?;
+            context.output.one(&updated, COLUMNS, "name")?;
         }
         WorkspaceCommand::List(list) => {
             context.output.list(&client.list("/v1/workspaces", list.query(), list.all).await?, COLUMNS, "name")?;

@@ -9,7 +9,7 @@ use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::volumes::NewVolume;
-use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceView};
+use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceView};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -27,6 +27,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         list => AnyProject(View),
         create => AnyProject(Submit),
         get => AnyProject(View),
+        update => AnyProject(Submit),
         start => AnyProject(Submit),
         stop => AnyProject(Cancel),
         delete => AnyProject(Cancel),
@@ -86,8 +87,12 @@ fn check(new: &NewWorkspace) -> Result<(), ApiError> {
             "expected 1 to 27 of a-z, 0-9 and -, beginning with a letter",
         )));
     }
-    if new.spec.idle_after_s.is_some_and(|seconds| seconds > IDLE_AFTER_S_MAX) {
-        return Err(ApiError::field(FieldError::new("spec.idle_after_s", "expected at most 90 days")));
+    check_idle(&new.spec, "spec.idle_after_s")
+}
+
+fn check_idle(spec: &WorkspaceSpec, field: &str) -> Result<(), ApiError> {
+    if spec.idle_after_s.is_some_and(|seconds| seconds > IDLE_AFTER_S_MAX) {
+        return Err(ApiError::field(FieldError::new(field, "expected at most 90 days")));
     }
     Ok(())
 }
@@ -125,6 +130,26 @@ async fn get(
     Path(name): Path<String>,
 ) -> Result<Json<WorkspaceView>, ApiError> {
     Ok(Json(workspaces.get(&key_of(&creator.owner(&state, Permission::View)?, name))?))
+}
+
+/// Replaces what a workspace runs on. Unless it has stopped, only its idle time may change.
+#[utoipa::path(put, path = "/v1/workspaces/{workspace}/spec", tag = "workspaces", request_body = WorkspaceSpec,
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "The workspace", body = WorkspaceView)))]
+async fn update(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(spec): Json<WorkspaceSpec>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
+    let key = key_of(&owner, name);
+    workspaces.row(&key)?;
+    check_idle(&spec, "idle_after_s")?;
+    document(&state, &key.1, &spec, false)?;
+    workspaces.update(&key, spec).await?;
+    Ok(Json(workspaces.get(&key)?))
 }
 
 /// Starts a stopped workspace. For one that has been started, the idle time begins again.

@@ -156,6 +156,22 @@ impl Workspaces {
         self.store(key, &row).await
     }
 
+    /// Replaces the specification, and begins the idle time again.
+    pub(crate) async fn update(&self, key: &Key, spec: WorkspaceSpec) -> Result<(), ApiError> {
+        let _changing = self.changing.lock().await;
+        let mut row = self.row(key)?;
+        row.spec.idle_after_s = spec.idle_after_s;
+        if row.spec != spec && self.get(key)?.state != WorkspaceState::Stopped {
+            let detail = format!("workspace {} has not stopped, so only its idle time can change", key.1);
+            let hint = format!("Run `causeway workspace stop {}` first.", key.1);
+            return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+        }
+        row.spec = spec;
+        self.store(key, &row).await?;
+        lock(&self.monitors).retain(|id, _| Some(*id) != row.task);
+        Ok(())
+    }
+
     /// Submits `document` unless the workspace has a task already, whose idle time then begins again.
     pub(crate) async fn start(
         &self,

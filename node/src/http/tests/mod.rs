@@ -276,6 +276,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/projects",
     "/v1/volumes",
     "/v1/workspaces",
+    "/v1/workspaces/{workspace}/spec",
     "/v1/workspaces/{workspace}/start",
     "/v1/workspaces/{workspace}/stop",
     "/v1/pools/{pool}/exec",

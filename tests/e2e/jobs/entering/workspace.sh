@@ -18,6 +18,13 @@ fails 5 'not running' causeway workspace open lab
 state lab stopped
 causeway workspace start lab --no-gpus
 prints 'kept 0' causeway exec lab -- sh -c 'echo $(cat ~/notes) $CAUSEWAY_CHIPS'
+fails 5 'has not stopped' causeway workspace update lab --gpus H800:2
+causeway workspace update lab --idle never
+causeway workspace stop lab
+fails 2 nonesuch causeway workspace update lab --gpus nonesuch:1
+causeway workspace update lab --gpus H800:2 --env SEED=7
+causeway workspace start lab
+prints 'kept 2 7' causeway exec lab -- sh -c 'echo $(cat ~/notes) $CAUSEWAY_CHIPS $SEED'
 causeway workspace delete lab --yes
 fails 3 lab-home causeway volume get lab-home
 
