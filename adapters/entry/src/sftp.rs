@@ -3,8 +3,12 @@
 use crate::{PIPE_BYTES, files, session};
 use adapter_stream::exec::Frame;
 use nix::sys::time::TimeVal;
-use russh_sftp::protocol::{Attrs, Data, File as Named, FileAttributes, Handle, Name, OpenFlags, Status, StatusCode};
-use std::collections::BTreeMap;
+use russh_sftp::extensions::LIMITS;
+use russh_sftp::protocol::{
+    Attrs, Data, ExtendedReply, File as Named, FileAttributes, Handle, Name, OpenFlags, Packet, Status, StatusCode,
+    Version,
+};
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, Metadata, OpenOptions, Permissions, ReadDir};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -150,6 +154,20 @@ impl russh_sftp::server::Handler for Sftp {
 
     fn unimplemented(&self) -> StatusCode {
         StatusCode::OpUnsupported
+    }
+
+    async fn init(&mut self, _: u32, _: HashMap<String, String>) -> Reply<Version> {
+        Ok(Version { extensions: HashMap::from([(LIMITS.to_owned(), "1".to_owned())]), ..Version::new() })
+    }
+
+    /// A client that does not know the limits sends requests of 32 KiB, and keeps only 2 MiB in flight.
+    async fn extended(&mut self, id: u32, request: String, _: Vec<u8>) -> Reply<Packet> {
+        if request != LIMITS {
+            return Err(StatusCode::OpUnsupported);
+        }
+        // A packet, a read, a write, and the open handles.
+        let limits = [256 << 10, u64::from(READ_BYTES_MAX), u64::from(READ_BYTES_MAX), HANDLES_MAX as u64];
+        Ok(Packet::ExtendedReply(ExtendedReply { id, data: limits.map(u64::to_be_bytes).concat() }))
     }
 
     async fn open(&mut self, id: u32, path: String, flags: OpenFlags, wanted: FileAttributes) -> Reply<Handle> {
