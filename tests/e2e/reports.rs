@@ -87,7 +87,7 @@ async fn reports_equal_the_receipts_and_the_ledger_across_restarts() {
     assert_eq!(chips["measure"]["quantity_micro"], pflops_hours);
     assert_eq!(plain["measure"]["quantity_micro"], Value::Null);
     let listed = cli(&ring, 0, "receipt list -o wide");
-    assert!(listed.contains(&format!("0.{pflops_hours:06}")) && listed.contains("missing"), "{listed}");
+    assert!(listed.contains(&format!("0.{pflops_hours:06}")) && listed.contains("core-hours of"), "{listed}");
 
     let file = ring.folder().join("receipt.json");
     std::fs::write(&file, chips.to_string()).unwrap();

@@ -3,7 +3,8 @@
 # shellcheck disable=SC2012,SC3045
 # Opens the accelerators of the run that executes it. Each line of output is a key, a space and a value.
 echo "machine $(uname -n)"
-echo "system $(uname -srm), $(id), locked memory $(ulimit -l) KiB" | sed 's/unlimited KiB/unlimited/'
+echo "system $(uname -srm), $(id)"
+echo "locked $(ulimit -l)"
 env | grep -E '^[A-Z_]+_VISIBLE_[A-Z]+=' | sort | sed 's/^/variable /'
 
 # Sets $cause if the node cannot be opened. Nobody may write to some nodes, such as those that grant a MIG slice.
@@ -32,6 +33,7 @@ else
   done
 fi
 
+PATH=$PATH:/usr/local/nvidia/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/opt/rocm/bin:/usr/local/Ascend/driver/tools
 for tool in 'nvidia-smi -L' 'npu-smi info' 'amd-smi list' hy-smi cnmon mx-smi; do
   command -v "${tool%% *}" > /dev/null || continue
   if text=$($tool 2>&1); then key=tool; else key=failed; fi

@@ -110,6 +110,22 @@ pub enum ChipNeed {
 }
 
 impl ChipNeed {
+    /// A clause that compares the memory, if each of `models` has less than every model that is asked for.
+    pub(crate) fn memory_shortfall(&self, models: &[&str]) -> Option<String> {
+        let dictionary = Dictionary::latest();
+        let gigabytes = |model: &str| {
+            let bytes = dictionary.chips.get(model)?.memory_bytes?;
+            Some(if bytes.is_multiple_of(1 << 30) { bytes >> 30 } else { bytes / 1_000_000_000 })
+        };
+        let least = match self {
+            Self::None => None,
+            Self::Milli { model, .. } => gigabytes(model.as_deref()?),
+            Self::AnyOf(options) => options.iter().map(|(model, _)| gigabytes(model)).min()?,
+        }?;
+        let most = models.iter().map(|model| gigabytes(model)).collect::<Option<Vec<u64>>>()?.into_iter().max()?;
+        (most < least).then(|| format!(", with {most} GB of chip memory; the chips asked for have {least} GB or more"))
+    }
+
     /// Thousandths of `chip` that satisfy this; `None` if that chip cannot.
     pub fn milli_on(&self, chip: Option<&ChipModel>) -> Option<u64> {
         match (self, chip) {
@@ -301,6 +317,17 @@ impl Preferences {
 mod tests {
     use super::*;
     use crate::codec::{FRAME_BYTES_MAX, decode, encode};
+
+    #[test]
+    fn a_refusal_compares_the_chip_memory_only_if_that_is_short() {
+        let need = ChipNeed::AnyOf(vec![("NVH800S80".to_owned(), 1000), ("NVA100S80".to_owned(), 1000)]);
+        let clause = need.memory_shortfall(&["NVT4"]).unwrap();
+        assert_eq!(clause, ", with 16 GB of chip memory; the chips asked for have 80 GB or more");
+        assert_eq!(
+            [&["NVT4", "NVH100S80"][..], &["GENGPU"], &[]].map(|has| need.memory_shortfall(has)),
+            [None, None, None]
+        );
+    }
 
     /// A variant as encoded by releases without volumes.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]

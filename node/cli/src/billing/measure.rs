@@ -17,9 +17,16 @@ pub(super) fn describe(output: &Output, receipt: &mut Value) {
     let Ok(measure) = MeasureView::deserialize(&receipt["measure"]) else { return };
     let unit =
         Unit::ALL.into_iter().find(|unit| unit.name() == measure.unit).map_or(&*measure.unit, |unit| unit.label());
-    receipt["measured"] = json!(match measure.quantity_micro {
-        Some(micro) => format!("{} {unit}", decimal(micro.into())),
-        None => format!("missing ({unit})"),
+    receipt["measured"] = json!(match (measure.quantity_micro, receipt["metered"]["core_ms"].as_u64()) {
+        (Some(micro), _) => format!("{} {unit}", decimal(micro.into())),
+        (None, Some(ms)) if receipt["metered"]["chip_milli"] == 0 => {
+            format!(
+                "{} core-hours of {}, which has no reference figure",
+                decimal(i128::from(ms) * 10 / 36),
+                measure.cpu.model
+            )
+        }
+        (None, _) => format!("missing ({unit})"),
     });
     let MeasureView { method, dictionary_release, compute_class, cpu, chip, .. } = &measure;
     let mut notes = vec![format!("method {method}, class {compute_class}, dictionary release {dictionary_release}")];

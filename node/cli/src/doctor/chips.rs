@@ -21,6 +21,8 @@ const TASKS_MAX: usize = 64;
 const DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// How long a task may wait for chips that were free a moment before.
 const PENDING_MAX: Duration = Duration::from_secs(60);
+/// The memory of each task, all of which a run should be able to lock.
+const MEMORY_KIB: u64 = 512 << 10;
 const LOG_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn check(findings: &mut Findings, client: &Client, image: Option<&str>) -> Result<(), CliError> {
@@ -64,7 +66,7 @@ fn task(pool: &PoolView, class: &ClassView, runs: u64, image: Option<&str>) -> V
         "name": "doctor-chips",
         "command": ["/bin/sh", "-c", OPEN_SCRIPT, "sh", if runs > 1 { "10" } else { "0" }],
         "resources": {
-            "cpu": "1", "memory": "512 MiB", "storage": "64 MiB",
+            "cpu": "1", "memory": format!("{MEMORY_KIB} KiB"), "storage": "64 MiB",
             "chips": { "model": class.chip_model, "milli": class.largest_fit.chip_milli },
         },
         "placement": { "regions": [pool.region] },
@@ -129,7 +131,22 @@ fn judge(findings: &mut Findings, name: &str, log: &str) -> Option<String> {
         findings.add(&name, Some(false), "the run found no chip's device node", fix);
     }
     findings.add(&name, Some(true), [values("system"), values("variable"), values("tool")].concat().join("; "), "");
+    if let Some(locked) = values("locked").pop() {
+        let kib = locked.parse::<u64>().ok();
+        let facts = kib.map_or(format!("locked memory: {locked}"), |kib| format!("locked memory: {kib} KiB"));
+        let fix = "RDMA and NCCL need more: set LimitMEMLOCK=infinity for the node, the worker, slurmd or containerd";
+        findings.add(&name, kib.is_none_or(|kib| kib >= MEMORY_KIB).then_some(true), facts, fix);
+    }
     let failed = values("failed");
+    if failed.is_empty() && values("tool").is_empty() {
+        let facts = "the run has no vendor's tool in its PATH, so the driver was not tried";
+        findings.add(
+            &name,
+            None,
+            facts,
+            "put the tool, such as nvidia-smi or npu-smi, into the image or the run's PATH",
+        );
+    }
     if !failed.is_empty() {
         findings.add(&name, None, failed.join("; "), "the tool may lack a file of the driver in the run");
     }
@@ -158,6 +175,18 @@ mod tests {
         assert!(exit == Exit::Ok && facts.contains("opened /dev/null /dev/zero"), "{facts}");
         let (exit, facts) = output("/dev/null,/no/such/node");
         assert!(exit == Exit::Failed && facts.contains("cannot open /no/such/node: No such file"), "{facts}");
+    }
+
+    #[test]
+    fn a_missing_tool_and_little_locked_memory_are_warnings() {
+        let warnings = |log: &str| {
+            let mut findings = Findings(Vec::new());
+            judge(&mut findings, "chips", &format!("opened /dev/nvidia0\n{log}"));
+            findings.0.into_iter().filter(|row| row.verdict == "warn").map(|row| row.facts).collect::<Vec<_>>()
+        };
+        assert_eq!(warnings("locked 8192\ntool nvidia-smi -L: GPU 0\n"), ["locked memory: 8192 KiB"]);
+        assert!(warnings("locked 524288\ntool nvidia-smi -L: GPU 0\n").is_empty());
+        assert!(matches!(&warnings("locked unlimited\n")[..], [only] if only.contains("no vendor's tool")));
     }
 
     #[test]

@@ -283,7 +283,7 @@ impl<'a> TaskClient<'a> {
         }
         if !self.is_disconnected() {
             self.report(format!(
-                "warning: {error}; this command waits for the node, and the run may be frozen until then"
+                "{error}; this command waits for the node. A run continues through a planned stop or restart"
             ));
         }
         let lasted = self.state().outage.get_or_insert_with(Instant::now).elapsed();

@@ -59,7 +59,7 @@ class Outage:
             raise error
         if self._began is None:
             self._began = time.monotonic()
-            logging.getLogger("causeway").warning("%s; this call waits for the node; the run may be frozen", error)
+            logging.getLogger("causeway").warning("%s; this call waits for the node", error)
         return min(0.3 + (time.monotonic() - self._began) / 10, 5.0)
 
 

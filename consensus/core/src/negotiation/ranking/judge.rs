@@ -311,7 +311,7 @@ pub(crate) fn fit(
             let models = pool.classes.iter().filter_map(|class| Some(class.chip.as_ref()?.model.as_str()));
             let models = Vec::from_iter(models.collect::<std::collections::BTreeSet<_>>());
             let has = if models.is_empty() { "no chips".to_owned() } else { models.join(", ") };
-            format!("{place}/{} has {has}", pool.name)
+            format!("{place}/{} has {has}{}", pool.name, way.chips.memory_shortfall(&models).unwrap_or_default())
         }));
     };
     if region.keeps_off(pool, class, &each) {
