@@ -78,7 +78,7 @@ case ${1:-} in
                want npm    "installs them"                            command -v npm ;;
 esac
 # Not through apt-get install: see that script.
-fetch_registry() { [ "${1:-}" != test ] || scripts/registry.sh >/dev/null; }
+fetch_registry() { [ "${1:-}" != test ] || { scripts/registry.sh && scripts/nginx.sh; } >/dev/null; }
 [ ${#missing[@]} -eq 0 ] && { fetch_registry "$@"; exit 0; }
 
 if command -v apt-get >/dev/null; then

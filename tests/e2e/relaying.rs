@@ -31,6 +31,26 @@ async fn copy_by_task(network: &Network, origin: usize, provider: &str, bytes: u
     assert!(std::fs::read(path("result/out")).unwrap() == content.repeat(2), "the output differs");
 }
 
+/// Enters a run in `provider` with exec and OpenSSH, while another stream is not being read.
+fn enter_a_run(network: &Network, origin: usize, provider: &str) {
+    let (launcher, folder) = (network.launcher(origin), network.folder().display());
+    let script = format!(
+        r#"set -ex; cd '{folder}'; export XDG_CONFIG_HOME=$PWD XDG_STATE_HOME=$PWD
+        causeway() {{ timeout 100 '{}' --data-dir r{origin} "$@"; }}
+        causeway run --name entered --no-workdir --detach --max-runtime 5m --in {provider} -- sleep 300
+        for _ in $(seq 300); do causeway exec entered -- true && break; sleep 0.2; done
+        mkfifo unread; exec 3<> unread
+        causeway exec entered -- cat /dev/zero > unread 2> /dev/null 3<&- &
+        head -c 1 <&3 > /dev/null
+        head -c 3000000 /dev/urandom > data
+        causeway exec entered -- cat < data | cmp - data
+        causeway ssh entered -- -F /dev/null cat < data | cmp - data
+        causeway cancel entered --yes"#,
+        launcher.display()
+    );
+    network.run(origin, &script).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_regions_without_a_route_work_through_a_third_and_prefer_a_direct_link() {
     // r0 - r1 - r2. As the only voter, r0 always leads.
@@ -50,6 +70,7 @@ async fn two_regions_without_a_route_work_through_a_third_and_prefer_a_direct_li
     let text = identifier(2, 1);
     network.wait_for(2, &["id", "register", &text], |registered| registered["state"] == "active").await.unwrap();
     copy_by_task(&network, 0, "r2", 4 << 20).await;
+    tokio::task::block_in_place(|| enter_a_run(&network, 0, "r2"));
 
     network.link(0, 2).unwrap();
     connected_through(&network, Value::Null).await;

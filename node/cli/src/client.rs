@@ -3,6 +3,7 @@
 
 use crate::exit::CliError;
 use crate::find::Target;
+use crate::https_proxy;
 use crate::own_certificate::trust_only;
 use crate::rate_limit::retrying;
 use crate::reply::Reply;
@@ -19,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -33,6 +34,8 @@ pub struct Client {
     key: Option<Zeroizing<String>>,
     timeout: Duration,
     project: Option<String>,
+    /// Connects through `HTTPS_PROXY`, and is used while the flag is set.
+    proxied: Option<Arc<(reqwest::Client, AtomicBool)>>,
 }
 
 impl std::fmt::Debug for Client {
@@ -74,30 +77,55 @@ pub struct StreamEvent {
     pub data: Value,
 }
 
+fn connector(target: &Target, proxy: Option<reqwest::Proxy>) -> Result<reqwest::Client, CliError> {
+    let mut builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy();
+    if let Some(proxy) = proxy {
+        builder = builder.proxy(proxy);
+    }
+    if let Some(path) = &target.ca_file {
+        let pem = std::fs::read(path).map_err(|e| CliError::usage(format!("{}: {e}", path.display())))?;
+        let is_own = target.node.as_ref().is_some_and(|node| node.ca_file.as_ref() == Some(path));
+        builder = if is_own {
+            builder.tls_backend_preconfigured(trust_only(&pem, path)?)
+        } else {
+            let certificates = reqwest::Certificate::from_pem_bundle(&pem)
+                .map_err(|e| CliError::usage(format!("{} holds no certificate: {e}", path.display())))?;
+            builder.tls_certs_only(certificates)
+        };
+    } else if target.url.starts_with("http://") {
+        // Plain HTTP must work on a system without CA certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    Ok(builder.build().map_err(|error| anyhow::Error::new(error).context("failed to create the HTTP client"))?)
+}
+
+fn root_cause(error: &reqwest::Error) -> String {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(below) = cause.source() {
+        cause = below;
+    }
+    cause.to_string()
+}
+
 impl Client {
     /// Creates a client for `target`. `timeout` applies to every request except streams and file transfers.
     ///
     /// # Errors
     /// The certificate cannot be used.
     pub fn new(target: Target, timeout: Duration) -> Result<Self, CliError> {
-        let mut builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy();
-        if let Some(path) = &target.ca_file {
-            let pem = std::fs::read(path).map_err(|e| CliError::usage(format!("{}: {e}", path.display())))?;
-            let is_own = target.node.as_ref().is_some_and(|node| node.ca_file.as_ref() == Some(path));
-            builder = if is_own {
-                builder.tls_backend_preconfigured(trust_only(&pem, path)?)
-            } else {
-                let certificates = reqwest::Certificate::from_pem_bundle(&pem)
-                    .map_err(|e| CliError::usage(format!("{} holds no certificate: {e}", path.display())))?;
-                builder.tls_certs_only(certificates)
-            };
-        } else if target.url.starts_with("http://") {
-            // Plain HTTP must work on a system without CA certificates.
-            builder = builder.tls_certs_only([]);
-        }
-        let http =
-            builder.build().map_err(|error| anyhow::Error::new(error).context("failed to create the HTTP client"))?;
-        Ok(Self { http, base: target.url.trim_end_matches('/').to_owned(), key: target.key, timeout, project: None })
+        let http = connector(&target, None)?;
+        // A node on this machine is always reached directly.
+        let proxy = https_proxy::from_environment(&target.url).filter(|_| target.node.is_none());
+        let proxied = proxy.map(|proxy| connector(&target, Some(proxy))).transpose()?;
+        let proxied = proxied.map(|http| Arc::new((http, AtomicBool::new(true))));
+        Ok(Self {
+            http,
+            base: target.url.trim_end_matches('/').to_owned(),
+            key: target.key,
+            timeout,
+            project: None,
+            proxied,
+        })
     }
 
     /// Returns a client that creates tasks, artifacts and operations in `project`.
@@ -126,7 +154,7 @@ impl Client {
         };
         let http = build().map_err(|error| CliError::Connect { addr: url.to_owned(), cause: format!("{error:#}") })?;
         let key = Some(Zeroizing::new(ticket.to_owned()));
-        Ok(Self { http, base: url.trim_end_matches('/').to_owned(), key, timeout, project: None })
+        Ok(Self { http, base: url.trim_end_matches('/').to_owned(), key, timeout, project: None, proxied: None })
     }
 
     /// The node's base URL.
@@ -171,20 +199,40 @@ impl Client {
 
     fn send_once(&self, request: RequestBuilder) -> BoxFuture<'_, Result<Response, CliError>> {
         Box::pin(async move {
-            let response = request.send().await.map_err(|error| self.network_error(&error))?;
+            let response = self.execute(request).await?;
             if response.status().is_success() { Ok(response) } else { Err(problem_of(response).await) }
         })
+    }
+
+    /// Sends a request. `HTTPS_PROXY` is often meant for the internet while the node is on the local network, so if
+    /// only a direct connection succeeds, all later ones are direct.
+    async fn execute(&self, request: RequestBuilder) -> Result<Response, CliError> {
+        let request = request.build().map_err(|error| self.network_error(&error))?;
+        let Some((proxied, is_used)) = self.proxied.as_deref().filter(|it| it.1.load(Ordering::Relaxed)) else {
+            return self.http.execute(request).await.map_err(|error| self.network_error(&error));
+        };
+        let copy = request.try_clone();
+        let (error, copy) = match (proxied.execute(request).await, copy) {
+            (Err(error), Some(copy)) if error.is_connect() => (error, copy),
+            (sent, _) => return sent.map_err(|error| self.network_error(&error)),
+        };
+        match self.http.execute(copy).await {
+            Err(direct) if direct.is_connect() => {
+                let cause = format!("through HTTPS_PROXY: {}; directly: {}", root_cause(&error), root_cause(&direct));
+                Err(CliError::Connect { addr: self.base.clone(), cause })
+            }
+            sent => {
+                is_used.store(false, Ordering::Relaxed);
+                sent.map_err(|error| self.network_error(&error))
+            }
+        }
     }
 
     fn network_error(&self, error: &reqwest::Error) -> CliError {
         if error.is_timeout() && !error.is_connect() {
             return CliError::TimedOut { what: "the request".to_owned(), limit: self.timeout };
         }
-        let mut cause: &dyn std::error::Error = error;
-        while let Some(below) = cause.source() {
-            cause = below;
-        }
-        CliError::Connect { addr: self.base.clone(), cause: cause.to_string() }
+        CliError::Connect { addr: self.base.clone(), cause: root_cause(error) }
     }
 
     /// Sends a request and returns the JSON response, or null if the body is empty.
@@ -319,9 +367,9 @@ impl Client {
             ("sec-websocket-key", data_encoding::BASE64.encode(&rand::random::<[u8; 16]>())),
         ];
         let request = self.request(Method::GET, path, &Extra { query, headers, body: None });
-        let sent = tokio::time::timeout(self.timeout, request.version(reqwest::Version::HTTP_11).send()).await;
-        let sent = sent.map_err(|_| CliError::TimedOut { what: "the request".to_owned(), limit: self.timeout })?;
-        let response = sent.map_err(|error| self.network_error(&error))?;
+        let sent = tokio::time::timeout(self.timeout, self.execute(request.version(reqwest::Version::HTTP_11))).await;
+        let response =
+            sent.map_err(|_| CliError::TimedOut { what: "the request".to_owned(), limit: self.timeout })??;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(problem_of(response).await);
         }
@@ -358,7 +406,7 @@ impl Client {
     /// Fetches `/readyz`. The body has the same shape whether or not the node is ready, so the status is ignored.
     pub async fn readiness(&self) -> Result<Value, CliError> {
         let request = self.request(Method::GET, "/readyz", &Extra::default()).timeout(self.timeout);
-        let response = request.send().await.map_err(|error| self.network_error(&error))?;
+        let response = self.execute(request).await?;
         let bytes = response.bytes().await.map_err(|error| self.network_error(&error))?;
         Ok(serde_json::from_slice(&bytes).map_err(|error| anyhow::anyhow!("/readyz is not JSON: {error}"))?)
     }

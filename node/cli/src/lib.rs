@@ -25,6 +25,7 @@ pub mod find;
 pub mod gpus;
 pub mod help;
 pub mod host;
+mod https_proxy;
 pub mod id;
 pub mod installed;
 pub mod machine;

@@ -35,6 +35,16 @@ async fn openssh_copies_and_forwards_without_a_server_in_the_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_pass_a_forward_proxy_and_nginx() {
+    scenario(&ring(1).await, "proxies", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_streams_send_is_charged_as_egress_up_to_the_agreed_limit() {
+    scenario(&ring(2).await, "egress", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_those_with_the_right_enter_and_only_while_they_have_it() {
     let options =
         RingOptions { nodes: 1, extra: "[rate_limits]\nuser_share_percent = 1".to_owned(), ..RingOptions::default() };
