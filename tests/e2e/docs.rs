@@ -66,6 +66,7 @@ fn routes() -> String {
     for (path, methods) in node::http::document()["paths"].as_object().expect("paths") {
         for (method, operation) in methods.as_object().expect("methods") {
             let summary = table_cell(operation["summary"].as_str().expect("a summary"));
+            let summary = summary.split_inclusive(". ").next().unwrap_or_default().trim_end();
             let rows = by_tag.entry(operation["tags"][0].as_str().expect("a tag").to_owned()).or_default();
             let need = match (operation["x-permission"].as_str(), operation["x-permission-scope"].as_str()) {
                 (Some(permission), _) => format!("`{permission}`"),
@@ -76,7 +77,7 @@ fn routes() -> String {
     }
     let mut page =
         "# API routes\n\nGenerated from the OpenAPI document, which every node serves at `/v1/openapi.json` with all \
-        parameters and schemas.\n[HTTP API](api.md) has the conventions, and [access](access.md#roles) the permissions.\n"
+        details, parameters and schemas.\n[HTTP API](api.md) has the conventions, and [access](access.md#roles) the permissions.\n"
             .to_owned();
     for (tag, rows) in by_tag {
         page += &format!("\n## {tag}\n\n| route | permission | purpose |\n|---|---|---|\n{rows}");

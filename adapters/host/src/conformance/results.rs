@@ -212,7 +212,7 @@ fn name_of(case: &CaseRecord) -> String {
     case.chip.as_ref().map_or_else(|| case.case.clone(), |chip| format!("{} ({chip})", case.case))
 }
 
-/// The section of one backend.
+/// The section of one backend. It lists only the cases that did not simply hold.
 fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
     let cases = &results.cases;
     let passed = || cases.iter().filter(|case| case.failure.is_none() && !case.not_offered);
@@ -240,11 +240,11 @@ fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
         (Some(_), None) => "**failed**".to_owned(),
     };
     text.push_str("| case | outcome |\n|---|---|\n");
-    for case in cases.iter().filter(|case| case.chip.is_none()) {
+    for case in cases.iter().filter(|case| case.chip.is_none() && outcome(case) != "held") {
         let _ = writeln!(text, "| {} | {} |", describe(&case.case), outcome(case));
     }
     let of_chips: Vec<&CaseRecord> = cases.iter().filter(|case| case.chip.is_some()).collect();
-    if !of_chips.is_empty() {
+    if of_chips.iter().any(|case| outcome(case) != "held") {
         let _ =
             writeln!(text, "\n| case of accelerators | {} |\n|---|{}", chips.join(" | "), "---|".repeat(chips.len()));
         let mut names: Vec<&str> = Vec::new();
@@ -320,6 +320,7 @@ mod tests {
         let exceptions = Exceptions::parse(LIST).unwrap();
         let new = into_page(page, &results(), &exceptions).unwrap();
         assert!(new.starts_with("a\n<!-- conformance: slurm -->\nSlurm, 2026-11-24: **2 of 4 cases held**"), "{new}");
+        assert!(!new.contains("| it runs |"), "{new}");
         assert!(new.contains("| it moves | no: jobs stay where they are |"), "{new}");
         assert!(new.contains("| one chip | held | **failed** | not run |"), "{new}");
         assert!(new.ends_with("<!-- end of conformance: slurm -->\nb\n") && !new.contains("old"), "{new}");
