@@ -46,7 +46,7 @@ async function crawl(page, role, inspect) {
         .toHaveCount(0, { timeout: 1 });
       await inspect(`${name.slice(1).replaceAll('/', '-') || 'overview'}-${tab}`);
       const links = await page
-        .locator('a[href^="/"]:not([href^="/v1"])')
+        .locator('a[href^="/"]:not([href^="/v1"], [href^="/manual"])')
         .evaluateAll((all) => all.map((a) => a.getAttribute('href')));
       for (const link of links) if (!queue.has(kind(link))) queue.set(kind(link), link);
     }

@@ -1,13 +1,17 @@
 /** Shows the login page until someone is signed in. The address stays, so a deep link survives signing in. */
 
 import { Spin } from 'antd';
-import { useEffect, useState, type ReactNode } from 'react';
+import { lazy, Suspense, useEffect, useState, type ReactNode } from 'react';
 import { Navigate, useLocation } from 'react-router';
 import { identity } from '@/api/client';
 import { redeem, refreshIdentity } from '@/api/session';
 import { ErrorState } from '@/ui/states';
+import { Boundary } from './Boundary';
 import { Login } from './Login';
 import { Shell } from './Shell';
+
+const Join = lazy(() => import('./Join'));
+const Manual = lazy(() => import('@/features/manual/Manual'));
 
 const RETRY_MS = 3000;
 const REFRESH_MS = 15_000;
@@ -24,7 +28,16 @@ const code = takeCode();
 const link = code ? redeem(code).then(Boolean, () => true) : Promise.resolve(false);
 
 // Pasting a link into a tab that shows the login page changes only the fragment.
-addEventListener('hashchange', () => location.pathname === '/login' && location.reload());
+addEventListener('hashchange', () => ['/login', '/join'].includes(location.pathname) && location.reload());
+
+/** A page that needs no login. */
+function open(page: ReactNode): ReactNode {
+  return (
+    <Boundary>
+      <Suspense>{page}</Suspense>
+    </Boundary>
+  );
+}
 
 export function Gate(): ReactNode {
   const me = identity.use();
@@ -52,7 +65,9 @@ export function Gate(): ReactNode {
     };
   }, []);
 
+  if (`${pathname}/`.startsWith('/manual/')) return open(<Manual />);
   if (me === undefined) return <main className="centered">{error ? <ErrorState error={error} /> : <Spin />}</main>;
+  if (pathname === '/join') return open(<Join />);
   if (me === null) return <Login linkRefused={linkRefused} />;
   return pathname === '/login' ? <Navigate to="/" replace /> : <Shell key={me.principal} />;
 }

@@ -1,6 +1,6 @@
 import { Alert, Button, Divider, Form, Input } from 'antd';
 import { useState, type ReactNode } from 'react';
-import { useLocation } from 'react-router';
+import { Link, useLocation } from 'react-router';
 import { api, hadSession } from '@/api/client';
 import { ApiError } from '@/api/error';
 import { signIn } from '@/api/session';
@@ -9,6 +9,7 @@ import { required } from '@/ui/forms';
 import { useTitle } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import logo from './logo.svg';
+import { manualPath } from './manual';
 import { Preferences } from './Preferences';
 
 const t = texts({
@@ -22,6 +23,7 @@ const t = texts({
   wrong: ['The user name or the password is wrong.', '用户名或密码错误。'],
   linkRefused: ['This login link has expired or was already used.', '该登录链接已过期或已被使用。'],
   ended: ['Your session has ended. Sign in again to continue.', '会话已结束，请重新登录以继续。'],
+  manual: ['Manual', '手册'],
   link: ['For a one-time login link, run', '如需一次性登录链接，请运行'],
 });
 
@@ -78,7 +80,7 @@ export function Login({ linkRefused }: { linkRefused: boolean }): ReactNode {
         )}
       </div>
       <p className="muted">
-        {t.link} <code>causeway portal</code>
+        {t.link} <code>causeway portal</code> · <Link to={manualPath()}>{t.manual}</Link>
       </p>
     </main>
   );

@@ -1,6 +1,6 @@
 /** The frame around every page: menu, top bar, connection status and routes. */
 
-import { LogoutOutlined, MenuOutlined, UserOutlined } from '@ant-design/icons';
+import { LogoutOutlined, MenuOutlined, QuestionCircleOutlined, UserOutlined } from '@ant-design/icons';
 import { Alert, Button, Drawer } from 'antd';
 import { Suspense, useEffect, useState, type ReactNode } from 'react';
 import { Link, Navigate, Route, Routes, useLocation } from 'react-router';
@@ -11,6 +11,7 @@ import { useAction } from '@/ui/actions';
 import { Loading, NoPermission, NotFound } from '@/ui/states';
 import { Status } from '@/ui/Status';
 import { Boundary } from './Boundary';
+import { helpFor } from './manual';
 import { listed, Navigation } from './Navigation';
 import { Preferences } from './Preferences';
 import { SECTIONS } from './sections';
@@ -25,6 +26,7 @@ const t = texts({
     '与节点的连接已断开，当前内容可能已过时。正在重新连接…',
   ],
   account: [(user: string) => `Account of ${user}`, (user: string) => `${user} 的账号`],
+  manual: ['Manual', '手册'],
   signOut: ['Sign out', '退出登录'],
 });
 
@@ -32,7 +34,8 @@ function Pages(): ReactNode {
   const access = useAccess();
   const { pathname } = useLocation();
   const menu = SECTIONS.flatMap((section) => listed(section, access)).map((page) => page.path);
-  const [home] = menu;
+  // Only a supplier has no overview, and starts with its work orders.
+  const home = menu.find((path) => path === '/supply/orders') ?? menu[0];
   // An address such as `/admin` leads to the first page below it.
   const below = menu.find((path) => path.startsWith(pathname.replace(/\/?$/, '/')));
   const refused = (path: string): ReactNode =>
@@ -85,6 +88,14 @@ export function Shell(): ReactNode {
             <Status tone={online ? 'success' : 'danger'}>{online ? t.live : t.offline}</Status>
           </span>
           <span className="spacer" />
+          <Button
+            type="text"
+            icon={<QuestionCircleOutlined aria-hidden />}
+            aria-label={t.manual}
+            title={t.manual}
+            href={helpFor(pathname)}
+            target="_blank"
+          />
           <Preferences />
           <Link to="/account" className="account" aria-label={t.account(user)}>
             <UserOutlined aria-hidden />

@@ -29,3 +29,35 @@ export const problemTitle = labels({
   unavailable: ['A component is unavailable', '所需组件不可用'],
   disk_full: ["The node's disk is full", '节点磁盘已满'],
 });
+
+const LATER = '请稍后重试。';
+const RELOAD = '请刷新页面，确认最新内容后重试。';
+const CORRECT = '请按下方提示修改后重试。';
+
+const HINTS: Partial<Record<string, string>> = {
+  invalid_parameter: CORRECT,
+  invalid_page_token: '请回到列表第一页。',
+  unauthenticated: '请重新登录。',
+  denied: '请联系本区域的管理员授予相应角色。',
+  not_found: '请核对名称；该内容可能已被删除，或你无权查看。',
+  no_route: '请联系运维人员升级该节点。',
+  conflict: '名称可能已被使用，或对象的当前状态不允许此操作。',
+  idempotency_mismatch: RELOAD,
+  gone: RELOAD,
+  stale_revision: RELOAD,
+  too_large: '请减小内容，或使用命令行上传。',
+  invalid: CORRECT,
+  rate_limited: LATER,
+  busy: LATER,
+  internal: '请将追踪号发给该节点的运维人员。',
+  not_joined: '请联系运维人员创建或加入联邦。',
+  overloaded: LATER,
+  timeout: '请重试，已确认的操作不会丢失。',
+  unavailable: LATER,
+  disk_full: '请联系运维人员释放磁盘空间后重试。',
+};
+
+/** What to do about an error, for readers who may not understand the node's English detail. */
+export function chineseHint(code: string): string | undefined {
+  return HINTS[code];
+}

@@ -5,10 +5,13 @@ import { Alert, Button, Skeleton } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { ApiError } from '@/api/error';
-import { texts } from '@/i18n';
+import { pageNamedIn } from '@/app/manual';
+import { language, texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { problemTitle } from '@/i18n/problems';
+import { advice } from '@/i18n/advice';
+import { chineseHint, problemTitle } from '@/i18n/problems';
 import { reasonTitle } from '@/i18n/reasons';
+import { ManualLink } from './ManualLink';
 import type { Tone } from './Status';
 
 const t = texts({
@@ -78,19 +81,27 @@ export function errorTitle(error: unknown): string {
   return error.problem.reason ? reasonTitle(error.problem.reason) : problemTitle(error.code);
 }
 
-/** The node's own words about an error, which are in English. */
+/** The node's own words about an error, which are in English, with the next step and its page of the manual. */
 export function ErrorDetail({ error }: { error: unknown }): ReactNode {
   const problem = error instanceof ApiError ? error.problem : {};
   const detail = error instanceof Error ? error.message : String(error);
   const fields = problem.field_errors?.filter(({ message }) => !detail.includes(message)) ?? [];
+  const page = pageNamedIn(problem.hint ?? '') ?? (problem.reason && `reasons/${problem.reason}`);
+  const next = advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
   return (
     <div className="error-detail">
+      {next && <div>{next}</div>}
       <div lang="en">{detail}</div>
       {fields.map(({ field, message }) => (
         <div key={field + message} lang="en">
           <code>{field}</code> {message}
         </div>
       ))}
+      {page && (
+        <div>
+          <ManualLink page={page} />
+        </div>
+      )}
       {problem.trace_id && (problem.status ?? 0) >= 500 && (
         <small>
           {t.trace} <code>{problem.trace_id}</code>

@@ -19,6 +19,12 @@ export const resources: Section = {
     },
     { path: '/resources/pools/:region/:pool', allowed: reads, component: lazy(() => import('./Pool')) },
     {
+      path: '/resources/machines',
+      label: ['Machines', '主机'],
+      allowed: (access) => access.canAnywhere('machines'),
+      component: lazy(() => import('./machines/Machines')),
+    },
+    {
       path: '/resources/identifiers',
       label: ['Identifiers', '算力标识'],
       allowed: reads,

@@ -1,8 +1,10 @@
 import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
+import { advice } from '@/i18n/advice';
 import { reasonTitle } from '@/i18n/reasons';
-import { advice, detailOf } from './advice';
+import { ManualLink } from '@/ui/ManualLink';
+import { detailOf } from './advice';
 
 interface ReasonAlertProps {
   reason: Schema['ReasonView'];
@@ -21,6 +23,9 @@ export function ReasonAlert({ reason, failed, children }: ReasonAlertProps): Rea
         <div className="error-detail">
           <div lang="en">{detailOf(reason)}</div>
           {advice(reason.code)} {children}
+          <div>
+            <ManualLink page={`reasons/${reason.code}`} />
+          </div>
         </div>
       }
     />

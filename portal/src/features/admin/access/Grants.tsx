@@ -154,7 +154,7 @@ export function Grants({ holder, within }: { holder?: Schema['UserView']; within
       title={t.grant}
       description={t.grantEffect}
       width={640}
-      button={{ type: 'primary' }}
+      button={{ type: within ? 'default' : 'primary' }}
       initialValues={{
         kind: group ? 'group' : 'user',
         holder: group ?? holder?.name ?? user,

@@ -10,6 +10,7 @@ import { texts } from '@/i18n';
 import { Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Grants } from './Grants';
+import { Invitations, Invite } from './Invitations';
 import { QuotaFacts, SetQuota } from './quotas';
 
 const t = texts({
@@ -28,6 +29,7 @@ function Details({ name, description }: Schema['ProjectView']): ReactNode {
     <>
       {can('view', name) && <Link to={`/tasks${search}`}>{t.tasks}</Link>}
       {can('cost', name) && <Link to={`/billing${search}`}>{t.spend}</Link>}
+      {can('grant', name) && <Invite project={name} />}
     </>
   );
   return (
@@ -40,6 +42,7 @@ function Details({ name, description }: Schema['ProjectView']): ReactNode {
         <QuotaFacts kind="project" name={name} />
       </Panel>
       <Grants within={name} />
+      {can('grant', name) && <Invitations project={name} />}
       {can('cost', name) && (
         <>
           <Panel flush title={t.budgets} actions={can('settle') && <AddBudget project={name} />}>

@@ -32,11 +32,11 @@ const t = texts({
   differs: ['The passwords differ.', '两次输入的密码不一致。'],
 });
 
-export function NameField(): ReactNode {
+export function NameField({ label = common.name }: { label?: string }): ReactNode {
   return (
     <Form.Item
       name="name"
-      label={common.name}
+      label={label}
       normalize={(text: string) => text.trim()}
       rules={[{ required: true, pattern: /^[a-z0-9][a-z0-9._-]{0,62}$/, message: t.badName }]}
     >

@@ -87,6 +87,7 @@ const word = labels({
   pools: ['Pool', '资源池'],
   prepaid: ['Prepaid account', '预付账户'],
   probes: ['Probe', '探测'],
+  'project-invitations': ['Invitation to a project', '项目邀请'],
   projects: ['Project', '项目'],
   quotas: ['Quota', '配额'],
   receipts: ['Receipt', '计量凭证'],
@@ -112,6 +113,7 @@ const word = labels({
 
 /** Last words of routes that say what is done, in place of the method. */
 const verbs = enumeration({
+  accept: ['Accept', '接受'],
   acknowledge: ['Acknowledge', '确认'],
   activate: ['Activate', '启用'],
   approve: ['Approve', '批准'],
@@ -134,6 +136,7 @@ const verbs = enumeration({
   expel: ['Expel', '除名'],
   forget: ['Forget', '清除'],
   import: ['Import', '导入'],
+  inspect: ['Open', '查看'],
   invite: ['Invite', '邀请'],
   limit: ['Set credit limit', '设置信用额度'],
   location: ['Correct location', '更正位置'],

@@ -14,6 +14,7 @@ import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Activity, PartnerLink, words } from '../shared';
 import { act, OrderActions } from './actions';
+import { translated } from './builtIn';
 import { Attachments, Comments } from './Discussion';
 import { Flags, hardware, kindLabel, OrderState, type Order } from './labels';
 
@@ -89,7 +90,7 @@ function Work({ order }: { order: Order }): ReactNode {
   return (
     <Panel title={t.work}>
       <div className="stack">
-        <p className="plain-text">{order.instructions}</p>
+        <p className="plain-text">{translated(order.instructions)}</p>
         {order.checklist.map(({ text, checked_by: by }, index) => (
           <Checkbox
             key={index}
@@ -97,7 +98,7 @@ function Work({ order }: { order: Order }): ReactNode {
             disabled={!order.actions.includes(by ? 'uncheck' : 'check')}
             onChange={(event) => tick.run(index + 1, event.target.checked)}
           >
-            <span className="checklist-item">{text}</span> {by && <small className="muted">{by}</small>}
+            <span className="checklist-item">{translated(text)}</span> {by && <small className="muted">{by}</small>}
           </Checkbox>
         ))}
       </div>

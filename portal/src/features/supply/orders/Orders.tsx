@@ -40,6 +40,7 @@ const t = texts({
   order: ['Order', '工单'],
   assignee: ['Assignee', '处理人'],
   opened: ['Opened', '创建时间'],
+  promised: ['Promised', '承诺交付'],
   due: ['Due', '截止'],
   nothing: ['Nothing here', '暂无'],
   more: [(count: number) => `and ${count} more`, (count: number) => `另有 ${count} 个`],
@@ -91,11 +92,13 @@ function Lane({ name, orders }: { name: string; orders: Order[] }): ReactNode {
         return (
           <Link key={order.id} className="order-card" to={orderPath(order)}>
             <strong>{kindLabel(order.kind)}</strong>
-            <span>{order.pool}</span>
+            <span>
+              {order.pool} / {order.class}
+            </span>
             <small className="muted">{hardware(order)}</small>
             <small className="muted">
-              {!ready && !ended && `${t.due} `}
-              <Time value={ended ?? ready ?? order.due_at} />
+              {!ready && !ended && `${order.promised_at ? t.promised : t.due} `}
+              <Time value={ended ?? ready ?? order.promised_at ?? order.due_at} />
               {order.assignee && ` · ${order.assignee}`}
             </small>
             <span className="row">

@@ -66,7 +66,7 @@ export function Flags({ order }: { order: Order }): ReactNode {
   );
 }
 
-export function hardware({ need, servers }: Order): string {
+export function hardware({ need, servers }: Pick<Order, 'need' | 'servers'>): string {
   const parts = [
     need.chip_milli > 0 && t.chips(milli(need.chip_milli)),
     t.cores(milli(need.cpu_milli)),

@@ -1,0 +1,144 @@
+/** The dialog that orders a machine from a pool of this region. */
+
+import { Form, Input, InputNumber, Select } from 'antd';
+import { useState, type ReactNode } from 'react';
+import { choices } from '@/api/choices';
+import { idempotencyKey, type Schema } from '@/api/client';
+import { useProjects } from '@/features/tasks/choices';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DialogButton } from '@/ui/Dialog';
+import { duration, money } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { begin } from './operations';
+
+const t = texts({
+  order: ['Order a machine', '申请主机'],
+  effect: ['It is charged from when it is ready until you release it.', '自主机就绪起计费，直至释放。'],
+  kind: ['Pool and server class', '资源池与服务器规格'],
+  cores: ['Cores', '核数'],
+  memory: ['Memory', '内存'],
+  storage: ['Storage', '存储'],
+  chips: ['Chips', '加速卡'],
+  image: ['Boot image', '启动镜像'],
+  standard: ["The platform's default", '平台默认镜像'],
+  userData: ['First-boot data (cloud-init)', '首次启动数据（cloud-init）'],
+  noSecrets: ['It is stored unencrypted, so put no secret in it.', '此内容不加密保存，请勿包含机密信息。'],
+  prices: [
+    (core: string, gib: string, chip: string) => `List prices per hour: ${core} a core, ${gib} a GiB, ${chip} a chip.`,
+    (core: string, gib: string, chip: string) => `每小时标价：每核 ${core}，每 GiB 内存 ${gib}，每卡 ${chip}。`,
+  ],
+  ready: [(time: string) => `Ready in about ${time}.`, (time: string) => `预计 ${time}后就绪。`],
+});
+
+const GIB = 2 ** 30;
+
+type Pool = Schema['PricedPool'];
+
+interface Kind {
+  key: string;
+  pool: Pool;
+  server: Schema['ClassView'];
+}
+
+interface Values {
+  project: string;
+  kind: string;
+  cores: number;
+  memory: number;
+  storage: number;
+  chips?: number;
+  image?: string;
+  user_data?: string;
+}
+
+function Amount(props: { name: string; label: string; min: number; max?: number; suffix?: string }): ReactNode {
+  const { name, label, ...input } = props;
+  return (
+    <Form.Item name={name} label={label} rules={required()}>
+      <InputNumber className="full-width" precision={0} {...input} />
+    </Form.Item>
+  );
+}
+
+function terms({ pool, server }: Kind): string {
+  const rates = pool.class_prices?.[server.name] ?? pool;
+  const price = (micro: number): string => money(micro, pool.currency);
+  const prices = t.prices(
+    price(rates.cpu_core_hour_micro),
+    price(rates.memory_gib_hour_micro),
+    price(rates.chip_hour_micro),
+  );
+  return pool.ready_in_s ? `${prices} ${t.ready(duration(pool.ready_in_s * 1000))}` : prices;
+}
+
+function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): ReactNode {
+  const key = Form.useWatch<string | undefined>('kind');
+  const kind = kinds.find((one) => one.key === key);
+  const most = kind?.server.per_server;
+  return (
+    <>
+      <Form.Item name="project" label={common.project} rules={required()}>
+        <Select showSearch options={choices(projects)} />
+      </Form.Item>
+      <Form.Item name="kind" label={t.kind} rules={required()} extra={kind && terms(kind)}>
+        <Select showSearch options={choices(kinds.map((one) => one.key))} />
+      </Form.Item>
+      <div className="fields">
+        <Amount name="cores" label={t.cores} min={1} max={most && most.cpu_milli / 1000} />
+        <Amount name="memory" label={t.memory} min={1} max={most && most.memory_bytes / GIB} suffix="GiB" />
+        <Amount name="storage" label={t.storage} min={0} max={most && most.storage_bytes / GIB} suffix="GiB" />
+        {most && most.chip_milli > 0 && <Amount name="chips" label={t.chips} min={0} max={most.chip_milli / 1000} />}
+      </div>
+      <Form.Item name="image" label={t.image}>
+        <Input autoComplete="off" placeholder={t.standard} />
+      </Form.Item>
+      <Form.Item name="user_data" label={t.userData} extra={t.noSecrets}>
+        <Input.TextArea rows={2} className="mono" spellCheck={false} />
+      </Form.Item>
+    </>
+  );
+}
+
+export function OrderMachine({ pools }: { pools: Pool[] }): ReactNode {
+  const projects = useProjects('machines').data ?? [];
+  // A repeat after a lost response must not order a second machine.
+  const [key, setKey] = useState(idempotencyKey);
+  const kinds = pools.flatMap((pool) =>
+    pool.classes.map((server) => ({ key: `${pool.name} / ${server.name}`, pool, server })),
+  );
+  const order = async ({
+    project,
+    kind,
+    cores,
+    memory,
+    storage,
+    chips = 0,
+    image,
+    user_data,
+  }: Values): Promise<void> => {
+    const { pool, server } = kinds.find((one) => one.key === kind) ?? {};
+    const need = {
+      cpu_milli: cores * 1000,
+      memory_bytes: memory * GIB,
+      storage_bytes: storage * GIB,
+      chip_milli: chips * 1000,
+    };
+    const place = { adapter: pool?.backend ?? '', pool: pool?.name, class: server?.name };
+    await begin({ ...place, verb: 'provision', need, image: image || undefined, user_data }, project, key);
+    setKey(idempotencyKey());
+  };
+  return (
+    <DialogButton<Values, void>
+      label={t.order}
+      title={t.order}
+      description={t.effect}
+      width={600}
+      button={{ type: 'primary', disabled: kinds.length === 0 || projects.length === 0 }}
+      initialValues={{ project: projects[0], kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
+      onSubmit={order}
+    >
+      <Fields kinds={kinds} projects={projects} />
+    </DialogButton>
+  );
+}

@@ -1,0 +1,50 @@
+import { expect, expectAccessible, fillDialog, MARKUP, openAs, PASSWORD, test } from './fixtures';
+import { call } from './ring';
+
+test('the manual needs no login, follows links to headings, and shows HTML as text', async ({ page }) => {
+  await page.goto('/');
+  await page.getByRole('link', { name: 'Manual' }).click();
+  await page.getByRole('link', { name: 'Routes', exact: true }).click();
+  await page.getByRole('link', { name: 'access', exact: true }).first().click();
+  await expect(page.getByRole('heading', { name: 'Roles', exact: true })).toBeInViewport();
+  await expectAccessible(page);
+  await page.route('**/manual/docs/mail.md', (route) =>
+    route.fulfill({ body: `${MARKUP} [run](javascript:throw%201)` }),
+  );
+  await page.goto('/manual/docs/mail');
+  await expect(page.getByRole('article')).toHaveText(`${MARKUP} run`);
+  await expect(page.getByRole('article').getByRole('link')).toHaveCount(0);
+});
+
+test('a colleague creates an account with an invitation link, which works once', async ({ page, expectedErrors }) => {
+  await call('POST', '/v1/projects', { name: 'invited' });
+  await openAs(page, 'admin', '/admin/projects/invited');
+  await page.getByRole('button', { name: 'Invite a colleague' }).click();
+  await page.getByRole('button', { name: 'Create link' }).click();
+  const link = await page.getByRole('dialog').locator('pre').innerText();
+  await page.context().clearCookies();
+  await page.goto(link);
+  await page.getByLabel('User name').fill('newcomer');
+  await page.getByLabel('New password').fill(PASSWORD);
+  await page.getByLabel('Repeat the password').fill(PASSWORD);
+  await page.getByRole('button', { name: 'Create account and join' }).click();
+  await expect(page.getByRole('link', { name: 'Account of newcomer' })).toBeVisible();
+  expect((await call('GET', '/v1/grants?user=newcomer')).items).toMatchObject([
+    { role: 'submitter', project: 'invited' },
+  ]);
+  expectedErrors.push(/404.*project-invitations:inspect/);
+  await page.goto(link);
+  await expect(page.getByText('This invitation was used')).toBeVisible();
+});
+
+test('a machine is ordered from a manual pool, and released', async ({ page }) => {
+  const form = { pool: 'racks', backend: 'manual', currency: 'CNY', core_price: '0.1' };
+  await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
+  await openAs(page, 'operator', '/resources/machines');
+  await page.getByRole('button', { name: 'Order a machine' }).click();
+  await fillDialog(page, 'Order a machine');
+  await expect(page.getByRole('group', { name: 'Machines' })).toContainText('Being prepared');
+  await page.getByRole('button', { name: 'Release' }).click();
+  await fillDialog(page, 'Release');
+  await expect(page.getByText('There are no machines')).toBeVisible();
+});
