@@ -79,6 +79,7 @@ pub struct Node {
     registry: RegistryHandle,
     http: HttpServer,
     ticket_listener: Option<HttpServer>,
+    service_listener: Option<HttpServer>,
     published: Published,
     plugins: Arc<Plugins>,
     stop: CancellationToken,
@@ -242,6 +243,7 @@ impl Node {
         app.mesh.finish_start();
 
         let (access, tickets, plugins) = (app.get::<Access>()?, app.get::<Arc<Tickets>>()?, app.get()?);
+        let (gateway, gateway_listen) = (app.get()?, app.added_keys.gateway.listen.clone());
         let App { config, membership, mesh, registry, metrics, services, stop, restart: again, tasks, .. } = app;
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;
@@ -256,6 +258,7 @@ impl Node {
         let ca_file = shown_certificate(&config, &http, &stop)?;
         let addresses = announced(&config, &mesh.listening());
         let ticket_listener = tickets::serve(&config, &state, &tickets, (&http, ca_file.clone()), addresses).await?;
+        let service_listener = serve_services(&gateway_listen, gateway, &http)?;
         let published = publish(&config, &http, &mesh, ca_file)?;
         tracing::info!(
             %region, member = %membership.member, federation = membership.genesis.name, http = http.url(),
@@ -268,6 +271,7 @@ impl Node {
             registry,
             http,
             ticket_listener,
+            service_listener,
             published,
             plugins,
             stop,
@@ -291,12 +295,11 @@ impl Node {
         }
         drop(self.published);
         let grace = Duration::from_millis(self.config.node.shutdown_grace_ms);
-        let tickets = async {
-            if let Some(listener) = self.ticket_listener {
-                listener.stop(grace).await;
-            }
-        };
-        tokio::join!(self.http.stop(grace), tickets);
+        let mut stopping = vec![self.http.stop(grace)];
+        for listener in [self.ticket_listener, self.service_listener].into_iter().flatten() {
+            stopping.push(listener.stop(grace));
+        }
+        futures::future::join_all(stopping).await;
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
@@ -305,6 +308,22 @@ impl Node {
         self.mesh.stop().await;
         tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "the node has stopped");
     }
+}
+
+/// Starts the listener for services without a model, if one is configured.
+fn serve_services(
+    listen: &str,
+    gateway: node_gateway::Gateway,
+    api: &HttpServer,
+) -> anyhow::Result<Option<HttpServer>> {
+    if listen.is_empty() {
+        return Ok(None);
+    }
+    let listener = api.serve_also(listen, node_gateway::routes::listener(gateway.clone()));
+    let listener = listener.context("starting the listener of `gateway.listen`")?;
+    tracing::info!(url = listener.url(), "serving services");
+    gateway.announce_listener(listener.url());
+    Ok(Some(listener))
 }
 
 async fn start_mesh(

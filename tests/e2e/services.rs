@@ -272,6 +272,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("order", "0123456789abcdef".to_owned()),
         ("kind", "task".to_owned()),
         ("secret", "HF_TOKEN".to_owned()),
+        ("service_key", "web-app".to_owned()),
         ("volume", "pip-cache".to_owned()),
         ("dataset", "corpus".to_owned()),
         ("booking", "pretrain".to_owned()),

@@ -1,7 +1,8 @@
 //! Many streams over one connection, each with its own flow control. The multiplexing is that of HTTP/2.
 
-use crate::channel::Channel;
+use crate::channel::{Channel, Receive};
 use crate::handshake;
+use crate::pipelined::pipelined;
 use adapter_contract::attach::{AttachError, RunStream};
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -61,18 +62,16 @@ impl Carrier {
     /// Opens a stream, in one round trip.
     pub async fn open<Q: Serialize + Sync>(&self, request: &Q) -> Result<RunStream, AttachError> {
         let request = Bytes::from(handshake::encode(request)?);
-        tokio::time::timeout(handshake::TIMEOUT, self.open_encoded(request))
-            .await
-            .map_err(|_| handshake::timed_out())?
+        let opening = async { handshake::read_response(self.send_request(request).await?).await };
+        tokio::time::timeout(handshake::TIMEOUT, opening).await.map_err(|_| handshake::timed_out())?
     }
 
-    async fn open_encoded(&self, request: Bytes) -> Result<RunStream, AttachError> {
+    async fn send_request(&self, request: Bytes) -> Result<RunStream, AttachError> {
         let head = http::Request::post("http://run/").body(()).map_err(io::Error::other)?;
         let mut requests = self.requests.clone().ready().await.map_err(io::Error::other)?;
         let (response, mut send) = requests.send_request(head, false).map_err(io::Error::other)?;
         send.send_data(request, false).map_err(io::Error::other)?;
-        let receive = response.await.map_err(io::Error::other)?.into_body();
-        handshake::read_response(Box::new(Channel::new(send, receive, Arc::clone(&self.load)))).await
+        Ok(Box::new(Channel::new(send, Receive::Awaited(response), Arc::clone(&self.load))))
     }
 }
 
@@ -90,6 +89,18 @@ impl Carriers {
         let choosing = tokio::time::timeout(handshake::TIMEOUT, self.choose(dial));
         let carrier = choosing.await.map_err(|_| handshake::timed_out())??;
         carrier.open(request).await
+    }
+
+    /// Like [`Self::open`], but does not wait for the other side. A refusal is the error of the first read.
+    pub async fn open_at_once<Q: Serialize + Sync>(
+        &self,
+        request: &Q,
+        dial: impl Future<Output = Result<RunStream, AttachError>>,
+    ) -> Result<RunStream, AttachError> {
+        let request = Bytes::from(handshake::encode(request)?);
+        let choosing = tokio::time::timeout(handshake::TIMEOUT, self.choose(dial));
+        let carrier = choosing.await.map_err(|_| handshake::timed_out())??;
+        carrier.send_request(request).await.map(pipelined)
     }
 
     async fn choose(&self, dial: impl Future<Output = Result<RunStream, AttachError>>) -> Result<Carrier, AttachError> {
@@ -134,7 +145,7 @@ async fn accept(connection: RunStream, relay: Box<dyn Fn(RunStream) -> BoxFuture
     while let Some(Ok((request, mut respond))) = server.accept().await {
         while streams.try_join_next().is_some() {}
         let Ok(send) = respond.send_response(http::Response::new(()), false) else { continue };
-        let channel = Channel::new(send, request.into_body(), Arc::default());
+        let channel = Channel::new(send, Receive::Open(request.into_body()), Arc::default());
         let reset = channel.reset();
         let relayed = relay(Box::new(channel));
         streams.spawn(async move {
@@ -190,6 +201,19 @@ mod tests {
         let (client, mut run) = (carrier.open(&true).await.unwrap(), runs.recv().await.unwrap());
         drop(client);
         assert_eq!(run.read(&mut [0; 1]).await.unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_stream_can_be_written_before_it_is_accepted() {
+        let (carrier, mut runs) = pair().await;
+        let request = |is_wanted: bool| Bytes::from(handshake::encode(&is_wanted).unwrap());
+        let mut refused = pipelined(carrier.send_request(request(false)).await.unwrap());
+        assert_eq!(refused.read_u8().await.unwrap_err().to_string(), "no");
+        let mut client = pipelined(carrier.send_request(request(true)).await.unwrap());
+        client.write_u8(1).await.unwrap();
+        let mut run = runs.recv().await.unwrap();
+        run.write_u8(2).await.unwrap();
+        assert_eq!((run.read_u8().await.unwrap(), client.read_u8().await.unwrap()), (1, 2));
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,6 +2,8 @@
 
 use adapter_contract::sync::lock;
 use bytes::Bytes;
+use futures::FutureExt as _;
+use h2::client::ResponseFuture;
 use h2::{Reason, RecvStream, SendStream};
 use std::io;
 use std::pin::Pin;
@@ -9,17 +11,22 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+pub(crate) enum Receive {
+    Awaited(ResponseFuture),
+    Open(RecvStream),
+}
+
 pub(crate) struct Channel {
     /// Shared with the future of [`Self::reset`], which must run in the same task as the writes.
     send: Arc<Mutex<SendStream<Bytes>>>,
-    receive: RecvStream,
+    receive: Receive,
     unread: Bytes,
     /// Counts the carrier's streams.
     _load: Arc<()>,
 }
 
 impl Channel {
-    pub fn new(send: SendStream<Bytes>, receive: RecvStream, load: Arc<()>) -> Self {
+    pub fn new(send: SendStream<Bytes>, receive: Receive, load: Arc<()>) -> Self {
         Self { send: Arc::new(Mutex::new(send)), receive, unread: Bytes::new(), _load: load }
     }
 
@@ -33,8 +40,17 @@ impl Channel {
 impl AsyncRead for Channel {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        let receive = loop {
+            match &mut this.receive {
+                Receive::Open(receive) => break receive,
+                Receive::Awaited(response) => {
+                    let response = ready!(response.poll_unpin(context)).map_err(io::Error::other)?;
+                    this.receive = Receive::Open(response.into_body());
+                }
+            }
+        };
         while this.unread.is_empty() {
-            match ready!(this.receive.poll_data(context)) {
+            match ready!(receive.poll_data(context)) {
                 Some(Ok(data)) => this.unread = data,
                 // The server has sent everything and reads no more.
                 Some(Err(error)) if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) => {
@@ -46,7 +62,7 @@ impl AsyncRead for Channel {
         }
         let count = this.unread.len().min(buffer.remaining());
         buffer.put_slice(&this.unread.split_to(count));
-        let _ = this.receive.flow_control().release_capacity(count);
+        let _ = receive.flow_control().release_capacity(count);
         Poll::Ready(Ok(()))
     }
 }

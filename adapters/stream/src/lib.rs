@@ -14,6 +14,7 @@ mod channel;
 pub mod exec;
 pub mod handshake;
 mod pieces;
+mod pipelined;
 mod splice;
 
 pub use carrier::{Carrier, Carriers, serve};

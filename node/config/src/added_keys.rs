@@ -18,6 +18,8 @@ pub struct AddedKeys {
     pub transfers: crate::TransfersSection,
     /// `[models]`.
     pub models: crate::ModelsSection,
+    /// `[gateway]`.
+    pub gateway: crate::GatewaySection,
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.

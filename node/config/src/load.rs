@@ -73,6 +73,7 @@ impl ConfigLoader {
         let mut problems = Vec::new();
         let mut transfers = None;
         let mut models = None;
+        let mut gateway = None;
         let mut allow_root = Vec::new();
         let mut text = String::new();
         let (mut networks, mut chip_names, mut require_chips) = (Vec::new(), Vec::new(), Vec::new());
@@ -96,6 +97,7 @@ impl ConfigLoader {
             })?;
             transfers = values.remove(crate::transfers::KEY);
             models = values.remove(crate::models::KEY);
+            gateway = values.remove(crate::gateway::KEY);
             allow_root = crate::pool_keys::take(&mut values, crate::allow_root::KEY);
             networks = crate::pool_keys::take(&mut values, crate::pool_network::KEY);
             chip_names = crate::pool_keys::take(&mut values, crate::chip_names::KEY);
@@ -108,7 +110,10 @@ impl ConfigLoader {
         for (name, value) in &input.env {
             let Some(rest) = name.strip_prefix("CAUSEWAY_").filter(|rest| rest.contains("__")) else { continue };
             let key = rest.split("__").map(str::to_ascii_lowercase).collect::<Vec<_>>().join(".");
-            if crate::transfers::set(&mut transfers, &key, value) || crate::models::set(&mut models, &key, value) {
+            if crate::transfers::set(&mut transfers, &key, value)
+                || crate::models::set(&mut models, &key, value)
+                || crate::gateway::set(&mut gateway, &key, value)
+            {
                 continue;
             }
             figment = set(figment, name.clone(), &key, value, &tree, &mut problems);
@@ -117,6 +122,7 @@ impl ConfigLoader {
             match flag.split_once('=') {
                 Some((key, value)) if crate::transfers::set(&mut transfers, key, value) => {}
                 Some((key, value)) if crate::models::set(&mut models, key, value) => {}
+                Some((key, value)) if crate::gateway::set(&mut gateway, key, value) => {}
                 Some((key, value)) => {
                     figment = set(figment, format!("--set {key}"), key, value, &tree, &mut problems);
                 }
@@ -150,6 +156,7 @@ impl ConfigLoader {
             .into_iter()
             .chain(crate::transfers::apply(transfers, &mut loaded.added.transfers))
             .chain(crate::models::apply(models, &mut loaded.added.models))
+            .chain(crate::gateway::apply(gateway, &mut loaded.added.gateway))
             .chain(crate::allow_root::apply(allow_root, &loaded.config, &mut loaded.added.allow_root))
             .chain(crate::chip_names::apply(chip_names, &mut loaded.config))
             .chain(loaded.added.apply(require_chips))

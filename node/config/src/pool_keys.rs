@@ -46,6 +46,7 @@ impl NodeConfig {
         file.to_string()
             + &crate::transfers::to_toml(&added.transfers)
             + &crate::models::to_toml(&added.models)
+            + &crate::gateway::to_toml(&added.gateway)
             + &crate::local_devices::to_toml(&added.local_devices)
     }
 }

@@ -120,6 +120,13 @@ pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
         }
         text => out.push_str(text),
     }
+    match crate::gateway::to_toml(&loaded.added_keys().gateway).as_str() {
+        "" if detail == Detail::Documented => {
+            out.push('\n');
+            example(&mut out, crate::gateway::EXAMPLE);
+        }
+        text => out.push_str(text),
+    }
     match crate::local_devices::to_toml(&loaded.added_keys().local_devices).as_str() {
         "" if detail == Detail::Documented => {
             out.push('\n');

@@ -81,6 +81,15 @@ pub(crate) fn authenticate(state: &AppState, method: &Method, headers: &HeaderMa
     Ok(caller)
 }
 
+/// Identifies the caller of a route outside the middleware. Only refusals count against the rate limits.
+pub fn identify(state: &AppState, request: &axum::extract::Request) -> Result<Caller, ApiError> {
+    authenticate(state, request.method(), request.headers()).map_err(|error| {
+        state.metrics().authz_denied.inc();
+        let screened = crate::guard::Screening::new(state, request, "").admit::<()>(request, Err(error.clone()));
+        screened.err().unwrap_or(error)
+    })
+}
+
 /// Ends a streamed response once the caller's token expires, is revoked or loses a permission.
 pub(crate) fn end_on_revocation(state: &AppState, caller: &Caller, response: Response) -> Response {
     let is_stream = response.body().size_hint().exact().is_none();

@@ -89,6 +89,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "identifiers_register" | "identifiers_revise" | "identifiers_resolve" | "identifiers_decode" => {
             json!({ "cpi": CPI })
         }
+        "services_create_key" => json!({ "name": "web-app", "limits": { "requests_per_minute": 600 } }),
         "identifiers_register_many" => json!({ "cpis": [CPI] }),
         "identifiers_retire" => json!({}),
         "identifiers_encode" => json!(CpiFields::from(&Cpi::parse(CPI).expect("it is one of the vectors"))),

@@ -73,22 +73,25 @@ fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Serves `router` with the settings in `limits` until [`HttpServer::stop`] is called.
 pub async fn serve(limits: HttpConfig, router: Router) -> Result<HttpServer, ServeError> {
-    let listen: SocketAddr =
-        limits.listen.parse().map_err(|_| ServeError::Address { listen: limits.listen.clone() })?;
-    if !listen.ip().is_loopback() && !limits.tls() {
+    let certificate = match limits.tls() {
+        true => Some(Certificate::open(&limits.tls_cert, &limits.tls_key).await.map_err(ServeError::Tls)?),
+        false => None,
+    };
+    start(&limits.listen, certificate, router)
+}
+
+fn start(text: &str, certificate: Option<Certificate>, router: Router) -> Result<HttpServer, ServeError> {
+    let listen: SocketAddr = text.parse().map_err(|_| ServeError::Address { listen: text.to_owned() })?;
+    if !listen.ip().is_loopback() && certificate.is_none() {
         return Err(ServeError::NoTls { listen });
     }
-    let io = |source| ServeError::Listen { listen: limits.listen.clone(), source };
+    let io = |source| ServeError::Listen { listen: text.to_owned(), source };
     let listener = bind(listen).map_err(io)?;
     let address = listener.local_addr().map_err(io)?;
     let handle = Handle::new();
     let app = router.into_make_service_with_connect_info::<SocketAddr>();
     let mut server = axum_server::from_tcp(listener).map_err(io)?.handle(handle.clone());
     server.http_builder().http1().timer(hyper_util::rt::TokioTimer::new()).header_read_timeout(Duration::from_secs(15));
-    let certificate = match limits.tls() {
-        true => Some(Certificate::open(&limits.tls_cert, &limits.tls_key).await.map_err(ServeError::Tls)?),
-        false => None,
-    };
     let task = if let Some(certificate) = &certificate {
         let acceptor = RustlsAcceptor::new(certificate.config()).acceptor(NoDelayAcceptor::new());
         tokio::spawn(server.acceptor(acceptor).serve(app))
@@ -99,6 +102,11 @@ pub async fn serve(limits: HttpConfig, router: Router) -> Result<HttpServer, Ser
 }
 
 impl HttpServer {
+    /// Serves `router` on another address, with this server's certificate and its renewals.
+    pub fn serve_also(&self, listen: &str, router: Router) -> Result<Self, ServeError> {
+        start(listen, self.certificate.clone(), router)
+    }
+
     /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -191,6 +191,12 @@ tables! {
     /// The pools whose runs cannot be entered.
     POOLS_REFUSING_EXEC = 0xfb;
 
+    // node-gateway
+    /// The keys of services, as digests.
+    SERVICE_KEYS = 0x8c;
+    /// Requests and tokens by service, day and caller.
+    SERVICE_USAGE = 0x8d;
+
     // node-workspaces
     /// Workspaces, and the task of each.
     WORKSPACES = 0xfc;

@@ -75,6 +75,22 @@ impl Streams {
         Ok(Box::new(Watched::new(stream, std::future::pending().boxed(), received)))
     }
 
+    /// Like [`Self::open`] for rank 0, without the round trip: another region's refusal is the error of the first read.
+    pub async fn open_at_once(&self, task: TaskId, target: Target, user: &str) -> Result<RunStream, AttachError> {
+        let (member, run) = self.run_of(task)?;
+        let request = Request { run, rank: 0, target, user: user.to_owned() };
+        if member == self.mesh.me() {
+            return self.provider.clone().open(member, request).await;
+        }
+        let carriers = Arc::clone(lock(&self.carriers).entry(member).or_default());
+        carriers.open_at_once(&request, self.dial(member)).await
+    }
+
+    /// The region of a task's current run.
+    pub fn provider_of(&self, task: TaskId) -> Option<MemberId> {
+        self.run_of(task).ok().map(|(member, _)| member)
+    }
+
     /// The input into a task through all its streams, also those that are open already.
     pub fn activity(&self, task: TaskId) -> Activity {
         let mut all = lock(&self.activities);

@@ -94,6 +94,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::additions::DiscoveredClass>(adapter::add::CLASSES, &[]);
     check::<node_api::access::ProjectInvitation>(crate::access::invitation::COLUMNS, &[]);
     check::<node_api::alerts::AlertView>(crate::alert::COLUMNS, &[]);
+    check::<node_api::gateway::ServiceKeyView>(crate::service_key::KEY_COLUMNS, &[]);
+    check::<node_api::gateway::ServiceUsage>(crate::service_key::USAGE_COLUMNS, &[]);
     check::<node_api::scheduling::ChangedDecision>(crate::scheduling::CHANGED, &[]);
     check::<node_api::scheduling::RefusedGuest>(crate::scheduling::REFUSED, &[]);
     check::<node_api::workers::NetworkedWorker>(crate::worker::COLUMNS, &[]);

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 
 const REDACTED: &str = "[redacted]";
 /// The prefixes of API keys and tokens, and of invitations.
-const PREFIXES: &[&str] = &["cwk_", "causeway-join-"];
+const PREFIXES: &[&str] = &["cwk_", "cws_", "causeway-join-"];
 /// From this length, base64 text in both cases counts as a secret. Ids and digests are written in one case.
 const RANDOM_CHARS_MIN: usize = 40;
 /// Longer text is truncated.

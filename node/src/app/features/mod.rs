@@ -61,6 +61,7 @@ features! {
     supply::orders => node_orders::routes::router,
     money::billing => node_billing::routes::router,
     work::streams => node_streams::routes::router,
+    work::gateway => node_gateway::routes::router,
     money::volumes => node_volumes::routes::router,
     work::workspaces => node_workspaces::routes::router,
     money::reports => node_reports::routes::router,

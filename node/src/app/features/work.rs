@@ -130,6 +130,13 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn gateway(app: &mut App) -> anyhow::Result<()> {
+    let (config, records, mesh) = (app.added_keys.gateway.clone(), app.records.clone(), app.mesh.clone());
+    let gateway = node_gateway::Gateway::open(config, records, app.get()?, mesh, &app.metrics, &app.stop);
+    app.provide(gateway.context("reading the keys of services")?);
+    Ok(())
+}
+
 pub(super) async fn workspaces(app: &mut App) -> anyhow::Result<()> {
     let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
     let workspaces = node_workspaces::Workspaces::open(records, tasks, app.get()?, app.get()?, &app.stop);

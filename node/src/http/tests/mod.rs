@@ -291,6 +291,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/tokens:revoke",
     // Replaying these responses would mean storing their secrets. A lost token is revoked or expires.
     "/v1/tokens",
+    "/v1/services/{service}/keys",
     "/v1/sessions",
     "/v1/sessions:redeem",
     "/v1/login-links",

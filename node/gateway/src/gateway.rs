@@ -1,0 +1,205 @@
+//! The gateway's shared state, and its interface to the controller of services.
+
+use crate::keys::Keys;
+use crate::link::Link;
+use crate::service::Service;
+use crate::service_id;
+use crate::traffic::GatewayMetrics;
+use crate::usage::Accounts;
+use adapter_contract::sync::lock;
+use consensus_store::{Records, StoreError};
+use cpi::ids::TaskId;
+use futures::future::join_all;
+use http::{Request, header};
+use http_body_util::Full;
+use node_api::problem::ApiError;
+use node_config::GatewaySection;
+use node_mesh::MeshHandle;
+use node_streams::Streams;
+use node_telemetry::background;
+use node_telemetry::metrics::Metrics;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+
+/// A service, and where its requests go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// Its name in the project.
+    pub name: String,
+    /// The project that owns it.
+    pub project: String,
+    /// Its name at `/openai/v1`. Without one, it is served by the listener of `gateway.listen`.
+    pub model: Option<String>,
+    /// The requests that a replica should have. It gets at most twice as many.
+    pub concurrency: u32,
+    /// The ready and the draining replicas.
+    pub replicas: Vec<Replica>,
+}
+
+/// A replica that has passed its probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replica {
+    /// Its task.
+    pub task: TaskId,
+    /// The port on which rank 0 listens.
+    pub port: u16,
+    /// If set, it gets a new request only if no other replica is usable.
+    pub draining: bool,
+}
+
+/// The open requests of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The requests that replicas have.
+    pub in_flight: u32,
+    /// The requests that wait for a replica.
+    pub queued: u32,
+    /// The highest sum of both since the last [`Gateway::take_load`].
+    pub peak: u32,
+    /// The requests of each replica that has any, also of those that have left the route.
+    pub replicas: BTreeMap<TaskId, u32>,
+}
+
+/// Routes requests to replicas. Clones share their state.
+#[derive(Clone)]
+pub struct Gateway(pub(crate) Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub config: GatewaySection,
+    pub keys: Keys,
+    pub accounts: Accounts,
+    pub metrics: GatewayMetrics,
+    pub demand: Notify,
+    /// The bytes of request bodies that are in memory.
+    pub buffered: AtomicUsize,
+    services: Mutex<BTreeMap<String, Arc<Service>>>,
+    streams: Streams,
+    mesh: MeshHandle,
+    listener_url: OnceLock<String>,
+}
+
+impl Gateway {
+    /// Reads the keys, and starts the background tasks.
+    pub fn open(
+        config: GatewaySection,
+        records: Records,
+        streams: Streams,
+        mesh: MeshHandle,
+        metrics: &Metrics,
+        stop: &CancellationToken,
+    ) -> Result<Self, StoreError> {
+        let gateway = Self(Arc::new(Inner {
+            config,
+            keys: Keys::open(records.clone())?,
+            accounts: Accounts::new(records),
+            metrics: GatewayMetrics::register(metrics),
+            demand: Notify::new(),
+            buffered: AtomicUsize::new(0),
+            services: Mutex::default(),
+            streams,
+            mesh,
+            listener_url: OnceLock::new(),
+        }));
+        background::every("gateway", ROUND_EVERY, stop, gateway.clone(), Self::round);
+        let (inner, stop) = (Arc::clone(&gateway.0), stop.clone());
+        background::spawn("gateway_usage", async move { inner.accounts.keep_stored(stop).await });
+        Ok(gateway)
+    }
+
+    async fn round(self) {
+        let services = self.services();
+        let links: Vec<Arc<Link>> = services.iter().flat_map(|service| service.links()).collect();
+        let mut checks = Vec::new();
+        for link in &links {
+            checks.push(link.maintain());
+        }
+        join_all(checks).await;
+        let (mut in_flight, mut queued) = (0, 0);
+        for service in &services {
+            service.refresh();
+            let load = service.load(false);
+            (in_flight, queued) = (in_flight + load.in_flight, queued + load.queued);
+        }
+        self.0.metrics.set_open(in_flight, queued);
+    }
+
+    pub(crate) fn service(&self, id: &str) -> Option<Arc<Service>> {
+        lock(&self.0.services).get(id).cloned()
+    }
+
+    pub(crate) fn services(&self) -> Vec<Arc<Service>> {
+        lock(&self.0.services).values().cloned().collect()
+    }
+
+    fn link(&self, task: TaskId, port: u16) -> Link {
+        Link::new(task, port, self.0.streams.clone(), self.0.mesh.clone())
+    }
+
+    /// Adds or updates a service. A replica that is left out gets no new request, and its open ones continue.
+    pub fn set(&self, route: Route) {
+        let mut services = lock(&self.0.services);
+        let entry = services.entry(service_id(&route.project, &route.name));
+        let service = entry.or_insert_with(|| Arc::new(Service::new(&route.project, &route.name)));
+        service.set(route, |task, port| self.link(task, port));
+    }
+
+    /// Refuses a service's queued requests and revokes its keys. Its usage is kept.
+    pub async fn remove(&self, project: &str, name: &str) -> Result<(), ApiError> {
+        let id = service_id(project, name);
+        let removed = lock(&self.0.services).remove(&id);
+        if let Some(service) = removed {
+            service.close();
+        }
+        self.0.keys.revoke_all(&id).await
+    }
+
+    /// A service's open requests.
+    pub fn load(&self, project: &str, name: &str) -> Load {
+        self.service(&service_id(project, name)).map(|service| service.load(false)).unwrap_or_default()
+    }
+
+    /// Like [`Self::load`], and resets the peak.
+    pub fn take_load(&self, project: &str, name: &str) -> Load {
+        self.service(&service_id(project, name)).map(|service| service.load(true)).unwrap_or_default()
+    }
+
+    /// Returns once a request has queued at a service that has no usable replica. It wakes one caller.
+    pub async fn demand(&self) {
+        self.0.demand.notified().await;
+    }
+
+    /// Sends `GET path` to a replica, and succeeds on a status of 200 to 399. The error is the cause, for the user.
+    pub async fn probe(&self, task: TaskId, port: u16, path: &str, timeout: Duration) -> Result<(), String> {
+        let request = Request::get(path).header(header::HOST, format!("localhost:{port}"));
+        let request = request.header(header::CONNECTION, "close").body(Full::default());
+        let request = request.map_err(|error| format!("{path:?} is not a path: {error}"))?;
+        let link = self.link(task, port);
+        let probing = async {
+            let mut connection = link.accepted_connection().await?;
+            let response = connection.send(request).await.map_err(|cause| format!("GET {path} failed: {cause}"))?;
+            match response.status().as_u16() {
+                200..400 => Ok(()),
+                status => Err(format!("GET {path} returned {status}")),
+            }
+        };
+        let timed_out = |_| format!("GET {path} got no response within {} ms", timeout.as_millis());
+        tokio::time::timeout(timeout, probing).await.map_err(timed_out)?
+    }
+
+    /// Records the base URL of the listener of `gateway.listen`, unless `gateway.url` overrides it.
+    pub fn announce_listener(&self, url: String) {
+        let configured = self.0.config.url.trim_end_matches('/');
+        let _ = self.0.listener_url.set(if configured.is_empty() { url } else { configured.to_owned() });
+    }
+
+    /// The URL of a service without a model, if the node has a listener for them.
+    pub fn listener_url(&self, project: &str, name: &str) -> Option<String> {
+        Some(format!("{}/{}/", self.0.listener_url.get()?, service_id(project, name)))
+    }
+}

@@ -1,0 +1,36 @@
+//! The gateway of services: `/openai/v1`, the listener for other HTTP services, keys and usage.
+//!
+//! ```text
+//! request -> key and limits -> queue -> router -> pooled connection ==stream==> replica
+//!                                ^------ retry, before the first byte ------'      response -> meter -> usage
+//! ```
+//!
+//! `node-services` keeps the replicas alive, and names them with [`Gateway::set`]. `node-streams` carries the bytes. Only
+//! keys and counts are stored, and no part of a request or response is logged.
+
+mod call;
+mod forward;
+mod gateway;
+mod keys;
+mod link;
+mod meter;
+mod rejection;
+mod request;
+mod router;
+pub mod routes;
+mod service;
+mod traffic;
+mod usage;
+
+pub use gateway::{Gateway, Load, Replica, Route};
+
+use node_api::problem::{ApiError, Code};
+
+/// A service's name in tables and in the listener's paths.
+fn service_id(project: &str, name: &str) -> String {
+    format!("{project}/{name}")
+}
+
+fn storage_failed(error: consensus_store::StoreError) -> ApiError {
+    ApiError::new(Code::Internal, format!("failed to access the keys and usage of services: {error}"))
+}

@@ -1,0 +1,85 @@
+//! The gateway's routes. Those that carry requests to replicas are outside the API's middleware and its limits.
+
+mod keys;
+mod listener;
+mod openai;
+
+pub use keys::router;
+pub use listener::listener;
+pub use openai::add_to;
+
+use crate::forward::Relayed;
+use crate::gateway::Gateway;
+use crate::rejection::Rejection;
+use axum::body::{Body, HttpBody as _};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The most memory for the bodies of all requests, which are kept for a retry until their first byte.
+const BUFFERED_BYTES_MAX: usize = 1 << 30;
+/// The longest pause within a request's body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+static REPLICA: HeaderName = HeaderName::from_static("x-causeway-replica");
+
+impl IntoResponse for Rejection {
+    fn into_response(self) -> Response {
+        let mut response = (self.status, [(header::CONTENT_TYPE, "application/json")], self.json()).into_response();
+        if let Some(seconds) = self.retry_after_s {
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+        }
+        response
+    }
+}
+
+/// A share of [`BUFFERED_BYTES_MAX`].
+struct Reservation<'a> {
+    total: &'a AtomicUsize,
+    bytes: usize,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+async fn read_body(gateway: &Gateway, mut body: Body) -> Result<(Bytes, Reservation<'_>), Rejection> {
+    let limit = gateway.0.config.body_bytes_max;
+    let mut reserved = Reservation { total: &gateway.0.buffered, bytes: 0 };
+    let mut whole = Vec::new();
+    loop {
+        if (whole.len() as u64).saturating_add(body.size_hint().lower()) > limit as u64 {
+            let message = format!("the body is longer than {limit} bytes (`gateway.body_bytes_max`)");
+            return Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, "request_too_large", message));
+        }
+        let piece = match tokio::time::timeout(BODY_TIMEOUT, body.frame()).await {
+            Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            Ok(None) => return Ok((whole.into(), reserved)),
+            Ok(Some(Err(_))) | Err(_) => return Err(Rejection::invalid("the body did not arrive completely")),
+        };
+        reserved.bytes += piece.len();
+        if reserved.total.fetch_add(piece.len(), Ordering::Relaxed) > BUFFERED_BYTES_MAX {
+            return Err(Rejection::too_many("overloaded", "the node holds too many large requests", 2));
+        }
+        whole.extend_from_slice(&piece);
+    }
+}
+
+/// Removes the headers that describe one connection.
+fn remove_hop_headers(headers: &mut HeaderMap) {
+    for name in [header::CONNECTION, header::TE, header::TRAILER, header::TRANSFER_ENCODING, header::UPGRADE] {
+        headers.remove(name);
+    }
+    headers.remove("keep-alive");
+}
+
+fn name_replica(headers: &mut HeaderMap, body: &Relayed) {
+    if let Some(task) = body.link().and_then(|link| HeaderValue::try_from(link.task.to_string()).ok()) {
+        headers.insert(&REPLICA, task);
+    }
+}
