@@ -4,6 +4,7 @@ use crate::error::PutError;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::BackgroundChunker;
 use cpi::ids::{ContentDigest, MemberId};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use node_storage::encrypted::cipher::{HEAD_BYTES, PIECE_BYTES, SEALED_PIECE_BYTES, Seal, offset_of};
 use node_storage::encrypted::keys::NodeKeys;
 use sha2::Digest as _;
@@ -47,6 +48,8 @@ pub(super) struct Draft {
     unseen: u64,
     /// The last background sync. The kernel reports a write error only once, so its result must not be lost.
     write_back: Option<JoinHandle<std::io::Result<()>>>,
+    /// Whether to drop what is synced from the page cache.
+    pub is_uncached: bool,
     store: ArtifactStore,
     /// Whether to keep the partial file on drop.
     resumable: bool,
@@ -126,6 +129,7 @@ impl Draft {
             size: 0,
             unseen: 0,
             write_back: None,
+            is_uncached: false,
             store: store.clone(),
             resumable: false,
             _turn: None,
@@ -179,9 +183,17 @@ impl Draft {
         if self.pieces.is_multiple_of(WRITE_BACK_PIECES) && self.write_back.as_ref().is_none_or(JoinHandle::is_finished)
         {
             self.await_write_back()?;
-            let file = self.file.try_clone().map_err(PutError::disk)?;
+            let (file, is_uncached) = (self.file.try_clone().map_err(PutError::disk)?, self.is_uncached);
+            let length = i64::try_from(offset_of(self.pieces)).unwrap_or(0);
+            let sync = move || -> std::io::Result<()> {
+                file.sync_data()?;
+                if is_uncached {
+                    let _ = posix_fadvise(&file, 0, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+                }
+                Ok(())
+            };
             // Without a thread, the final sync does all the work.
-            self.write_back = std::thread::Builder::new().spawn(move || file.sync_data()).ok();
+            self.write_back = std::thread::Builder::new().spawn(sync).ok();
         }
         Ok(())
     }

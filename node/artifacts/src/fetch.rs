@@ -4,6 +4,7 @@
 use crate::draft::{Draft, DraftLock};
 use crate::error::PutError;
 use crate::limits::Pacer;
+use crate::plain::PlainCopies;
 use crate::progress::{FileProgress, Progress};
 use crate::proof::is_proved;
 use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
@@ -83,13 +84,14 @@ pub struct Wanted {
     pub(super) size_bytes_max: u64,
     pub(super) also_from: BTreeSet<MemberId>,
     pub(super) project: Option<String>,
+    pub(super) plain: Option<PlainCopies>,
     progress: Option<Progress>,
 }
 
 impl Wanted {
     /// `digest`, which its holders have pinned for `task`.
     pub fn new(task: TaskId, digest: ContentDigest, size_bytes_max: u64) -> Self {
-        Self { task, digest, size_bytes_max, also_from: BTreeSet::new(), project: None, progress: None }
+        Self { task, digest, size_bytes_max, also_from: BTreeSet::new(), project: None, plain: None, progress: None }
     }
 
     /// Also takes chunks from those of `members` that have it and confirm that the origin may read it.
@@ -103,6 +105,12 @@ impl Wanted {
     #[must_use]
     pub fn in_project(self, project: String) -> Self {
         Self { project: Some(project), ..self }
+    }
+
+    /// Also writes it to `copies`, if it travels in chunks.
+    #[must_use]
+    pub fn decrypting_into(self, copies: &PlainCopies) -> Self {
+        Self { plain: Some(copies.clone()), ..self }
     }
 
     /// Counts into `progress` instead of the task's.

@@ -3,6 +3,7 @@
 
 use crate::error::PutError;
 use crate::pins::PinOwner;
+use crate::plain::PlainCopies;
 use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use cpi::ids::ContentDigest;
@@ -37,10 +38,15 @@ impl ArtifactStore {
     /// # Errors
     /// `PutError::Source` if an artifact is missing or corrupt.
     pub fn lay_out(&self, key: RunKey, digests: &[ContentDigest]) -> Result<(), PutError> {
+        self.lay_out_from(key, digests, &PlainCopies::default())
+    }
+
+    /// Like [`Self::lay_out`], and decrypts only what `copies` lacks.
+    pub fn lay_out_from(&self, key: RunKey, digests: &[ContentDigest], copies: &PlainCopies) -> Result<(), PutError> {
         let folder = self.inputs_of(key);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(PutError::disk)?;
         let distinct: BTreeSet<&ContentDigest> = digests.iter().collect();
-        let written = distinct.into_iter().try_for_each(|digest| self.lay_out_one(&folder, digest));
+        let written = distinct.into_iter().try_for_each(|digest| self.lay_out_one(&folder, digest, copies));
         // If the run was unpinned meanwhile, nothing else would remove these files.
         if written.is_err() || self.pins().get(&PinOwner::Run(key)).is_none() {
             self.clear_inputs(key).map_err(PutError::Disk)?;
@@ -48,18 +54,20 @@ impl ArtifactStore {
         written
     }
 
-    fn lay_out_one(&self, folder: &Path, digest: &ContentDigest) -> Result<(), PutError> {
+    fn lay_out_one(&self, folder: &Path, digest: &ContentDigest, copies: &PlainCopies) -> Result<(), PutError> {
         self.check_space()?;
         let content = self.source(digest).map_err(PutError::Source)?;
         let content = content.ok_or_else(|| PutError::Source(io::ErrorKind::NotFound.into()))?;
-        let draft = folder.join(".draft");
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
+        let (draft, begun) = (folder.join(".draft"), copies.take(digest));
+        let begun = begun.filter(|copy| std::fs::rename(&copy.path, &draft).is_ok());
+        let lacking = begun.as_ref().map_or(content.size_bytes(), |copy| copy.start);
+        let file = File::options().write(true).create(true).truncate(begun.is_none()).mode(0o600).open(&draft);
         let file = file.map_err(PutError::disk)?;
         let next = AtomicU64::new(0);
         let copy = || -> Result<(), PutError> {
             loop {
                 let at = next.fetch_add(PIECE_BYTES, Ordering::Relaxed);
-                if at >= content.size_bytes() {
+                if at >= lacking {
                     return Ok(());
                 }
                 let piece = content.read(at).inspect_err(|error| self.note_failure(digest, error));
@@ -68,7 +76,7 @@ impl ArtifactStore {
         };
         // One thread decrypts while the other writes.
         std::thread::scope(|scope| {
-            let second = (content.size_bytes() >= TWO_THREADS_BYTES_MIN).then(|| scope.spawn(copy));
+            let second = (lacking >= TWO_THREADS_BYTES_MIN).then(|| scope.spawn(copy));
             copy().and(second.map_or(Ok(()), |thread| thread.join().expect("copying does not panic")))
         })?;
         std::fs::rename(&draft, folder.join(digest.hex())).map_err(PutError::disk)

@@ -10,7 +10,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, Wanted};
+use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -62,13 +62,14 @@ pub(super) async fn stage(
         spec.inputs.iter().filter(|input| input.size_bytes.is_none()).filter_map(|input| input.digest).collect();
     let progress = fetcher.progress(lease.key.task);
     progress.show_to(lease.readers());
+    let copies = PlainCopies::default();
     if !spec.job.folders.is_empty() {
         let folders = spec.job.folders.clone();
         if folders.iter().map(|folder| folder.size_bytes).fold(0, u64::saturating_add) > bytes_max {
             return Err(too_large());
         }
         let manifests = folders.iter().map(|folder| (folder.digest, folder.size_bytes)).collect();
-        fetch_all(lease, fetcher, manifests).await?;
+        fetch_all(lease, fetcher, manifests, &copies).await?;
         let store = fetcher.store().clone();
         let parts = tokio::task::spawn_blocking(move || crate::folders::parts(&folders, &store)).await;
         wanted.extend(parts.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))??);
@@ -87,12 +88,12 @@ pub(super) async fn stage(
         .await
         .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
         .map_err(|error| reason_of(&FetchError::Store(error)))?;
-    fetch_all(lease, fetcher, wanted).await?;
+    fetch_all(lease, fetcher, wanted, &copies).await?;
     if digests.iter().filter_map(|digest| fetcher.store().size(digest)).fold(0, u64::saturating_add) > bytes_max {
         return Err(too_large());
     }
     let store = fetcher.store().clone();
-    tokio::task::spawn_blocking(move || store.lay_out(key, &digests))
+    tokio::task::spawn_blocking(move || store.lay_out_from(key, &digests, &copies))
         .await
         .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
         .map_err(|error| match error {
@@ -121,11 +122,15 @@ async fn fetch_all(
     lease: &RunLease,
     fetcher: &ArtifactFetcher,
     wanted: Vec<(ContentDigest, u64)>,
+    copies: &PlainCopies,
 ) -> Result<(), Reason> {
     pin(lease, fetcher, wanted.iter().map(|(digest, _)| *digest).collect()).await?;
     let began = Instant::now();
     futures::stream::iter(wanted)
-        .map(|(digest, size_bytes_max)| async move { fetch_from_any(lease, fetcher, digest, size_bytes_max, began).await })
+        .map(|(digest, size_bytes_max)| async move {
+            let wanted = Wanted::new(lease.key.task, digest, size_bytes_max).also_from(lease.readers());
+            fetch_from_any(lease, fetcher, wanted.decrypting_into(copies), began).await
+        })
         .buffer_unordered(INPUTS_AT_ONCE)
         .try_collect()
         .await
@@ -136,12 +141,10 @@ async fn fetch_all(
 async fn fetch_from_any(
     lease: &RunLease,
     fetcher: &ArtifactFetcher,
-    digest: ContentDigest,
-    size_bytes_max: u64,
+    wanted: Wanted,
     began: Instant,
 ) -> Result<(), Reason> {
     let mut give_up_at = None;
-    let wanted = Wanted::new(lease.key.task, digest, size_bytes_max).also_from(lease.readers());
     loop {
         let (mut first, mut is_origin_away, tried) = (None, false, Instant::now());
         for member in lease.readers() {

@@ -4,6 +4,7 @@
 use super::lists::{Scope, read_range};
 use crate::draft::{Draft, DraftLock, Stored};
 use crate::error::PutError;
+use crate::plain::PlainCopy;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{Chunk, ChunkList};
 use cpi::ids::ContentDigest;
@@ -55,6 +56,8 @@ pub(crate) struct Assembly {
     bases: Vec<(ContentDigest, Source)>,
     draft: Draft,
     pub plan: Arc<Plan>,
+    /// Gets the chunks that are copied. Whoever verifies a missing chunk writes it there.
+    pub plain: Option<Arc<PlainCopy>>,
     /// The index and offset of the next chunk. After a resumption, the draft may have its beginning.
     pub next: usize,
     pub offset: u64,
@@ -85,7 +88,14 @@ impl Assembly {
         let mut plan = Plan { list, places: HashMap::new() };
         let bases = receiver.scope.map_or_else(Vec::new, |scope| locate(store, &mut plan, scope, receiver.may_reuse));
         let (store, scope, plan) = (store.clone(), receiver.scope, Arc::new(plan));
-        Ok(Self { store, digest, scope, bases, draft, plan, next, offset })
+        Ok(Self { store, digest, scope, bases, draft, plan, plain: None, next, offset })
+    }
+
+    /// Begins a plain copy. Since that is what will be read, the artifact does not stay in the page cache.
+    pub fn with_plain_copy(mut self) -> Self {
+        self.plain = PlainCopy::create(&self.store, self.offset).map(Arc::new);
+        self.draft.is_uncached = true;
+        self
     }
 
     /// The chunk to write next.
@@ -114,6 +124,9 @@ impl Assembly {
             false => Err(io::Error::new(io::ErrorKind::InvalidData, "it differs from its chunk list")),
         });
         let bytes = read.inspect_err(|error| self.store.note_failure(digest, error)).map_err(PutError::Source)?;
+        if let Some(plain) = &self.plain {
+            plain.write(&bytes, self.offset);
+        }
         self.push(&bytes)
     }
 

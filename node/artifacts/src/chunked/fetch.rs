@@ -14,7 +14,7 @@ use adapter_files::chunks::ChunkList;
 use cpi::ids::{ContentDigest, MemberId};
 use std::convert::Infallible;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -131,11 +131,13 @@ impl ArtifactFetcher {
         loop {
             assemblies += 1;
             let (store, digest, list, turn) = (self.store.clone(), wanted.digest, listed.list.clone(), turn.clone());
+            let is_input = wanted.plain.is_some();
             let open = move || {
                 let may_reuse = |base: &ContentDigest| store.has_for(member, base);
                 let (owner, turn) = (member.to_string(), Some(turn));
                 let receiver = Receiver { owner, behalf: origin.0, scope, may_reuse: &may_reuse, turn };
-                Assembly::open(&store, digest, list, receiver)
+                let opened = Assembly::open(&store, digest, list, receiver);
+                if is_input { opened.map(Assembly::with_plain_copy) } else { opened }
             };
             let assembly = tokio::task::spawn_blocking(open).await.map_err(broken_task)??;
             match self.assemble((origin, member), wanted, &listed, assembly, progress).await {
@@ -168,8 +170,9 @@ impl ArtifactFetcher {
             limits: self.store.limits(),
             progress: progress.clone(),
             queue: Queue::default(),
+            plain: assembly.plain.clone(),
             received: AtomicU64::new(0),
-            is_helped: AtomicBool::new(false),
+            helped: AtomicU64::new(0),
             failure: Mutex::default(),
         });
         let count =
@@ -211,9 +214,14 @@ impl ArtifactFetcher {
         };
         drop(running);
         let transfer = Transfer { bytes: streams.received.load(Ordering::Relaxed), took: begun.elapsed() };
-        let (store, sent_all) = (self.store.clone(), start.1 == 0 && !streams.is_helped.load(Ordering::Relaxed));
+        let helped_bytes = streams.helped.load(Ordering::Relaxed);
+        let (store, sent_all) = (self.store.clone(), start.1 == 0 && helped_bytes == 0);
+        let plain = wanted.plain.clone().zip(assembly.plain.clone());
         let finish = move || {
             assembly.finish()?;
+            if let Some((copies, copy)) = plain {
+                copies.add(digest, copy);
+            }
             // Every sender has confirmed that the origin may read the artifact.
             store.add_holder(origin, &digest);
             if sent_all {
@@ -224,7 +232,7 @@ impl ArtifactFetcher {
         tokio::task::spawn_blocking(finish).await.map_err(broken_task)??;
         let (size_bytes, received_bytes, took_ms) =
             (listed.size_bytes, transfer.bytes, transfer.took.as_millis() as u64);
-        tracing::info!(%member, %digest, size_bytes, resumed_bytes = start.1, received_bytes, took_ms, "artifact fetched");
+        tracing::info!(%member, %digest, size_bytes, resumed_bytes = start.1, received_bytes, helped_bytes, took_ms, "artifact fetched");
         Ok(transfer)
     }
 }

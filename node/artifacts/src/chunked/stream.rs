@@ -3,13 +3,14 @@
 use super::queue::Queue;
 use crate::fetch::{BACK_OFF, ByteStream, FetchError, STALL, StreamOpener, TRIES};
 use crate::limits::Limits;
+use crate::plain::PlainCopy;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
 use adapter_files::chunks::Chunk;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -37,10 +38,11 @@ pub(super) struct Streams {
     pub limits: Arc<Limits>,
     pub progress: FileProgress,
     pub queue: Queue,
+    pub plain: Option<Arc<PlainCopy>>,
     /// Bytes read from all streams.
     pub received: AtomicU64,
-    /// Whether another member than `first` has delivered a chunk.
-    pub is_helped: AtomicBool,
+    /// Bytes of the chunks that other members than `first` have delivered.
+    pub helped: AtomicU64,
     /// The last failure of a stream to `first`.
     pub failure: Mutex<Option<io::Error>>,
 }
@@ -127,13 +129,20 @@ impl Streams {
                 return Ok(());
             };
             let bytes = self.read(&mut stream, chunk.size_bytes as usize).await?;
-            let verify = move || (ContentDigest::of(&bytes) == chunk.digest).then_some(bytes);
+            let plain = self.plain.clone();
+            let verify = move || {
+                let is_right = ContentDigest::of(&bytes) == chunk.digest;
+                if is_right && let Some(plain) = plain {
+                    plain.write(&bytes, offset);
+                }
+                is_right.then_some(bytes)
+            };
             let Some(bytes) = tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)? else {
                 self.progress.retract(chunk.size_bytes);
                 return Err(Interruption::Refused(FetchError::Corrupt { member, digest }));
             };
             requests.pop_front();
-            self.is_helped.fetch_or(member != self.first, Ordering::Relaxed);
+            self.helped.fetch_add(if member == self.first { 0 } else { chunk.size_bytes }, Ordering::Relaxed);
             if !self.queue.deliver(offset, bytes) {
                 self.progress.retract(chunk.size_bytes);
             }

@@ -194,13 +194,23 @@ impl ProjectArtifacts {
         if to < from || to > plan.list.len() {
             return Err(ApiError::parameter("to", format!("expected {from} to {}", plan.list.len())));
         }
-        let (chunks, chunks_in) = mpsc::channel(2);
+        let (chunks, chunks_in) = mpsc::channel(4);
         let this = self.clone();
         let writer = blocking(move || this.write_chunks(&project, (digest, size_bytes), to, session, chunks_in));
         let reader = async move {
             for index in from..to {
                 let Some(chunk) = plan.list.get(index).filter(|chunk| plan.is_missing(chunk)) else { continue };
-                if chunks.send(body.read(chunk.size_bytes as usize).await).await.is_err() {
+                let read = body.read(chunk.size_bytes as usize).await;
+                // The writer is busy with the digest of the whole.
+                let verify = move || -> Result<Vec<u8>, ApiError> {
+                    let bytes = read?;
+                    if bytes.len() as u64 == chunk.size_bytes && ContentDigest::of(&bytes) == chunk.digest {
+                        return Ok(bytes);
+                    }
+                    let detail = format!("chunk {index} does not match the list");
+                    Err(ApiError::new(Code::Invalid, detail).reason(ReasonCode::InputCorrupt))
+                };
+                if chunks.send(blocking(verify).await).await.is_err() {
                     break;
                 }
             }
@@ -215,7 +225,7 @@ impl ProjectArtifacts {
         (digest, size_bytes): (ContentDigest, u64),
         to: usize,
         mut slot: OwnedMutexGuard<Option<Session>>,
-        mut chunks: mpsc::Receiver<Result<Vec<u8>, PutError>>,
+        mut chunks: mpsc::Receiver<Result<Vec<u8>, ApiError>>,
     ) -> Result<UploadView, ApiError> {
         let (_reservation, promise) = self.reserve(project, digest, size_bytes)?;
         // After a failed write the session is not put back.
@@ -228,15 +238,8 @@ impl ProjectArtifacts {
                 })?;
                 continue;
             }
-            let ended = || Err(PutError::Source(io::ErrorKind::UnexpectedEof.into()));
-            let received = chunks.blocking_recv().unwrap_or_else(ended).map_err(ApiError::from).and_then(|bytes| {
-                if bytes.len() as u64 == chunk.size_bytes && ContentDigest::of(&bytes) == chunk.digest {
-                    return Ok(bytes);
-                }
-                let detail = format!("chunk {} does not match the list", session.assembly.next);
-                Err(ApiError::new(Code::Invalid, detail).reason(ReasonCode::InputCorrupt))
-            });
-            match received {
+            let ended = || Err(ApiError::from(PutError::Source(io::ErrorKind::UnexpectedEof.into())));
+            match chunks.blocking_recv().unwrap_or_else(ended) {
                 Ok(bytes) => session.assembly.push(&bytes)?,
                 Err(error) => {
                     *slot = Some(Session { used: Instant::now(), ..session });

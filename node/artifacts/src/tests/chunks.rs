@@ -81,6 +81,31 @@ async fn offer(store: &ArtifactStore, task: TaskId, bytes: &[u8], readers: &[Mem
     digest
 }
 
+/// Fetches an input of a run from `THERE`. Returns the transfer, and the run's plain file.
+async fn stage(fetcher: &ArtifactFetcher, digest: ContentDigest) -> (Transfer, Vec<u8>) {
+    let (store, copies) = (fetcher.store(), PlainCopies::default());
+    let key = RunKey { task: TASK, fence: Fence { epoch: Epoch { counter: 1, member: THERE }, attempt: 1 } };
+    store.pin(PinOwner::Run(key), [digest], []).unwrap();
+    let wanted = Wanted::new(TASK, digest, u64::MAX).decrypting_into(&copies);
+    let transfer = fetcher.fetch_wanted(THERE, THERE, &wanted).await.unwrap();
+    assert_eq!(std::fs::read_dir(store.root().join("partial")).unwrap().count(), 1, "the plain copy");
+    store.lay_out_from(key, &[digest], &copies).unwrap();
+    (transfer, std::fs::read(store.input_path(key, &digest)).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_copy_has_both_the_received_and_the_reused_chunks() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, mut bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+    here.set_task_projects(|_| Some("vision".to_owned()));
+    let fetcher = Members::of(&[(THERE, &there)]).fetcher(&here);
+    for bytes_max in [SIZE as u64 + 1, 5 << 20] {
+        bytes.insert(5 << 20, 7);
+        let (transfer, plain) = stage(&fetcher, offer(&there, TASK, &bytes, &[HERE]).await).await;
+        assert!(plain == bytes && transfer.bytes <= bytes_max, "{transfer:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_are_reused_only_within_a_project_and_from_the_same_member() {
     let dir = tempfile::tempdir().unwrap();
@@ -146,7 +171,8 @@ async fn a_transfer_resumes_after_a_torn_write() {
     let partial = here.partials_of(&THERE.to_string()).remove(0).path;
     let torn = &std::fs::read(&partial).unwrap()[..(7 << 20) - 1000];
     std::fs::write(dir.path().join("restarted/partial").join(partial.file_name().unwrap()), torn).unwrap();
-    let rest = Members::of(&[(THERE, &there)]).fetcher(&restarted).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
+    let (rest, plain) = stage(&Members::of(&[(THERE, &there)]).fetcher(&restarted), digest).await;
+    assert!(plain == bytes);
     assert!(rest.bytes < 14 << 20, "{rest:?}");
     assert!(read(&restarted, &digest).await == bytes);
     assert_eq!(files(&dir, "restarted"), 0);
