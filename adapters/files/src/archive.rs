@@ -14,7 +14,7 @@ mod unpack;
 pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack, pack_to_file};
 pub(crate) use pack::{Packer, header, relative_link, to_file};
-pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only};
+pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 
 use cpi::reason::{Reason, ReasonCode};
 use std::io;

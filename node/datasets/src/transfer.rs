@@ -133,8 +133,7 @@ fn unpack(
             .map_err(refused)?;
     }
     for part in &manifest.archives {
-        let options = UnpackOptions { limits: Limits::bytes(part.size_bytes), ..UnpackOptions::default() };
-        archive::unpack(open(&part.digest)?, draft, ".", &options).map_err(refused)?;
+        archive::unpack_read_only(&mut open(&part.digest)?, draft, Limits::bytes(part.size_bytes)).map_err(refused)?;
     }
     Ok(())
 }

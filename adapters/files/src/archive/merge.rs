@@ -46,7 +46,7 @@ impl Merge {
         only: &Path,
         options: &UnpackOptions,
     ) -> Result<Unpacked, ArchiveError> {
-        super::unpack::extract(archive, Writer::open(&self.root, options, Some(self))?, into, only)
+        super::unpack::extract(&mut { archive }, Writer::open(&self.root, options, Some(self))?, into, only)
     }
 
     /// Like [`super::place_file`].

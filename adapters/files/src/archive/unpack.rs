@@ -67,11 +67,18 @@ pub fn unpack_only(
     only: &Path,
     options: &UnpackOptions,
 ) -> Result<Unpacked, ArchiveError> {
-    extract(archive, Writer::open(root, options, None)?, into, only)
+    extract(&mut { archive }, Writer::open(root, options, None)?, into, only)
+}
+
+/// Like [`unpack`], for a `root` that nobody reads yet and that is discarded after an error. Files are created read-only
+/// and under their own names, which saves most of the cost of a small one.
+pub fn unpack_read_only(archive: &mut dyn Read, root: &Path, limits: Limits) -> Result<Unpacked, ArchiveError> {
+    let options = UnpackOptions { limits, ..UnpackOptions::default() };
+    extract(archive, Writer { is_read_only: true, ..Writer::open(root, &options, None)? }, ".", Path::new(""))
 }
 
 pub(super) fn extract(
-    archive: impl Read,
+    archive: &mut dyn Read,
     mut writer: Writer<'_>,
     into: &str,
     only: &Path,
@@ -173,6 +180,8 @@ pub(super) struct Writer<'a> {
     merge: Option<&'a Merge>,
     root: Folder,
     options: &'a UnpackOptions,
+    /// See [`unpack_read_only`].
+    is_read_only: bool,
     /// The folder of the previous entry, which is usually that of the next.
     last: Option<(PathBuf, Folder)>,
     buffer: Vec<u8>,
@@ -188,6 +197,7 @@ impl<'a> Writer<'a> {
             merge,
             root: Folder::root(root)?,
             options,
+            is_read_only: false,
             last: None,
             buffer: vec![0; BUFFER_BYTES],
             entries: 0,
@@ -241,7 +251,7 @@ impl<'a> Writer<'a> {
 
     /// Opens the folder `path`, creating what is missing. Existing links are followed while they stay below the root.
     fn folder(&mut self, path: &Path) -> Result<Folder, ArchiveError> {
-        if let Some((_, folder)) = self.last.as_ref().filter(|(last, _)| last == path) {
+        if let Some((_, folder)) = self.last.as_ref().filter(|(last, _)| last.as_os_str() == path.as_os_str()) {
             return Ok(folder.clone());
         }
         let mut at = self.root.clone();
@@ -298,10 +308,20 @@ impl<'a> Writer<'a> {
     ) -> Result<u64, ArchiveError> {
         let (parent, name) = self.parent_of(path)?;
         let failed = |error: io::Error| ArchiveError::io(path, error);
-        let mode = (mode & 0o777) | 0o400;
-        let draft = Draft::new(&parent);
+        let mode = match self.is_read_only {
+            true if mode & 0o100 == 0 => 0o444,
+            true => 0o555,
+            false => (mode & 0o777) | 0o400,
+        };
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let opened = rustix::fs::openat(parent.file(), &draft.name, flags, Mode::from_raw_mode(mode as _));
+        let create = |name: &OsStr| rustix::fs::openat(parent.file(), name, flags, Mode::from_raw_mode(mode as _));
+        let (opened, draft) = match self.is_read_only.then(|| create(name)) {
+            Some(Ok(file)) => (Ok(file), None),
+            _ => {
+                let draft = Draft::new(&parent);
+                (create(OsStr::new(&draft.name)), Some(draft))
+            }
+        };
         let mut file = File::from(opened.map_err(|error| failed(error.into()))?);
         let mut written = 0;
         loop {
@@ -319,13 +339,15 @@ impl<'a> Writer<'a> {
             return Err(ArchiveError::Malformed(io::Error::other(format!("it ends within {path:?}"))));
         }
         self.own(&file).map_err(failed)?;
-        if !self.options.apply_umask {
+        if !self.options.apply_umask && !self.is_read_only {
             file.set_permissions(Permissions::from_mode(mode)).map_err(failed)?;
         }
         if let Some(time) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).filter(|_| mtime > 0) {
             file.set_modified(time).map_err(failed)?;
         }
-        self.commit(draft, name).map_err(failed)?;
+        if let Some(draft) = draft {
+            self.commit(draft, name).map_err(failed)?;
+        }
         Ok(written)
     }
 

@@ -66,7 +66,9 @@ pub(super) fn seal(folder: &Path) -> io::Result<u64> {
             0 => 0o444,
             _ => 0o555,
         };
-        fs::set_permissions(path, Permissions::from_mode(mode))?;
+        if meta.mode() & 0o7777 != mode {
+            fs::set_permissions(path, Permissions::from_mode(mode))?;
+        }
         if entries <= SYNCED_SINGLY_MAX { File::open(path)?.sync_all() } else { Ok(()) }
     };
     seal_one(folder, &folder.metadata()?)?;
@@ -162,9 +164,9 @@ pub fn assemble(draft: &Path, parts: &FolderParts, may_take: bool) -> Result<(),
         fs::set_permissions(&target, Permissions::from_mode(mode)).map_err(disk)?;
     }
     for part in &parts.archives {
-        let file = open(part)?;
-        let options = UnpackOptions { limits: Limits::bytes(file.metadata().map_err(disk)?.len()), ..options };
-        archive::unpack(file, draft, ".", &options).map_err(|error| error.reason())?;
+        let mut file = open(part)?;
+        let limits = Limits::bytes(file.metadata().map_err(disk)?.len());
+        archive::unpack_read_only(&mut file, draft, limits).map_err(|error| error.reason())?;
     }
     Ok(())
 }

@@ -50,6 +50,11 @@ impl SourceFile {
         Self { path, size_bytes, modified: None, copy: Some(Arc::new(copy)), chunks: None }
     }
 
+    /// Its length.
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
     fn has_changed(&self) -> bool {
         let is_same = |now: Metadata| (now.len(), now.modified().ok()) == (self.size_bytes, self.modified);
         self.copy.is_none() && !std::fs::metadata(&self.path).is_ok_and(is_same)
@@ -114,10 +119,13 @@ impl Entry {
         self.path.to_str().filter(|path| self.size_bytes() >= archive_bytes / 4 && path.len() <= PATH_BYTES_MAX)
     }
 
-    fn ends_archive(&self, archive_bytes: u64) -> bool {
+    fn path_hash(&self) -> u64 {
         let hash = ContentDigest::of(self.path.as_os_str().as_bytes()).0;
-        let number = u64::from_be_bytes(*hash.first_chunk().expect("a digest has 32 bytes"));
-        number % archive_bytes < self.size_bytes().saturating_add(ENTRY_BYTES)
+        u64::from_be_bytes(*hash.first_chunk().expect("a digest has 32 bytes"))
+    }
+
+    fn ends_archive(&self, path_hash: u64, archive_bytes: u64) -> bool {
+        path_hash % archive_bytes < self.size_bytes().saturating_add(ENTRY_BYTES)
     }
 }
 
@@ -283,40 +291,56 @@ impl Write for Reporting<'_> {
 
 /// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
 pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
-    split_with(entries, progress, &mut |_, _| ())
+    split_with(entries, progress, None)
 }
+
+type Hashed<'a> = &'a mut dyn FnMut(&Path, ContentDigest);
 
 /// Like [`split`]. `hashed` receives the digest of each file, from the same read as the digest of its part.
 pub(super) fn split_with(
     entries: &[Entry],
     progress: &(dyn Fn(u64) + Sync),
-    hashed: &mut dyn FnMut(&Path, ContentDigest),
+    mut hashed: Option<Hashed<'_>>,
 ) -> Result<(Part, Vec<Part>), ArchiveError> {
-    let count =
-        |bytes| entries.iter().filter(|entry| entry.own_path(bytes).is_some() || entry.ends_archive(bytes)).count();
+    let entries: Vec<(&Entry, u64)> = entries.iter().map(|entry| (entry, entry.path_hash())).collect();
+    let count = |bytes: u64| {
+        entries
+            .iter()
+            .filter(|(entry, hash)| entry.own_path(bytes).is_some() || entry.ends_archive(*hash, bytes))
+            .count()
+    };
     let mut sizes = std::iter::successors(Some(ARCHIVE_BYTES), |bytes| bytes.checked_mul(4));
     let archive_bytes = sizes.find(|bytes| count(*bytes) <= PARTS_WANTED).unwrap_or(u64::MAX);
-    let (mut archives, mut files, mut parts, mut small) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for entry in entries {
-        if let Some((path, file)) = entry.own_path(archive_bytes).zip(entry.file()) {
+    let (mut archives, mut files, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut groups, mut group) = (Vec::new(), Vec::new());
+    for (entry, path_hash) in entries {
+        let member = if let Some((path, file)) = entry.own_path(archive_bytes).zip(entry.file()) {
             let part = Part::of(Content::File(file.clone()), progress)?;
             let (digest, size_bytes, executable) = (part.digest, part.size_bytes, entry.mode & 0o100 != 0);
-            hashed(&entry.path, digest);
+            if let Some(hashed) = &mut hashed {
+                hashed(&entry.path, digest);
+            }
             files.push(FilePart { path: path.to_owned(), digest, size_bytes, executable });
             parts.push(part);
-            small.push(Entry { path: entry.path.clone(), mode: entry.mode, kind: EntryKind::Mode });
+            Entry { path: entry.path.clone(), mode: entry.mode, kind: EntryKind::Mode }
         } else {
-            small.push(entry.clone());
+            entry.clone()
+        };
+        let is_last = member.ends_archive(path_hash, archive_bytes);
+        group.push(member);
+        if is_last {
+            group.shrink_to_fit();
+            groups.push(std::mem::take(&mut group));
         }
     }
-    let mut groups: Vec<&[Entry]> = small.split_inclusive(|entry| entry.ends_archive(archive_bytes)).collect();
-    if entries.is_empty() {
-        // Unpacking it creates the folder.
-        groups.push(&[]);
+    // Unpacking an empty archive creates the folder.
+    if !group.is_empty() || groups.is_empty() {
+        groups.push(group);
     }
     for group in groups {
-        let (content, mut archive) = (Content::Archive(group.to_vec()), Hashing::new(Reporting(progress)));
+        let (content, mut archive) = (Content::Archive(group), Hashing::new(Reporting(progress)));
         content.write(&mut archive, &mut |path, file, out| {
+            let Some(hashed) = &mut hashed else { return file.write_to(out) };
             let mut out = Hashing::new(out);
             file.write_to(&mut out)?;
             hashed(path, out.finish().0);

@@ -73,9 +73,10 @@ impl Listing {
             let digest = if let EntryKind::Link(target) = &entry.kind { Some(link_digest(target)) } else { None };
             index.items.insert(into.join(&entry.path), Item { modified, digest });
         }
-        split_with(&self.scan.entries, progress, &mut |path, digest| {
+        let mut hashed = |path: &Path, digest| {
             index.items.entry(into.join(path)).and_modify(|item| item.digest = Some(digest));
-        })
+        };
+        split_with(&self.scan.entries, progress, Some(&mut hashed))
     }
 }
 
