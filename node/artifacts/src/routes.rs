@@ -121,13 +121,13 @@ pub async fn head(
     Ok(response)
 }
 
-/// Downloads an artifact. Use `Range: bytes=N-` to resume.
+/// Downloads an artifact. Use `Range: bytes=N-` to resume, and `bytes=N-M` for a part.
 #[utoipa::path(get, path = "/v1/artifacts/{digest}", tag = "artifacts",
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits"),
-        ("Range" = Option<String>, Header, description = "`bytes=N-`: start at byte N")),
+        ("Range" = Option<String>, Header, description = "`bytes=N-`: start at byte N; `bytes=N-M`: and end with byte M")),
     responses(
         (status = 200, description = "The content", body = String, content_type = "application/octet-stream"),
-        (status = 206, description = "The rest of the content", body = String, content_type = "application/octet-stream")))]
+        (status = 206, description = "The range", body = String, content_type = "application/octet-stream")))]
 pub async fn get(
     State(state): State<AppState>,
     caller: Caller,
@@ -142,35 +142,49 @@ pub async fn get(
     }
     let mut content = port.open(&digest).await?.ok_or_else(absent)?;
     let size = content.size_bytes();
-    let from = range_start(&headers, size)?;
+    let (from, end) = range_of(&headers, size)?;
     content.skip_to(from);
-    let body = Body::from_stream(content.into_stream());
-    let status = if from > 0 { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+    let pieces = content.into_stream().scan(end - from, |left, piece| {
+        let is_wanted = *left > 0;
+        let piece = piece.map(|mut piece| {
+            piece.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
+            *left -= piece.len() as u64;
+            piece
+        });
+        std::future::ready(is_wanted.then_some(piece))
+    });
+    let (body, is_partial) = (Body::from_stream(pieces), from > 0 || end < size);
+    let status = if is_partial { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
     let mut response = (status, body).into_response();
     let out = response.headers_mut();
     out.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     // Otherwise a browser would run it as a script of the portal's origin.
     out.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    out.insert(header::CONTENT_LENGTH, HeaderValue::from(size - from));
+    out.insert(header::CONTENT_LENGTH, HeaderValue::from(end - from));
     out.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{digest}\"")) {
         out.insert(header::ETAG, tag);
     }
-    if from > 0
-        && let Ok(range) = HeaderValue::from_str(&format!("bytes {from}-{}/{size}", size.saturating_sub(1)))
-    {
+    if is_partial && let Ok(range) = HeaderValue::from_str(&format!("bytes {from}-{}/{size}", end.saturating_sub(1))) {
         out.insert(header::CONTENT_RANGE, range);
     }
     Ok(response)
 }
 
-/// Returns the requested start offset. Only open-ended ranges are supported; other ranges get the whole artifact.
-fn range_start(headers: &HeaderMap, size: u64) -> Result<u64, ApiError> {
-    let Some(text) = headers.get(header::RANGE).and_then(|value| value.to_str().ok()) else { return Ok(0) };
-    let from = text.strip_prefix("bytes=").and_then(|range| range.strip_suffix('-')).and_then(|from| from.parse().ok());
-    match from {
-        None => Ok(0),
-        Some(from) if from <= size => Ok(from),
+/// Returns the offsets at which the requested range starts and ends. Suffixes and lists of ranges get the whole artifact.
+fn range_of(headers: &HeaderMap, size: u64) -> Result<(u64, u64), ApiError> {
+    let parse = |text: &str| -> Option<(u64, u64)> {
+        let (from, last) = text.strip_prefix("bytes=")?.split_once('-')?;
+        let from: u64 = from.parse().ok()?;
+        if last.is_empty() {
+            return Some((from, size));
+        }
+        let last: u64 = last.parse().ok()?;
+        (from <= last && from < size).then_some((from, last.saturating_add(1).min(size)))
+    };
+    match headers.get(header::RANGE).and_then(|value| value.to_str().ok()).and_then(parse) {
+        None => Ok((0, size)),
+        Some((from, end)) if from <= size => Ok((from, end)),
         Some(_) => Err(ApiError::parameter("Range", format!("expected a start offset of at most {size}"))),
     }
 }
@@ -182,6 +196,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         get => Region(Catalog),
         head => AnyProject(Submit),
         post => AnyProject(Submit),
+        chunks::list => Region(Catalog),
         chunks::begin_upload => AnyProject(Submit),
         chunks::continue_upload => AnyProject(Submit),
     ]

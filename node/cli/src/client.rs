@@ -441,7 +441,25 @@ impl Client {
         digest: ContentDigest,
         offset: u64,
     ) -> Result<BoxStream<'static, Result<bytes::Bytes, CliError>>, CliError> {
-        let headers = Vec::from_iter((offset > 0).then(|| ("range", format!("bytes={offset}-"))));
+        self.artifact_range(digest, offset, None).await
+    }
+
+    /// The encoded chunk list of an artifact, if the node has one and lets the caller read it.
+    pub(crate) async fn chunk_list(&self, digest: ContentDigest) -> Option<Vec<u8>> {
+        let request = self.request(Method::GET, &format!("/v1/artifacts/{digest}/chunks"), &Extra::default());
+        Some(self.send(request.timeout(self.timeout)).await.ok()?.bytes().await.ok()?.to_vec())
+    }
+
+    /// Like [`Self::artifact_from`]. With `last`, the node may end with that byte.
+    pub(crate) async fn artifact_range(
+        &self,
+        digest: ContentDigest,
+        offset: u64,
+        last: Option<u64>,
+    ) -> Result<BoxStream<'static, Result<bytes::Bytes, CliError>>, CliError> {
+        let last = last.map(|last| last.to_string()).unwrap_or_default();
+        let headers =
+            Vec::from_iter((offset > 0 || !last.is_empty()).then(|| ("range", format!("bytes={offset}-{last}"))));
         let request =
             self.request(Method::GET, &format!("/v1/artifacts/{digest}"), &Extra { headers, ..Extra::default() });
         let (response, client) = (self.send(request).await?, self.clone());

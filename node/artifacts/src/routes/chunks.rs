@@ -1,4 +1,4 @@
-//! `/v1/artifacts/{digest}/chunks`: uploads that resume, and send only the chunks that their project lacks.
+//! `/v1/artifacts/{digest}/chunks`: uploads that resume, and the lists with which either side gets only what it lacks.
 
 use super::{digest_of, readable_size};
 use crate::chunked::upload::BodyReader;
@@ -8,8 +8,8 @@ use axum::extract::State;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
 use node_api::artifacts::UploadView;
-use node_api::problem::ApiError;
-use node_http::caller::Creator;
+use node_api::problem::{ApiError, Code};
+use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use serde::Deserialize;
@@ -35,6 +35,25 @@ pub struct RangeQuery {
 
 fn reader(body: Body) -> BodyReader {
     BodyReader::new(body.into_data_stream().map_err(std::io::Error::other).boxed())
+}
+
+/// Lists the chunks of an artifact in the format of an upload, so that a client can download only those that it lacks.
+/// The list is empty for an artifact below 8 MiB, and may be so for a larger one.
+#[utoipa::path(get, path = "/v1/artifacts/{digest}/chunks", tag = "artifacts",
+    params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits")),
+    responses((status = 200, description = "The list", body = String, content_type = "application/octet-stream")))]
+pub async fn list(
+    State(state): State<AppState>,
+    caller: Caller,
+    Service(artifacts): Service<ProjectArtifacts>,
+    Path(digest): Path<String>,
+) -> Result<Vec<u8>, ApiError> {
+    let digest = digest_of(&digest)?;
+    let absent = || ApiError::not_found(format!("artifact {digest}"));
+    readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
+    let list = tokio::task::spawn_blocking(move || artifacts.store.read_list(&digest, None)).await;
+    let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+    Ok(list.unwrap_or_default().as_bytes().to_vec())
 }
 
 /// Begins or resumes an upload in chunks. The body lists them, each as its SHA-256 and its length in four big-endian

@@ -8,6 +8,7 @@ mod download;
 mod inputs;
 mod partial;
 mod planned;
+mod reuse;
 mod upload;
 
 pub(crate) use dataset::{download_folder, upload_folder};

@@ -1,15 +1,17 @@
 //! Uploads and downloads the folder of a dataset. Unlike a folder input, it has no file index.
 
-use super::download::receive_digest;
+use super::download::{receive_digest, report_reuse};
+use super::partial::{Download, download};
+use super::reuse::LocalFiles;
 use super::upload::Inputs;
 use super::{progress, some_of};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
-use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, place_file, unpack};
+use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack};
 use adapter_files::folder::{
-    Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile, digest_of,
-    list_up_to, split,
+    ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
+    digest_of, list_up_to, split,
 };
 use anyhow::anyhow;
 use cpi::ids::ContentDigest;
@@ -18,6 +20,7 @@ use node_api::datasets::NewDataset;
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The most files, folders and links in a dataset. Listing them takes about 1 KiB of memory each.
 const ENTRIES_MAX: u64 = 20_000_000;
@@ -79,7 +82,7 @@ pub(crate) async fn upload_folder(
     inputs.upload(client, output).await
 }
 
-/// Downloads the folder with the manifest `digest` into `target`. Large files that are there already are not fetched.
+/// Downloads the folder with the manifest `digest` into `target`. What is there already is not fetched.
 pub(crate) async fn download_folder(
     client: &Client,
     output: &Output,
@@ -95,27 +98,50 @@ pub(crate) async fn download_folder(
     let manifest = if Manifest::is_manifest(&head[..head.len().min(512)]) {
         Manifest::parse(&head).map_err(anyhow::Error::new)?
     } else {
-        Manifest::new(vec![adapter_files::folder::ArchivePart { digest, size_bytes }], Vec::new())
+        Manifest::new(vec![ArchivePart { digest, size_bytes }], Vec::new())
     };
     std::fs::create_dir_all(target).map_err(|error| CliError::usage(format!("{}: {error}", target.display())))?;
-    let bar = progress(output, Some(manifest.parts_bytes()), "downloading");
+    let (total, reading) = (manifest.parts_bytes(), progress(output, None, "comparing"));
+    let folder = target.to_owned();
+    let local = tokio::task::spawn_blocking(move || LocalFiles::of_dataset(&folder, total, &reading));
+    let local = Arc::new(local.await.map_err(anyhow::Error::new)?);
+    let (bar, mut reused_bytes) = (progress(output, Some(total), "downloading"), 0);
     let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
     let failed = |error: ArchiveError| CliError::from(anyhow!("failed to save the dataset: {error}"));
     for file in manifest.files {
-        if is_there(target, &file) {
-            bar.inc(file.size_bytes);
+        let (digest, size_bytes, is_executable) = (file.digest, file.size_bytes, file.executable);
+        if local.has_file(&file) || is_there(target, &file) {
+            bar.inc(size_bytes);
+            reused_bytes += size_bytes;
             continue;
         }
-        let (folder, mode) = (target.to_owned(), if file.executable { 0o777 } else { 0o666 });
-        receive_digest(client, file.digest, &bar, move |content| {
+        let (folder, mode) = (target.to_owned(), if is_executable { 0o777 } else { 0o666 });
+        let item = Download { name: &file.path, digest, size_bytes, is_executable, is_archive: false };
+        if let Some(whole) = download(client, &item, target, &local, &bar).await? {
+            reused_bytes += whole.reused_bytes;
+            move_file(&whole.path, target, &file.path, mode, &options, None).map_err(failed)?;
+            continue;
+        }
+        receive_digest(client, digest, &bar, move |content| {
             place_file(content, &folder, &file.path, mode, &options).map_err(failed)
         })
         .await?;
     }
-    for part in manifest.archives {
-        let (folder, options) =
-            (target.to_owned(), UnpackOptions { limits: Limits::bytes(part.size_bytes), ..options });
-        receive_digest(client, part.digest, &bar, move |content| {
+    for ArchivePart { digest, size_bytes } in manifest.archives {
+        if local.has_archive(digest) {
+            bar.inc(size_bytes);
+            reused_bytes += size_bytes;
+            continue;
+        }
+        let (folder, options) = (target.to_owned(), UnpackOptions { limits: Limits::bytes(size_bytes), ..options });
+        let item = Download { name: "an archive", digest, size_bytes, is_executable: false, is_archive: true };
+        if let Some(mut whole) = download(client, &item, target, &local, &bar).await? {
+            reused_bytes += whole.reused_bytes;
+            whole.file.rewind()?;
+            unpack(&whole.file, target, ".", &options).map_err(failed)?;
+            continue;
+        }
+        receive_digest(client, digest, &bar, move |content| {
             // Nothing is unpacked before the whole archive is verified.
             let mut archive = tempfile::tempfile_in(&folder)?;
             io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive)?;
@@ -124,6 +150,8 @@ pub(crate) async fn download_folder(
         })
         .await?;
     }
+    bar.finish_and_clear();
+    report_reuse(output, reused_bytes, total);
     Ok(())
 }
 

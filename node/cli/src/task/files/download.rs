@@ -1,7 +1,8 @@
 //! Downloads the outputs of a task into a folder, or one of them to standard output.
 
 use super::baseline::merge_into;
-use super::partial::{self, Downloaded};
+use super::partial::{self, Download, Downloaded};
+use super::reuse::LocalFiles;
 use super::{NAMES_SHOWN, progress};
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
@@ -20,7 +21,7 @@ use node_api::page::Page;
 use node_api::tasks::{ArtifactView, TaskView};
 use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Seek as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc;
@@ -219,7 +220,7 @@ async fn save_all(
             folder: folder.to_owned(),
             merge: merge.cloned(),
         };
-        let received = match partial::download(client, item, folder, &bar).await {
+        let received = match download_whole(client, output, item, folder, &bar).await {
             Ok(Some(whole)) => tokio::task::spawn_blocking(move || job.run(Received::Whole(&whole)))
                 .await
                 .map_err(anyhow::Error::new)?,
@@ -242,6 +243,38 @@ async fn save_all(
         }
     }
     failure.map_or(Ok(saved), Err)
+}
+
+/// Downloads a large output, with the chunks of the files that it replaces. `None` if it is to be streamed instead.
+async fn download_whole(
+    client: &Client,
+    output: &Output,
+    item: &ArtifactView,
+    folder: &Path,
+    bar: &ProgressBar,
+) -> Result<Option<Downloaded>, CliError> {
+    let size_bytes = item.size_bytes;
+    let digest = item.digest.parse::<ContentDigest>().ok().filter(|_| size_bytes >= CHUNKED_BYTES_MIN && !item.expired);
+    let Some(digest) = digest else { return Ok(None) };
+    let replaced = Path::new(item.unpack_into.as_deref().unwrap_or(&item.path));
+    let is_inside = replaced.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    let replaced = is_inside.then(|| folder.join(replaced));
+    bar.set_message("comparing");
+    let read = move || replaced.map(|path| LocalFiles::of_output(&path, size_bytes));
+    let local = Arc::new(tokio::task::spawn_blocking(read).await.map_err(anyhow::Error::new)?.unwrap_or_default());
+    bar.set_message("downloading");
+    let (is_executable, is_archive) = (item.executable, item.unpack_into.is_some());
+    let download = Download { name: &item.path, digest, size_bytes, is_executable, is_archive };
+    let whole = partial::download(client, &download, folder, &local, bar).await?;
+    bar.suspend(|| report_reuse(output, whole.as_ref().map_or(0, |whole| whole.reused_bytes), size_bytes));
+    Ok(whole)
+}
+
+pub(super) fn report_reuse(output: &Output, reused_bytes: u64, size_bytes: u64) {
+    if reused_bytes > 0 {
+        let fetched = bytes(size_bytes.saturating_sub(reused_bytes));
+        output.say(format!("downloaded {fetched} of {}; the local files had the rest", bytes(size_bytes)));
+    }
 }
 
 /// The content of an output.

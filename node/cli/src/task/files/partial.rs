@@ -1,25 +1,27 @@
-//! Downloads a large output into a file that outlasts the command, so that repeating the command continues it.
+//! Downloads a large artifact into a file that outlasts the command, so that repeating the command continues it.
 
 use super::download::resume;
+use super::reuse::LocalFiles;
 use crate::client::Client;
 use crate::exit::CliError;
+use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::StreamExt as _;
 use indicatif::ProgressBar;
-use node_api::tasks::ArtifactView;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Smaller outputs are downloaded again.
 const KEPT_BYTES_MIN: u64 = 64 << 20;
 /// A folder of this name is never sent with a task.
-const FOLDER: &str = ".causeway";
+pub(super) const FOLDER: &str = ".causeway";
 const PIECES_AHEAD: usize = 16;
 
 /// A complete and verified download. Dropping it deletes it, unless it was moved.
@@ -27,6 +29,8 @@ pub(super) struct Downloaded {
     pub path: PathBuf,
     /// Locked.
     pub file: File,
+    /// What was taken from local files.
+    pub reused_bytes: u64,
 }
 
 impl Drop for Downloaded {
@@ -49,33 +53,43 @@ fn open(path: &Path, is_executable: bool) -> Option<File> {
     file.try_lock().ok().map(|()| file)
 }
 
-/// Downloads `item` below `folder`. `None` if it is to be streamed instead.
+/// An artifact to download.
+pub(super) struct Download<'a> {
+    pub name: &'a str,
+    pub digest: ContentDigest,
+    pub size_bytes: u64,
+    pub is_executable: bool,
+    pub is_archive: bool,
+}
+
+/// Downloads `item` below `folder`, except for the chunks that are `local`. `None` if it is to be streamed instead.
 pub(super) async fn download(
     client: &Client,
-    item: &ArtifactView,
+    item: &Download<'_>,
     folder: &Path,
+    local: &Arc<LocalFiles>,
     bar: &ProgressBar,
 ) -> Result<Option<Downloaded>, CliError> {
-    let digest =
-        item.digest.parse::<ContentDigest>().ok().filter(|_| item.size_bytes >= KEPT_BYTES_MIN && !item.expired);
-    let Some(digest) = digest else { return Ok(None) };
+    let (digest, size_bytes) = (item.digest, item.size_bytes);
+    if size_bytes < if local.has_chunks() { CHUNKED_BYTES_MIN } else { KEPT_BYTES_MIN } {
+        return Ok(None);
+    }
     let path = folder.join(FOLDER).join(format!("download-{}", digest.hex()));
-    let Some(mut file) = open(&path, item.executable) else { return Ok(None) };
+    let Some(mut file) = open(&path, item.is_executable) else { return Ok(None) };
     let (counted, failed) = (bar.clone(), || format!("failed to write {}", path.display()));
     let kept = tokio::task::spawn_blocking(move || {
         let mut hash = Sha256::new();
         let length = io::copy(&mut io::BufReader::with_capacity(1 << 20, counted.wrap_read(&mut file)), &mut hash)?;
         Ok::<_, io::Error>((file, hash, length))
     });
-    let (mut file, mut hash, mut offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
+    let (mut file, mut hash, offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
     bar.reset_eta();
     let free_bytes = nix::sys::statvfs::statvfs(&path).map(|disk| disk.blocks_available() * disk.fragment_size());
     // An archive is unpacked before it is deleted.
-    let needed =
-        item.size_bytes.saturating_sub(offset).saturating_add(item.unpack_into.as_ref().map_or(0, |_| item.size_bytes));
+    let needed = size_bytes.saturating_sub(offset).saturating_add(if item.is_archive { size_bytes } else { 0 });
     if let Some(free_bytes) = free_bytes.ok().filter(|free| *free < needed) {
         let (needed, free) = (crate::output::bytes(needed), crate::output::bytes(free_bytes));
-        return Err(anyhow!("{:?} needs {needed} in {}, where {free} are free", item.path, folder.display()).into());
+        return Err(anyhow!("{:?} needs {needed} in {}, where {free} are free", item.name, folder.display()).into());
     }
     let (sender, mut received) = mpsc::channel::<Bytes>(PIECES_AHEAD);
     let writer = tokio::task::spawn_blocking(move || {
@@ -85,27 +99,76 @@ pub(super) async fn download(
         }
         Ok::<_, io::Error>((file, hash))
     });
-    let forward = async move {
-        let mut pieces = client.artifact_from(digest, offset.min(item.size_bytes)).await?;
-        while let Some(piece) = pieces.next().await {
-            let Ok(piece) = piece else {
-                pieces = resume(client, digest, offset).await?;
-                continue;
-            };
-            offset += piece.len() as u64;
-            bar.inc(piece.len() as u64);
-            if sender.send(piece).await.is_err() {
-                break;
-            }
-        }
-        Ok::<_, CliError>(())
-    };
+    let list = if local.has_chunks() { client.chunk_list(digest).await } else { None };
+    let list = list.and_then(|bytes| ChunkList::parse(bytes, size_bytes).ok()).unwrap_or_default();
+    let forward = Forward { client, digest, size_bytes, offset, sender, bar }.all(list, local);
     let (forwarded, written) = tokio::join!(forward, writer);
     let (file, hash) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
-    forwarded?;
-    let downloaded = Downloaded { path, file };
+    let reused_bytes = forwarded?;
+    let downloaded = Downloaded { path, file, reused_bytes };
     if ContentDigest(hash.finalize().into()) != digest {
-        return Err(anyhow!("the download of {:?} does not match {digest}; repeat the command", item.path).into());
+        return Err(anyhow!("the download of {:?} does not match {digest}; repeat the command", item.name).into());
     }
     Ok(Some(downloaded))
+}
+
+/// Passes the rest of an artifact to the writer, in order.
+struct Forward<'a> {
+    client: &'a Client,
+    digest: ContentDigest,
+    size_bytes: u64,
+    offset: u64,
+    sender: mpsc::Sender<Bytes>,
+    bar: &'a ProgressBar,
+}
+
+impl Forward<'_> {
+    /// Returns the bytes that were taken from `local`. Ends early if the writer has failed.
+    async fn all(mut self, list: ChunkList, local: &Arc<LocalFiles>) -> Result<u64, CliError> {
+        let (mut end, mut reused_bytes) = (0, 0);
+        for index in 0..list.len() {
+            let Some(chunk) = list.get(index).filter(|_| !self.sender.is_closed()) else { break };
+            let start = end;
+            end += chunk.size_bytes;
+            if start < self.offset || !local.has_chunk(&chunk) {
+                continue;
+            }
+            let local = Arc::clone(local);
+            if let Some(bytes) =
+                tokio::task::spawn_blocking(move || local.read(&chunk)).await.map_err(anyhow::Error::new)?
+            {
+                self.fetch_to(start).await?;
+                self.send(bytes.into()).await;
+                reused_bytes += chunk.size_bytes;
+            }
+        }
+        let size_bytes = self.size_bytes;
+        self.fetch_to(size_bytes).await.map(|()| reused_bytes)
+    }
+
+    async fn fetch_to(&mut self, end: u64) -> Result<(), CliError> {
+        if self.offset >= end {
+            return Ok(());
+        }
+        let last = (end < self.size_bytes).then_some(end - 1);
+        let mut pieces = self.client.artifact_range(self.digest, self.offset, last).await?;
+        while self.offset < end && !self.sender.is_closed() {
+            match pieces.next().await {
+                Some(Ok(mut piece)) => {
+                    piece.truncate(usize::try_from(end - self.offset).unwrap_or(usize::MAX));
+                    self.send(piece).await;
+                }
+                Some(Err(_)) => pieces = resume(self.client, self.digest, self.offset).await?,
+                None => return Err(anyhow!("{} ends after {} bytes", self.digest, self.offset).into()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, piece: Bytes) {
+        self.offset += piece.len() as u64;
+        self.bar.inc(piece.len() as u64);
+        // The writer returns its own error.
+        let _ = self.sender.send(piece).await;
+    }
 }
