@@ -7,22 +7,31 @@ use nix::sys::resource::{UsageWho, getrusage};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Instant, SystemTime};
 
+/// The kernel's generator is fast in every build.
+pub(super) fn write_random(path: &Path, bytes: u64) -> std::io::Result<File> {
+    let mut random =
+        BufReader::with_capacity(bytes.clamp(1, 1 << 20) as usize, File::open("/dev/urandom")?.take(bytes));
+    let mut file = File::create(path)?;
+    loop {
+        let count = file.write(random.fill_buf()?)?;
+        if count == 0 {
+            return Ok(file);
+        }
+        random.consume(count);
+    }
+}
+
 /// Sends a file of `mib` MiB, and compares that with `curl` followed by `sha256sum`. Needs four times as much disk.
 pub async fn large(mib: u64) -> anyhow::Result<Value> {
     let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
     let source = ring.folder().join("input");
-    let (mut file, mut block) = (File::create(&source)?, vec![0; 1 << 20]);
-    for _ in 0..mib {
-        rand::rng().fill_bytes(&mut block);
-        file.write_all(&block)?;
-    }
-    file.sync_all()?;
+    write_random(&source, mib << 20)?.sync_all()?;
     let (curl_s, sha256sum_s) = curl_and_sha256sum(&source, &ring.folder().join("copy"))?;
     let mut result = stage(&ring, mib, "stat -c %s input", mib << 20).await?;
     let ratio = (curl_s + sha256sum_s) / result["seconds"].as_f64().context("seconds")?;
@@ -49,15 +58,21 @@ pub async fn small(count: u64) -> anyhow::Result<Value> {
     Ok(json!({ "files": count, "first": first, "one_changed": stage(&ring, mib, check, count).await? }))
 }
 
-/// Uploads a dataset of `count` files of `kib` KiB, and reads it four times. Needs three times as much disk.
-pub async fn dataset(count: u64, kib: u64) -> anyhow::Result<Value> {
+/// Uploads a dataset of `count` files of `kib` KiB, and reads it six times. Needs three times as much disk, or once as
+/// much if only a few files are `distinct`.
+pub async fn dataset(count: u64, kib: u64, distinct: u64) -> anyhow::Result<Value> {
     let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
-    let (source, mut content) = (ring.folder().join("input"), vec![0; (kib << 10) as usize]);
+    let source = ring.folder().join("input");
+    let path = |number: u64| source.join(format!("{}/{number}", number / 1000));
     for number in 0..count {
-        let folder = source.join((number / 1000).to_string());
-        rand::rng().fill_bytes(&mut content);
-        std::fs::create_dir_all(&folder)?;
-        std::fs::write(folder.join(number.to_string()), &content)?;
+        if number.is_multiple_of(1000) {
+            std::fs::create_dir_all(source.join((number / 1000).to_string()))?;
+        }
+        if number < distinct {
+            write_random(&path(number), kib << 10)?;
+        } else {
+            std::fs::hard_link(path(number % distinct), path(number))?;
+        }
     }
     let began = Instant::now();
     let done = command(&ring.nodes[0].data_dir, &["data", "put", "input"])?.arg(&source).output()?;
@@ -65,10 +80,10 @@ pub async fn dataset(count: u64, kib: u64) -> anyhow::Result<Value> {
     let put_s = began.elapsed().as_secs_f64();
     std::fs::remove_dir_all(source)?;
     let mut runs = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..6 {
         runs.push(stage_from(&ring, "data:input", 0, "find input -type f | wc -l", count).await?);
     }
-    Ok(json!({ "files": count, "kib": kib, "put_s": put_s, "runs": runs }))
+    Ok(json!({ "files": count, "kib": kib, "distinct": distinct.min(count), "put_s": put_s, "runs": runs }))
 }
 
 async fn stage(ring: &Ring, mib: u64, check: &str, expected: u64) -> anyhow::Result<Value> {

@@ -1,15 +1,17 @@
 //! Transfers of one large input between two regions: against distance, against rsync, after a change, and their effect on
 //! decisions. The nodes take their settings from variables such as `CAUSEWAY_TRANSFERS__STREAMS`.
 
+use super::files::write_random;
 use super::idle::cpu_seconds;
 use super::tails;
 use crate::ring::{Network, Ring, RingOptions, binary, items, shell_task};
 use anyhow::{Context as _, anyhow};
 use node::lab::process::{NodeProcess, Shell};
-use rand::Rng as _;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,12 +19,7 @@ use std::time::{Duration, Instant};
 const RSYNC_S: u64 = 40;
 
 fn write_input(folder: &Path, mib: u64) -> anyhow::Result<()> {
-    let (mut file, mut block) = (File::create(folder.join("input"))?, vec![0; 1 << 20]);
-    for _ in 0..mib {
-        rand::rng().fill_bytes(&mut block);
-        file.write_all(&block)?;
-    }
-    Ok(file.sync_all()?)
+    Ok(write_random(&folder.join("input"), mib << 20)?.sync_all()?)
 }
 
 /// Runs a task with the `input` of `folder` in the second region. The rate is that from the binding until the input is
@@ -46,9 +43,9 @@ async fn stage(cli: &Shell, nodes: &[NodeProcess], folder: &Path, mib: u64) -> a
     Ok(json!({ "seconds": seconds, "mib_per_s": mib as f64 / seconds, "nodes_cpu_s": cpu()? - cpu_before }))
 }
 
-async fn ring_at(rtt_ms: u64) -> anyhow::Result<(Ring, Shell)> {
-    let ring =
-        Ring::start(RingOptions { nodes: 2, rtt: Duration::from_millis(rtt_ms), ..RingOptions::default() }).await?;
+async fn ring_at(rtt_ms: u64, extra: &str) -> anyhow::Result<(Ring, Shell)> {
+    let (rtt, extra) = (Duration::from_millis(rtt_ms), extra.to_owned());
+    let ring = Ring::start(RingOptions { nodes: 2, rtt, extra, ..RingOptions::default() }).await?;
     let cli = Shell::new(&binary("causeway")?, &ring.nodes[0].data_dir);
     Ok((ring, cli))
 }
@@ -61,7 +58,7 @@ fn rate(result: &Value) -> f64 {
 pub async fn distance(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
     let mut results = Vec::new();
     for rtt_ms in [0, rtt_ms] {
-        let (ring, cli) = ring_at(rtt_ms).await?;
+        let (ring, cli) = ring_at(rtt_ms, "").await?;
         write_input(ring.folder(), mib)?;
         results.push(stage(&cli, &ring.nodes, ring.folder(), mib).await?);
     }
@@ -135,12 +132,39 @@ pub async fn change(mib: u64) -> anyhow::Result<Value> {
     }))
 }
 
-/// The time of a decision that needs the other region's offer, while idle and while that region fetches a file. An ask
-/// takes the same connection and the same drivers as a lease renewal.
+/// The microseconds of the lease renewals that a node's `log` shows to have been requested within `span`.
+fn renewals(log: &str, span: &Range<jiff::Timestamp>) -> Vec<u32> {
+    let (mut requested, mut times) = (BTreeMap::new(), Vec::new());
+    for line in log.lines().filter(|line| line.contains("lease_renewal")) {
+        let at = line.split(' ').next().and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        let Some((at, (_, round))) = at.zip(line.split_once(" round=")) else { continue };
+        if line.contains("requesting") {
+            requested.insert(round, at);
+        } else if let Some(sent) = requested.remove(round).filter(|sent| span.contains(sent)) {
+            times.push(at.duration_since(sent).as_micros() as u32);
+        }
+    }
+    times
+}
+
+fn compared(idle: Vec<u32>, busy: Vec<u32>) -> Value {
+    let (idle, busy) = (tails(idle), tails(busy));
+    let ratio = busy["p99_ms"].as_f64().zip(idle["p99_ms"].as_f64()).map(|(busy, idle)| busy / idle);
+    json!({ "idle": idle, "during": busy, "p99_ratio": ratio })
+}
+
+/// The times of a decision that needs the other region's offer, and of the renewal of a lease there, while idle and while
+/// that region fetches a file.
 pub async fn latency(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
-    let (ring, cli) = ring_at(rtt_ms).await?;
+    let every_ms = (rtt_ms / 2).max(50);
+    let extra = format!("[log]\nlevel = 'info,lease_renewal=debug'\n[negotiation]\nlease_renew_ms = {every_ms}");
+    let (ring, cli) = ring_at(rtt_ms, &extra).await?;
     write_input(ring.folder(), mib)?;
     let (client, document) = (ring.client(0)?, shell_task("decision", "true", &["r1"]));
+    let mut lessee = shell_task("lessee", "sleep 3600", &["r1"]);
+    lessee["max_runtime"] = json!("1h");
+    client.post("/v1/tasks", lessee).await.map_err(|error| anyhow!("{error}"))?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
     let decide = async || {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let began = Instant::now();
@@ -148,9 +172,11 @@ pub async fn latency(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
         anyhow::Ok(began.elapsed().as_micros() as u32)
     };
     let (mut idle, mut busy, began) = (Vec::new(), Vec::new(), Instant::now());
+    let (idle_since, mut staging) = (jiff::Timestamp::now(), None::<Range<jiff::Timestamp>>);
     while began.elapsed() < Duration::from_secs(15) {
         idle.push(decide().await?);
     }
+    let idle_span = idle_since..jiff::Timestamp::now();
     let sample = async {
         loop {
             let counts = client.get("/v1/tasks", vec![("state", Some("staging".to_owned()))]).await;
@@ -158,8 +184,10 @@ pub async fn latency(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
+            let since = staging.as_ref().map_or_else(jiff::Timestamp::now, |span| span.start);
             for _ in 0..5 {
                 busy.push(decide().await?);
+                staging = Some(since..jiff::Timestamp::now());
             }
         }
     };
@@ -167,7 +195,12 @@ pub async fn latency(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
         transfer = stage(&cli, &ring.nodes, ring.folder(), mib) => transfer,
         failed = sample => failed,
     };
-    let (idle, busy) = (tails(idle), tails(busy));
-    let ratio = busy["p99_ms"].as_f64().zip(idle["p99_ms"].as_f64()).map(|(busy, idle)| busy / idle);
-    Ok(json!({ "rtt_ms": rtt_ms, "transfer": transfer?, "idle": idle, "during": busy, "p99_ratio": ratio }))
+    let (transfer, log) = (transfer?, std::fs::read_to_string(&ring.nodes[1].log)?);
+    let staging = staging.context("the transfer ended before the first sample")?;
+    Ok(json!({
+        "rtt_ms": rtt_ms,
+        "transfer": transfer,
+        "decisions": compared(idle, busy),
+        "renewals": compared(renewals(&log, &idle_span), renewals(&log, &staging)),
+    }))
 }

@@ -23,11 +23,11 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench million [IDENTIFIERS] [POOL_PERCENT]  resolve, search, restart and new replicas with a large registry
        bench input [MIB]                      staging of one input in another region, compared with curl plus sha256sum
        bench folder [FILES]                   staging of a folder of small files in another region
-       bench dataset [FILES] [KIB]            the upload of a dataset, its first run in another region, and cached runs
+       bench dataset [FILES] [KIB] [DISTINCT]  the upload of a dataset, its first run in another region, and cached runs
        bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
        bench change [MIB]                     bytes sent again after an insertion; needs root
-       bench transfer-latency [MIB] [RTT_MS]  decision times during a transfer, compared with idle ones
+       bench transfer-latency [MIB] [RTT_MS]  decisions and lease renewals during a transfer, compared with idle ones
        bench idle [SECONDS]
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
             Some("million") => million::run(or(1, 1_000_000), or(2, 20)).await.map(Some),
             Some("input") => files::large(or(1, 2048)).await.map(Some),
             Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
-            Some("dataset") => files::dataset(or(1, 160).max(1), or(2, 65_536)).await.map(Some),
+            Some("dataset") => files::dataset(or(1, 160).max(1), or(2, 65_536), or(3, u64::MAX).max(1)).await.map(Some),
             Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
             Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),
             Some("change") => transfers::change(or(1, 1024)).await.map(Some),

@@ -370,6 +370,9 @@ impl Driver {
             self.traces.note(attempt.task, trace);
         }
         let Incoming { from, message, extensions, signed, .. } = incoming;
+        if let Message::Renewed(renewed) = &message {
+            tracing::debug!(target: "lease_renewal", member = %from, round = renewed.round, "leases renewed");
+        }
         let statement =
             signed.inspect(|signed| self.statements.received(from, &message, signed)).zip(message.attempt());
         let before = self.writing.len();

@@ -127,6 +127,9 @@ pub struct Outgoing {
 impl Outgoing {
     /// Queues a message that belongs to the request `trace`.
     pub fn push(&mut self, to: MemberId, trace: TraceId, message: Extended<Message>) {
+        if let Message::Renew(renew) = &message.value {
+            tracing::debug!(target: "lease_renewal", member = %to, round = renew.round, "requesting lease renewal");
+        }
         let run_event = message.value.class() == MessageClass::RunEvent;
         let lane = self.by_lane.entry((to, run_event)).or_default();
         let room = lane.len() < TRACES_PER_TICK || lane.contains_key(&trace);
