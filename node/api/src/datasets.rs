@@ -39,6 +39,9 @@ pub struct DatasetView {
     pub cached_in: Vec<String>,
     /// The copies that are in progress or have failed.
     pub copying: Vec<DatasetCopyView>,
+    /// What other regions charge for their copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub charges: Vec<DatasetChargeView>,
     /// The task whose output it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
@@ -46,6 +49,18 @@ pub struct DatasetView {
     pub created_at: String,
     /// The user who created it.
     pub created_by: String,
+}
+
+/// The price of a stored copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DatasetChargeView {
+    /// The region that stores it.
+    pub region: String,
+    /// In millionths per hour.
+    pub price_hour_micro: u64,
+    /// The price's currency, such as `CNY`.
+    pub currency: String,
 }
 
 /// A copy of a dataset that is not complete.

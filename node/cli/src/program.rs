@@ -56,7 +56,7 @@ pub enum UserVerb {
     /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(crate::project_secret::SecretCommand),
-    /// Folders that keep their files from one task to the next: create, list, get, resize, delete, quota.
+    /// Folders that keep their files from one task to the next: create, list, get, resize, save, restore, delete, quota.
     #[command(subcommand)]
     Volume(crate::volume::VolumeCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.

@@ -3,6 +3,7 @@
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
+use crate::task::volume_copy::CopyArgs;
 use crate::{Client, Context, ListArgs, confirm};
 use clap::Subcommand;
 use consensus_billing::money::decimal;
@@ -84,7 +85,7 @@ pub enum VolumeCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Lists a project's volumes.
+    /// Lists a project's volumes. Their use may be ten minutes old; `get` shows the current one.
     List {
         /// List the volumes that this region keeps instead, for any project or region.
         #[arg(long)]
@@ -106,6 +107,20 @@ pub enum VolumeCommand {
         /// Its new size.
         #[arg(long, value_name = "SIZE", value_parser = size)]
         size: u64,
+    },
+    /// Runs a task that saves a volume's files as the next version of a dataset, in the volume's region.
+    #[command(
+        after_help = "Example:\n  causeway volume save home home-backup\n  causeway data copy home-backup --to dalian"
+    )]
+    Save(CopyArgs),
+    /// Runs a task that writes a saved volume, or the files of any dataset, into a volume.
+    #[command(after_help = "Example:\n  causeway volume restore home home-backup@3")]
+    Restore {
+        #[command(flatten)]
+        copy: CopyArgs,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Deletes a volume and its files, unless a run uses it.
     #[command(visible_alias = "remove", after_help = "Example:\n  causeway volume delete pip-cache")]
@@ -165,6 +180,8 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
                 client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
             show(context, volume, COLUMNS, "name")?;
         }
+        VolumeCommand::Save(copy) => return copy.save(context).await,
+        VolumeCommand::Restore { copy, yes } => return copy.restore(context, yes).await,
         VolumeCommand::Delete { name, hosted, yes } => {
             confirm(&format!("delete the volume {name} and all its files"), yes)?;
             let path = if hosted { format!("/v1/hosted-volumes/{}", encode(&name)) } else { path(&name) };

@@ -1,7 +1,9 @@
 //! The datasets of this region's projects: their versions, who may read them, and where they are stored.
 
 use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
-use crate::rows::{Content, DROPS, NUMBERS, ORDERS, Order, StoredCopy, VERSIONS, Version, VersionKey, version_key};
+use crate::rows::{
+    Content, DROPS, NUMBERS, ORDERS, Order, PURCHASES, StoredCopy, VERSIONS, Version, VersionKey, version_key,
+};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
@@ -13,7 +15,7 @@ use cpi::residency::admits;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset};
 use futures::future::join_all;
 use node_api::access::Owner;
-use node_api::datasets::{DatasetCopyView, DatasetView};
+use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_tasks::service::datasets::DatasetCatalogue;
@@ -165,9 +167,15 @@ impl Datasets {
     /// Orders a copy in a region. A copy that is there already is checked, and repaired.
     pub(crate) async fn order_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
         let (project, (name, number)) = key.clone();
-        let never = || conflict(format!("{} is a folder of the site, and never leaves it", reference(key)));
-        version.content.ok_or_else(never)?;
+        let never = || {
+            let error = conflict(format!("{} is a folder of the site, and never leaves it", reference(key)));
+            error.hint("Read it in a task, which runs where the folder is.")
+        };
+        let content = version.content.ok_or_else(never)?;
         self.check_admits(&reference(key), version, member)?;
+        if !version.stored_in.contains(&member) {
+            self.check_funds(&project, member, content.size_bytes).await?;
+        }
         if member == self.me {
             self.store().project_bytes().check(&project)?;
         }
@@ -294,6 +302,15 @@ impl Datasets {
                 _ => {}
             }
             view.copying.push(copy);
+        }
+        for row in PURCHASES.rows(self.records()).within(&version.id) {
+            let ((_, member), purchase) = row.map_err(failed)?;
+            if let Some(period) = purchase.period.filter(|period| period.price_hour_micro > 0) {
+                let mut charge = DatasetChargeView::default();
+                (charge.region, charge.currency) = (self.region(member), period.currency);
+                charge.price_hour_micro = period.price_hour_micro;
+                view.charges.push(charge);
+            }
         }
         Ok(view)
     }

@@ -40,7 +40,7 @@ impl Datasets {
         unclaimed.into_iter().try_for_each(|pin| self.store().unpin_lasting(pin)).map_err(failed)
     }
 
-    fn copy(&self, home: MemberId, id: TaskId) -> Result<Option<StoredCopy>, Reason> {
+    pub(crate) fn copy(&self, home: MemberId, id: TaskId) -> Result<Option<StoredCopy>, Reason> {
         COPIES.get(self.records(), &(home, id)).map_err(failed)
     }
 
@@ -224,6 +224,7 @@ impl Datasets {
         if let Some(running) = running {
             running.cancel.cancel();
         }
+        self.end_sales(home, id).await?;
         if let Some(copy) = self.copy(home, id)? {
             let mut siblings = Vec::new();
             for row in COPIES.rows(self.records()).within(&home) {

@@ -7,7 +7,7 @@
 //! ```text
 //! provider --open--> home --grant--> each region with a copy      provider <--artifacts, under the ticket--'
 //! home --keep--> a region that is to store a copy                  home --claim--> the provider that kept an output
-//! home --drop--> each region that stores or has cached a version
+//! home --drop--> each region that stores or has cached a version     home --rent--> each other region with a copy
 //! ```
 //!
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
@@ -16,6 +16,7 @@ mod catalogue;
 mod copies;
 mod outputs;
 mod protocol;
+mod rent;
 pub mod routes;
 mod rows;
 mod settings;
@@ -31,6 +32,7 @@ use node_artifacts::{ArtifactFetcher, ArtifactStore};
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::RunTable;
+use node_runs::backends::Backends;
 use node_runs::cache::RegionCache;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskService;
@@ -53,6 +55,8 @@ pub struct DatasetParts {
     pub fetcher: ArtifactFetcher,
     /// The region's cache.
     pub cache: RegionCache,
+    /// Has the pools, whose tariffs price the copies of other regions.
+    pub backends: Backends,
     /// The runs of this region.
     pub runs: RunTable,
     /// The node's data folder, which no dataset may expose.
@@ -66,6 +70,7 @@ pub struct Datasets {
     parts: DatasetParts,
     me: MemberId,
     tasks: OnceLock<Weak<TaskService>>,
+    accounts: OnceLock<Option<node_billing::Accounts>>,
     /// Held while the catalogue changes.
     catalogue_lock: tokio::sync::Mutex<()>,
     /// Held while the stored copies change.
@@ -85,6 +90,7 @@ impl Datasets {
             me: parts.mesh.me(),
             parts,
             tasks: OnceLock::new(),
+            accounts: OnceLock::new(),
             catalogue_lock: Default::default(),
             copies_lock: Default::default(),
             outputs_lock: Default::default(),

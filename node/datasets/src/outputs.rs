@@ -139,7 +139,8 @@ impl Datasets {
                     task: Some(task),
                     ..Version::new(id, content, &written.user)
                 };
-                self.append(&mut batch, &written.project, &name, &version)?;
+                let key = self.append(&mut batch, &written.project, &name, &version)?;
+                self.buy(&mut batch, &key, id, provider);
             }
             let rest = Writer { submitted_ms, result: Some(written.clone()) };
             WRITERS.set(&mut batch, &task, (!written.outputs.is_empty()).then_some(&rest));

@@ -3,6 +3,7 @@
 
 use crate::Datasets;
 use crate::rows::Content;
+use consensus_billing::rental::RentalPeriod;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use node_mesh::Endpoint;
@@ -25,6 +26,10 @@ pub(crate) const KEEP: Endpoint<Keep, CopyStatus> = Endpoint::new("datasets.keep
 pub(crate) const CLAIM: Endpoint<TaskId, Option<Content>> = Endpoint::new("datasets.claim").timeout(SLOW);
 /// Deletes a stored copy and evicts the cached one.
 pub(crate) const DROP: Endpoint<(TaskId, Content), ()> = Endpoint::new("datasets.drop").timeout(SLOW);
+/// What a copy of this size would cost.
+pub(crate) const PRICE: Endpoint<u64, RentalPeriod> = Endpoint::new("datasets.price");
+/// Begins the charge for a stored copy, or returns its state.
+pub(crate) const RENT: Endpoint<Rent, Option<RentalPeriod>> = Endpoint::new("datasets.rent").timeout(SLOW);
 /// Whether a dataset with this manifest is in the region's cache.
 pub(crate) const CACHED: Endpoint<ContentDigest, bool> =
     Endpoint::new("datasets.cached").timeout(Duration::from_secs(2));
@@ -63,6 +68,14 @@ pub(crate) struct Access {
 pub(crate) struct Grant {
     pub id: TaskId,
     pub reader: MemberId,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Rent {
+    pub id: TaskId,
+    pub version: TaskId,
+    /// A rental that has had a period never begins again.
+    pub is_new: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -111,6 +124,8 @@ impl Datasets {
         mesh.serve(DROP, self.clone(), |this, from, (id, content): (TaskId, Content)| async move {
             this.drop_copy(from, id, content).await.map_err(text)
         });
+        mesh.serve(PRICE, self.clone(), |this, from, size| async move { this.price(from, size).await.map_err(text) });
+        mesh.serve(RENT, self.clone(), |this, from, rent| async move { this.sell(from, rent).await.map_err(text) });
         mesh.serve(CACHED, self.clone(), |this, from, digest| async move {
             Ok(this.parts.cache.contains(&cache_key(from, &digest)))
         });

@@ -20,6 +20,7 @@ use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_runs::backends::Backends;
 use serde::Deserialize;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -107,6 +108,13 @@ impl Datasets {
         }
         if pools.iter().any(|pool| local.contains(pool)) && !folder.is_dir() {
             return Err(wrong("site_folder", "is not a folder on the node's machine"));
+        }
+        let is_closed = folder.metadata().is_ok_and(|meta| meta.mode() & 0o055 == 0);
+        if is_closed && pools.iter().all(|pool| local.contains(pool)) {
+            return Err(wrong(
+                "site_folder",
+                "only its owner may read it, and runs have other user ids; see `chmod -R o+rX`",
+            ));
         }
         // Other machines may not have the same links.
         Ok((
@@ -223,7 +231,8 @@ async fn put(
     if version.classifications.len() > LIST_MAX || !version.classifications.iter().all(|name| is_classification(name)) {
         return Err(wrong("classifications", format!("expected at most {LIST_MAX} names of {CLASSIFICATION_SHAPE}")));
     }
-    datasets.check_admits(&dataset.name, &version, datasets.me)?;
+    let hint = "The region that takes the upload must meet the restrictions: change them, or upload in another region.";
+    datasets.check_admits(&dataset.name, &version, datasets.me).map_err(|error| error.hint(hint))?;
     match (new.site_folder, new.digest, new.size_bytes) {
         (Some(folder), None, None) => {
             creator.caller.require(Permission::Adapters, None)?;

@@ -1,5 +1,7 @@
 //! The tables of datasets. An id has the type of a task's, because pins and transfers are named by one.
 
+use consensus_billing::rental::RentalPeriod;
+use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use node_api::datasets::DatasetCacheSettings;
@@ -20,6 +22,11 @@ pub(crate) const ORDERS: Table<(TaskId, MemberId), Order> = Table::versioned::<1
 pub(crate) const DROPS: Table<(MemberId, TaskId), Content> = Table::versioned::<1>(tables::DATASET_STATE).under(b"d");
 /// The tasks of this origin whose outputs become datasets.
 pub(crate) const WRITERS: Table<TaskId, Writer> = Table::versioned::<1>(tables::DATASET_STATE).under(b"o");
+/// The copies in other regions that this home pays for, by version id and region.
+pub(crate) const PURCHASES: Table<(TaskId, MemberId), Purchase> =
+    Table::versioned::<1>(tables::DATASET_STATE).under(b"p");
+/// The copies that this region charges for, by home and rental id.
+pub(crate) const SALES: Table<(MemberId, TaskId), Sale> = Table::versioned::<1>(tables::DATASET_STATE).under(b"r");
 pub(crate) const SETTINGS: Table<(), DatasetCacheSettings> = Table::versioned::<1>(tables::DATASET_STATE).under(b"s");
 
 pub(crate) fn version_key(project: &str, name: &str, version: u32) -> VersionKey {
@@ -115,6 +122,26 @@ pub(crate) struct Order {
     pub failure: Option<String>,
 }
 
+/// The rental of a copy, at its home.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Purchase {
+    /// Names its receipt.
+    pub id: TaskId,
+    pub dataset: VersionKey,
+    /// Not later than the first call.
+    pub asked_at: Timestamp,
+    pub synced_at: Timestamp,
+    /// `None` until the region has responded.
+    pub period: Option<RentalPeriod>,
+}
+
+/// The rental of a copy, at the region that stores it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Sale {
+    pub version: TaskId,
+    pub period: RentalPeriod,
+}
+
 /// A task whose outputs become datasets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Writer {
@@ -137,4 +164,4 @@ pub(crate) struct Written {
 }
 
 #[cfg(test)]
-golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, SETTINGS; binary: NUMBERS);
+golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS; binary: NUMBERS);

@@ -131,6 +131,7 @@ impl Datasets {
             None => {
                 version.stored_in.extend((!version.stored_in.contains(&member)).then_some(member));
                 ORDERS.delete(batch, &(id, member));
+                self.buy(batch, &key, id, member);
             }
             failure => {
                 ORDERS.put(batch, &(id, member), &Order { failure, ..order });

@@ -289,6 +289,7 @@ impl Placement {
         let prune = |models: Arc<Models>| async move { models.prune().await };
         background::every("model_snapshots", Duration::from_secs(86_400), stop, Arc::clone(&models), prune);
         let datasets = Datasets::open(DatasetParts {
+            backends: backends.clone(),
             records: parts.records.clone(),
             mesh: mesh.clone(),
             members: members.clone(),

@@ -208,7 +208,7 @@ tables! {
     DATASET_NUMBERS = 0xed;
     /// The copies of datasets that this node stores, for any region.
     DATASET_COPIES = 0xee;
-    /// Tasks whose outputs become datasets, deletions to send, and the settings of the cache.
+    /// Tasks whose outputs become datasets, deletions to send, rentals of copies, and the settings of the cache.
     DATASET_STATE = 0xef;
 
     // node-supply

@@ -88,6 +88,48 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_saved_volume_is_charged_where_it_is_stored_and_fills_another() {
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    prints(&ring, 1, &format!("tariff set {}", file(&ring, "disk.toml", TARIFF)), 0, "current");
+    prints(&ring, 0, "volume create home --size 16MiB --in r1", 0, "ready");
+    let write =
+        "mkdir h/.ssh; head -c 4000000 /dev/zero > h/.ssh/key; chmod 600 h/.ssh/key; ln -s /bin/sh h/sh; echo ok > out";
+    assert_says(&ring, "default", &task(write, &["home:h"]), "ok").await;
+    prints(&ring, 0, "volume save home backup", 0, "stays in r1");
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "data show backup").1.contains("the copy in r1 costs 5.7") })
+        .await
+        .unwrap();
+    prints(&ring, 0, "volume delete home -y", 0, "");
+    prints(&ring, 0, "volume create new --size 16MiB", 0, "ready");
+    prints(&ring, 0, "volume restore new backup -y", 0, "succeeded");
+    let read = task("echo $(stat -c '%a %s' h/.ssh/key) $(readlink h/sh) > out", &["new:h"]);
+    assert_says(&ring, "default", &read, "600 4000000 /bin/sh").await;
+    prints(&ring, 0, &format!("data put plain {}", file(&ring, "notes", "one\n")), 0, "");
+    prints(&ring, 0, "volume restore new plain -y", 0, "succeeded");
+    assert_says(&ring, "default", &task("echo two >> h/notes && xargs < h/notes > out", &["new:h"]), "one two").await;
+
+    // The first rental outlasts restarts and ends with its copy. An ordered copy begins a second.
+    ring.kill_and_restart(1).await.unwrap();
+    ring.kill_and_restart(0).await.unwrap();
+    ring.all_see_all().await.unwrap();
+    let has_price = || cli(&ring, 0, "data show backup").1.contains("costs");
+    prints(&ring, 0, "data copy backup --to r0", 0, "");
+    prints(&ring, 0, "data delete backup --from r1 -y", 0, "");
+    until(WAIT_TIMEOUT, || async { !has_price() }).await.unwrap();
+    prints(&ring, 0, "data copy backup --to r1", 0, "");
+    until(WAIT_TIMEOUT, || async { has_price() }).await.unwrap();
+    prints(&ring, 0, "data delete backup -y", 0, "");
+    let signed = async |at: usize| {
+        let page = ring.client(at).unwrap().get("/v1/receipts", vec![]).await.unwrap();
+        let is_copy = |it: &Value| it["price_hour_micro"].as_u64().is_some_and(|price| price / 10_000 == 23);
+        let confirmed = items(&page).into_iter().filter(|it| it["state"] == "confirmed" && it["kind"] == "volume");
+        confirmed.filter(is_copy).filter(|it| it["amount_micro"] != 0).count()
+    };
+    let are_signed = until(WAIT_TIMEOUT, || async { signed(0).await == 2 && signed(1).await == 2 }).await;
+    assert!(are_signed.is_ok(), "{}", cli(&ring, 0, "receipt list -o json").1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_waits_for_the_worker_that_has_its_volume() {
     let (ring, _port) = one_node().await;
     let _a = Machine::join(&ring, "a", &invite(&ring));

@@ -1,14 +1,15 @@
 //! Large files between a client and two regions.
 
+use super::machines::succeeded;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, shell_task, submit, until};
-use rand::Rng as _;
 use serde_json::{Value, json};
+use std::io::Read as _;
 
 const MIB: usize = 1 << 20;
 
 fn random(bytes: usize) -> Vec<u8> {
     let mut content = vec![0; bytes];
-    rand::rng().fill_bytes(&mut content);
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut content).unwrap();
     content
 }
 
@@ -62,6 +63,93 @@ async fn only_changes_travel_within_a_project_and_a_download_continues() {
     std::fs::write(kept.join(format!("download-{}", cpi::ids::ContentDigest::of(&out).hex())), &out[..MIB]).unwrap();
     cli(&ring, &["task", "artifacts", &id, "--output", "results"]);
     assert!(std::fs::read(ring.folder().join("results/out")).unwrap() == out && !kept.exists());
+    std::fs::create_dir(ring.folder().join("older")).unwrap();
+    std::fs::write(ring.folder().join("older/out"), &content[MIB..]).unwrap();
+    let (_, messages) = cli(&ring, &["task", "artifacts", &id, "--output", "older"]);
+    assert!(downloaded_mib(&messages) < 13.0, "{messages}");
+}
+
+/// What the CLI reports to have downloaded, if it took the rest from local files.
+#[track_caller]
+fn downloaded_mib(messages: &str) -> f64 {
+    let line = messages.lines().find(|line| line.ends_with("the local files had the rest")).expect(messages);
+    let words: Vec<&str> = line.split(' ').collect();
+    if words[2] == "MiB" {
+        words[1].parse().unwrap()
+    } else {
+        assert!(words[2].ends_with('B'), "{line}");
+        0.0
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks() {
+    let each = vec![String::new(), String::new(), "[transfers]\nreceive_bytes_per_second = 32000000".to_owned()];
+    let mut ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
+    let (source, mut content) = (ring.folder().join("set"), random(65 * MIB));
+    std::fs::create_dir(&source).unwrap();
+    std::fs::write(source.join("large"), &content).unwrap();
+    std::fs::write(source.join("small"), "one").unwrap();
+    cli(&ring, &["data", "put", "set", "set"]);
+    cli(&ring, &["data", "copy", "set", "--to", "r1"]);
+    let run = async |ring: &Ring, name: &str, regions: &[&str]| {
+        let mut task = shell_task(name, "test -s in/large && cp in/small out", regions);
+        task["inputs"] = json!([{ "path": "in", "from": "data:set" }]);
+        let plan = ring.client(0).unwrap().post("/v1/plans", task.clone()).await.unwrap();
+        let accepted = submit(&ring.client(0).unwrap(), &task, name).await.unwrap();
+        (plan, succeeded(ring, accepted["id"].as_str().unwrap()).await)
+    };
+    run(&ring, "first", &["r2"]).await;
+    let [helped, received, took_ms] = ["helped_bytes", "received_bytes", "took_ms"].map(|it| fetched(&ring, 2, it)[0]);
+    assert!(helped > 0 && helped < content.len(), "{helped} of {received}");
+    // A busy machine can only make it slower. The cap allows a burst of 100 ms.
+    assert!(received <= (took_ms + 110) * 32_000, "{received} bytes in {took_ms} ms");
+
+    // After a restart, the origin has to ask who holds it.
+    cli(&ring, &["data", "delete", "set", "--from", "r1", "-y"]);
+    let other = ring.client(1).unwrap();
+    until(WAIT_TIMEOUT, || async { other.get("/v1/dataset-cache", vec![]).await.unwrap()["guest_bytes"] == 0 })
+        .await
+        .unwrap();
+    ring.kill_and_restart(0).await.unwrap();
+    ring.all_see_all().await.unwrap();
+    let (plan, task) = run(&ring, "second", &["r1", "r2"]).await;
+    assert_eq!(task["place"]["region"], "r2", "{plan}");
+    for offer in plan["offers"].as_array().unwrap() {
+        assert_eq!(offer["data_bytes"] == 0, offer["region"] == "r2", "{plan}");
+    }
+
+    // A download takes what an older version's folder has.
+    cli(&ring, &["data", "get", "set", "saved"]);
+    content.insert(30 * MIB, 7);
+    std::fs::write(source.join("large"), &content).unwrap();
+    cli(&ring, &["data", "put", "set", "set"]);
+    let (_, messages) = cli(&ring, &["data", "get", "set", "saved"]);
+    assert!(downloaded_mib(&messages) < 13.0, "{messages}");
+    assert!(std::fs::read(ring.folder().join("saved/large")).unwrap() == content);
+    let (_, messages) = cli(&ring, &["data", "get", "set", "saved"]);
+    assert!(messages.contains("downloaded 0 B"), "{messages}");
+    assert_eq!(std::fs::read_dir(ring.folder().join("saved")).unwrap().count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_and_an_output_reuse_the_chunks_of_an_earlier_checkpoint() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let script = "mkdir -p state; head -c 33554432 /dev/urandom > base; trap 'cp state/weights out; exit 0' TERM; \
+        while :; do (date +%N; cat base) > next; mv next state/weights; sleep 1; done";
+    let mut task = shell_task("training", script, &["r1"]);
+    task["checkpoint"] = json!({ "path": "state", "every": "1s" });
+    (task["resources"]["storage"], task["resources"]["cpu"]) = (json!("1 GiB"), json!(1));
+    let client = ring.client(0).unwrap();
+    let id = submit(&client, &task, "training").await.unwrap()["id"].as_str().unwrap().to_owned();
+    let has_two = until(WAIT_TIMEOUT, || async { fetched(&ring, 0, "received_bytes").len() >= 2 }).await;
+    assert!(has_two.is_ok(), "{:?}", history(&client, &id).await);
+    cli(&ring, &["task", "cancel", &id, "--yes"]);
+    ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
+    cli(&ring, &["task", "artifacts", &id, "--output", "results"]);
+    let (received, sizes) = (fetched(&ring, 0, "received_bytes"), fetched(&ring, 0, "size_bytes"));
+    assert!(sizes.contains(&(32 * MIB + 10)), "the output is not among {sizes:?}");
+    assert!(received[0] >= 32 * MIB && received[1..].iter().all(|bytes| *bytes < 17 * MIB), "{received:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
 use crate::task::files::{download_folder, progress, upload_folder};
 use crate::{Context, ListArgs, Reply, confirm};
 use clap::{Args, Subcommand};
+use consensus_billing::money::decimal;
 use cpi::task::job::DatasetRef;
 use node_api::datasets::{DatasetView, NewDataset};
 use reqwest::Method;
@@ -80,7 +81,7 @@ pub enum DataCommand {
         /// NAME or NAME@VERSION.
         dataset: DatasetRef,
     },
-    /// Stores a copy in another region, as a backup or ahead of the tasks. It stays until it is deleted.
+    /// Stores a copy in another region, as a backup or ahead of the tasks. It stays, and is charged, until it is deleted.
     #[command(after_help = "Example:\n  causeway data copy corpus --to dalian")]
     #[non_exhaustive]
     Copy {
@@ -203,6 +204,10 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
         DataCommand::Show { dataset } => {
             let view = client.get_as::<DatasetView>(&path(&dataset), Vec::new()).await?;
             output.one(&view.json, DETAILS, "reference")?;
+            for charge in view.charges.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
+                let day = decimal(i128::from(charge.price_hour_micro) * 24);
+                output.say(format!("the copy in {} costs {day} {} a day", charge.region, charge.currency));
+            }
             for copy in view.copying.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
                 let state =
                     if copy.failed { "failed".to_owned() } else { format!("{} so far", bytes(copy.done_bytes)) };
@@ -217,6 +222,10 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 view = await_copy(&client, output, &view.reference, &to).await?;
             }
             output.list(&view.json, COLUMNS, "reference")?;
+            output.say(format!(
+                "another region charges for its copy; `causeway data show {}` has the price",
+                view.reference
+            ));
         }
         DataCommand::Delete(DeleteArgs { dataset, from, force, yes }) => {
             let version = dataset.parse::<DatasetRef>().map_err(CliError::usage)?.version;
@@ -251,8 +260,9 @@ async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDatas
 async fn get(client: &Client, output: &Output, dataset: &DatasetRef, folder: Option<PathBuf>) -> Result<(), CliError> {
     let default = PathBuf::from(&dataset.name);
     if folder.is_none() && default.exists() {
+        client.get(&path(dataset), Vec::new()).await?;
         let hint = Some(format!("name a folder; to write into this one: causeway data get {dataset} {}", dataset.name));
-        return Err(CliError::Usage { message: format!("{} exists already", default.display()), hint });
+        return Err(CliError::Usage { message: format!("the folder {} exists already", default.display()), hint });
     }
     let (folder, fetch) = (folder.unwrap_or(default), format!("{}/fetch", path(dataset)));
     let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;

@@ -17,6 +17,7 @@ pub(super) async fn resolve_id(command: &mut TaskCommand, context: &Context) -> 
     | TaskCommand::Cancel { id, .. }
     | TaskCommand::Retry { id, .. }
     | TaskCommand::Ticket { id }
+    | TaskCommand::Places { id }
     | TaskCommand::Checkpoint { id, .. }
     | TaskCommand::Artifacts { id, .. }) = command
     else {

@@ -24,6 +24,7 @@ pub(crate) mod submit;
 mod tickets;
 mod top;
 mod verbs;
+pub(crate) mod volume_copy;
 
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};

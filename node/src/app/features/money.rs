@@ -69,6 +69,7 @@ pub(super) async fn volumes(app: &mut App) -> anyhow::Result<()> {
         negotiation: placement.negotiation.clone(),
         accounts: app.config.billing.enabled.then(|| app.get::<node_billing::Accounts>()).transpose()?,
     };
+    placement.datasets.0.start_billing(parts.accounts.clone());
     let volumes = app.provide(node_volumes::Volumes::start(parts, &app.stop));
     placement.tasks.service().resolve_with(Arc::new(volumes));
     Ok(())

@@ -72,8 +72,11 @@ impl TaskService {
             }
             let Some((version, pinned)) = catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?
             else {
-                let why =
-                    format!("project {project} has no dataset {dataset}; `causeway data list` shows its datasets");
+                let hint = match dataset.version {
+                    Some(_) => format!("`causeway data list {}` shows its versions", dataset.name),
+                    None => "`causeway data list` shows its datasets".to_owned(),
+                };
+                let why = format!("project {project} has no dataset {dataset}; {hint}");
                 return Err(invalid(&input.path, why));
             };
             (input.from, input.pinned) = (format!("{DATASET_SCHEME}{}@{version}", dataset.name), Some(pinned));

@@ -1,0 +1,204 @@
+//! Charges for the copies that one region stores for another, like lasting volumes of their size.
+//!
+//! A rental has one period. It begins in response to the home's call, so the home knows the earliest time at which it can
+//! have begun. It ends when the copy is deleted, which the home learns at its next call.
+
+use crate::catalogue::reference;
+use crate::protocol::{PRICE, RENT, Rent};
+use crate::rows::{PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
+use crate::{Datasets, failed};
+use consensus_billing::rental::{Rental, RentalPeriod};
+use consensus_core::negotiation::Negotiator;
+use consensus_core::time::Timestamp;
+use consensus_store::RecordBatch;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use futures::StreamExt as _;
+use node_api::time::now;
+use node_billing::Accounts;
+use node_telemetry::background;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval between calls about a rental that is beginning or ending, and about any other, in ms.
+const SYNC_EVERY_MS: (u64, u64) = (1_000, 600_000);
+/// The longest wait for a region that names no price, in ms.
+const RETRY_MS_MAX: u64 = 60_000;
+const SYNCS_AT_ONCE: usize = 8;
+/// How long an ended rental is remembered, so that its home learns of the end.
+const REMEMBERED_MS: u64 = 30 * 86_400_000;
+/// A hard budget or a prepaid balance must cover this many hours of a new copy.
+const COVERED_HOURS: u64 = 24;
+
+impl Purchase {
+    fn new(dataset: VersionKey) -> Self {
+        let (mut id, asked_at) = (TaskId(rand::random()), now());
+        id.0[..6].copy_from_slice(&asked_at.0.to_be_bytes()[2..]);
+        Self { id, dataset, asked_at, synced_at: Timestamp(0), period: None }
+    }
+}
+
+impl Datasets {
+    /// Starts buying and selling. `accounts` is `None` if billing is turned off.
+    pub fn start_billing(self: &Arc<Self>, accounts: Option<Accounts>) {
+        let _ = self.accounts.set(accounts);
+        background::every("dataset_rent", CHECK_INTERVAL, &self.parts.stop, self.clone(), |this| async move {
+            this.sync_purchases().await
+        });
+    }
+
+    fn accounts(&self) -> Result<Option<&Accounts>, Reason> {
+        self.accounts.get().map(Option::as_ref).ok_or_else(|| Reason::new(ReasonCode::Busy, "the node is starting"))
+    }
+
+    async fn report(&self, id: TaskId, rental: Rental, period: &RentalPeriod) -> Result<(), Reason> {
+        let Some(accounts) = self.accounts()? else { return Ok(()) };
+        accounts.rent(id, rental, vec![period.clone()]).await.map_err(|error| failed(error.detail))
+    }
+
+    /// The period that a copy of `home` would have, at the lowest price for storage among this region's pools.
+    pub(crate) async fn price(&self, home: MemberId, size_bytes: u64) -> Result<RentalPeriod, Reason> {
+        let pools: Vec<String> = self.parts.backends.pools().iter().map(|pool| pool.name.to_string()).collect();
+        let lowest = move |machine: &Negotiator| {
+            let price =
+                |pool: String| Some((machine.provider().volume_price(home, &pool, size_bytes, now()).ok()?, pool));
+            // A pool whose tariff has no such price does not make storage free.
+            pools.into_iter().filter_map(price).min_by_key(|((price, _), _)| (*price == 0, *price))
+        };
+        let lowest = self.parts.negotiation.inspect(lowest).await.map_err(failed)?;
+        let ((price_hour_micro, currency), pool) =
+            lowest.ok_or_else(|| Reason::new(ReasonCode::Busy, "no pool is on offer"))?;
+        let mut period = RentalPeriod::default();
+        (period.number, period.began_at, period.pool, period.size_bytes) = (1, now(), pool, size_bytes);
+        (period.price_hour_micro, period.currency) = (price_hour_micro, currency);
+        Ok(period)
+    }
+
+    /// Begins a rental, or returns its state. `None` if there is no such copy or rental.
+    pub(crate) async fn sell(&self, home: MemberId, rent: Rent) -> Result<Option<RentalPeriod>, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        let sale = match SALES.get(self.records(), &(home, rent.id)).map_err(failed)? {
+            Some(sale) => sale,
+            None => {
+                let copy = self.copy(home, rent.version)?.filter(|copy| copy.is_complete && rent.is_new);
+                let Some(copy) = copy else { return Ok(None) };
+                // A home that was restored from a backup may have forgotten a rental.
+                self.end_sales(home, rent.version).await?;
+                let sale = Sale { version: rent.version, period: self.price(home, copy.content.size_bytes).await? };
+                SALES.store(self.records(), &(home, rent.id), &sale).await.map_err(failed)?;
+                sale
+            }
+        };
+        self.report(rent.id, Rental::To(home), &sale.period).await?;
+        Ok(Some(sale.period))
+    }
+
+    /// Ends the charge for a copy, and forgets old rentals. The caller holds the lock of the copies.
+    pub(crate) async fn end_sales(&self, home: MemberId, version: TaskId) -> Result<(), Reason> {
+        let sales: Vec<_> = SALES.rows(self.records()).within(&home).collect::<Result<_, _>>().map_err(failed)?;
+        for (key, mut sale) in sales {
+            match sale.period.ended_at {
+                None if sale.version == version => {
+                    sale.period.ended_at = Some(now());
+                    self.report(key.1, Rental::To(home), &sale.period).await?;
+                    SALES.store(self.records(), &key, &sale).await.map_err(failed)?;
+                }
+                Some(at) if now().0.saturating_sub(at.0) > REMEMBERED_MS => {
+                    SALES.remove(self.records(), &key).await.map_err(failed)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a copy in `member` that the project cannot pay for. An unreachable region's price is not known.
+    pub(crate) async fn check_funds(&self, project: &str, member: MemberId, size_bytes: u64) -> Result<(), Reason> {
+        let funds = self.parts.negotiation.funds_of(project);
+        if funds.is_empty() || member == self.me || !self.is_reachable(member) {
+            return Ok(());
+        }
+        let Ok(period) = self.parts.mesh.call(PRICE, member, &size_bytes).await else { return Ok(()) };
+        if funds.get(&period.currency).is_some_and(|left| *left < period.price_hour_micro.saturating_mul(COVERED_HOURS))
+        {
+            let detail = format!("the budget or balance of project {project} does not cover one day of the copy");
+            return Err(Reason::new(ReasonCode::BudgetExceeded, detail));
+        }
+        Ok(())
+    }
+
+    /// Adds to `batch` the purchase of a complete copy. The caller holds the lock of the catalogue.
+    pub(crate) fn buy(&self, batch: &mut RecordBatch, dataset: &VersionKey, version: TaskId, member: MemberId) {
+        if member != self.me && !PURCHASES.contains(self.records(), &(version, member)).unwrap_or(true) {
+            PURCHASES.put(batch, &(version, member), &Purchase::new(dataset.clone()));
+        }
+    }
+
+    /// The version of a purchase, unless its copy in `member` was deleted.
+    fn still_stored(&self, purchase: &Purchase, member: MemberId) -> Result<Option<Version>, Reason> {
+        let version = VERSIONS.get(self.records(), &purchase.dataset).map_err(failed)?;
+        Ok(version.filter(|version| version.stored_in.contains(&member)))
+    }
+
+    async fn sync_purchases(&self) -> Result<(), Reason> {
+        let mut due = Vec::new();
+        for row in PURCHASES.rows(self.records()) {
+            let (key, purchase) = row.map_err(failed)?;
+            let interval_ms = match purchase.period {
+                None => now().0.abs_diff(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
+                Some(_) if self.still_stored(&purchase, key.1)?.is_none() => SYNC_EVERY_MS.0,
+                Some(_) => SYNC_EVERY_MS.1,
+            };
+            let may_respond = self.is_reachable(key.1) || self.has_left(key.1);
+            if may_respond && now().0.abs_diff(purchase.synced_at.0) >= interval_ms {
+                due.push((key, purchase));
+            }
+        }
+        let sync = |(key, purchase): ((TaskId, MemberId), Purchase)| async move {
+            if let Err(reason) = self.sync_purchase(key, purchase).await {
+                tracing::warn!(member = %key.1, %reason, "failed to meter the copy of a dataset; will retry");
+            }
+        };
+        futures::stream::iter(due).for_each_concurrent(SYNCS_AT_ONCE, sync).await;
+        Ok(())
+    }
+
+    fn has_left(&self, member: MemberId) -> bool {
+        let members = self.parts.members.load();
+        !members.is_empty() && !members.contains_key(&member)
+    }
+
+    async fn sync_purchase(&self, key: (TaskId, MemberId), mut purchase: Purchase) -> Result<(), Reason> {
+        let (version, member) = key;
+        let rent = Rent { id: purchase.id, version, is_new: purchase.period.is_none() };
+        let response = if self.has_left(member) { Ok(None) } else { self.parts.mesh.call(RENT, member, &rent).await };
+        purchase.synced_at = now();
+        let Ok(sold) = response else { return PURCHASES.store(self.records(), &key, &purchase).await.map_err(failed) };
+        let is_over = sold.as_ref().is_none_or(|period| period.ended_at.is_some());
+        if let Some(mut period) = sold.filter(|_| rent.is_new) {
+            (period.number, period.began_at, period.ended_at) = (1, purchase.asked_at, None);
+            let stored = VERSIONS.get(self.records(), &purchase.dataset).map_err(failed)?;
+            if let Some(accounts) = self.accounts()? {
+                let (name, user) = (format!("data:{}", reference(&purchase.dataset)), stored.map(|it| it.created_by));
+                let labelled = accounts.label_volume(purchase.id, &name, &user.unwrap_or_default()).await;
+                labelled.map_err(|error| failed(error.detail))?;
+            }
+            purchase.period = Some(period);
+        }
+        if let Some(period) = &mut purchase.period {
+            period.ended_at = is_over.then_some(purchase.synced_at);
+            self.report(purchase.id, Rental::From(member, purchase.dataset.0.clone()), period).await?;
+        }
+        let _lock = self.catalogue_lock.lock().await;
+        let next = if !is_over {
+            Some(purchase)
+        } else if purchase.period.is_some() && self.still_stored(&purchase, member)?.is_some() {
+            // The region may have a new copy by now.
+            Some(Purchase::new(purchase.dataset))
+        } else {
+            None
+        };
+        PURCHASES.write(self.records(), &key, next.as_ref()).await.map_err(failed)
+    }
+}
