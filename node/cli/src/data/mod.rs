@@ -13,7 +13,7 @@ use cpi::task::job::DatasetRef;
 use node_api::datasets::{DatasetView, NewDataset};
 use reqwest::Method;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -195,7 +195,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             (new.site_folder, new.pools) = (Some(folder), pools);
             add(&client, output, &name, &new).await?;
         }
-        DataCommand::Get { dataset, folder } => get(&client, output, &dataset, folder).await?,
+        DataCommand::Get { dataset, folder } => get(&client, context, &dataset, folder).await?,
         DataCommand::List { name, list } => {
             let mut query = list.query();
             query.push(("name", name.map(|name| name.name)));
@@ -219,7 +219,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             let target = format!("{}/copies/{}", path(&dataset), encode(&to));
             let mut view = client.call_as::<DatasetView>(Method::PUT, &target, Extra::default()).await?;
             if !detach {
-                view = await_copy(&client, output, &view.reference, &to).await?;
+                view = await_copy(&client, context, &view.reference, &to).await?;
             }
             output.list(&view.json, COLUMNS, "reference")?;
             output.say(format!(
@@ -257,8 +257,13 @@ async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDatas
     Ok(())
 }
 
-async fn get(client: &Client, output: &Output, dataset: &DatasetRef, folder: Option<PathBuf>) -> Result<(), CliError> {
-    let default = PathBuf::from(&dataset.name);
+async fn get(
+    client: &Client,
+    context: &Context,
+    dataset: &DatasetRef,
+    folder: Option<PathBuf>,
+) -> Result<(), CliError> {
+    let (output, default) = (&context.output, PathBuf::from(&dataset.name));
     if folder.is_none() && default.exists() {
         client.get(&path(dataset), Vec::new()).await?;
         let hint = Some(format!("name a folder; to write into this one: causeway data get {dataset} {}", dataset.name));
@@ -268,7 +273,7 @@ async fn get(client: &Client, output: &Output, dataset: &DatasetRef, folder: Opt
     let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;
     if let Some(copy) = view.copying.first() {
         output.say(format!("copying {} from {} to {} first", view.reference, view.stored_in.join(", "), copy.region));
-        await_copy(client, output, &view.reference, &copy.region).await?;
+        await_copy(client, context, &view.reference, &copy.region).await?;
     }
     let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
     let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
@@ -280,10 +285,11 @@ async fn get(client: &Client, output: &Output, dataset: &DatasetRef, folder: Opt
 /// Follows a copy to `region` until it is complete.
 async fn await_copy(
     client: &Client,
-    output: &Output,
+    context: &Context,
     reference: &str,
     region: &str,
 ) -> Result<Reply<DatasetView>, CliError> {
+    let (output, began) = (&context.output, Instant::now());
     let (mut bar, mut last_detail) = (None, None);
     loop {
         // A list does not ask other regions about their caches.
@@ -303,6 +309,11 @@ async fn await_copy(
                     bar.suspend(|| output.say(format!("waiting: {}", copy.detail.as_deref().unwrap_or_default())));
                 }
             }
+        }
+        if context.limit().is_some_and(|limit| began.elapsed() >= limit) {
+            let message =
+                format!("timed out; the copy to {region} continues, as `causeway data show {reference}` shows");
+            return Err(CliError::Failed { message, exit: Exit::Unavailable });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -20,6 +20,8 @@ const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before reconnecting.
 const RESUME_PAUSE: Duration = Duration::from_millis(300);
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
+/// The first and the longest interval between lines about a transfer.
+const TRANSFER_REPORTS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
 
 pub(crate) const EVENTS: &[Column] = &[
     column("AT", "at", Kind::Text),
@@ -191,6 +193,9 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), Cli
         Ok(())
     });
     let redraws = async {
+        if !is_brief {
+            return report_transfers(task).await;
+        }
         let time_limit = time_limit(task).await;
         loop {
             let may_transfer = activity().may_transfer();
@@ -206,7 +211,19 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), Cli
     };
     tokio::select! {
         followed = events => followed,
-        never = redraws, if is_brief => never,
+        never = redraws => never,
+    }
+}
+
+/// Reports travelling files at growing intervals, for a log. Never returns.
+async fn report_transfers(task: &TaskClient<'_>) -> Result<(), CliError> {
+    let mut interval = TRANSFER_REPORTS.0;
+    loop {
+        tokio::time::sleep(interval).await;
+        if let Some(text) = transfer_text(task).await {
+            task.report(&text);
+        }
+        interval = (interval * 2).min(TRANSFER_REPORTS.1);
     }
 }
 

@@ -72,6 +72,12 @@ pub(super) async fn transfer_text(client: &TaskClient<'_>) -> Option<String> {
 pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     add_cost(client, task).await;
     if !is_shown(client.output) {
+        if client.output.format == Format::Table
+            && may_transfer(&task.state)
+            && let Some(text) = transfer_text(client).await
+        {
+            client.output.say(text);
+        }
         return;
     }
     if may_transfer(&task.state) {

@@ -171,19 +171,26 @@ pub(crate) fn score(request: &RankingRequest<'_>, candidates: &mut [Ranked]) {
     }
 }
 
-/// Scores each price against the cheapest in the same currency, since exchange rates are unknown. Reorders the
-/// candidates by currency.
+/// Scores each price against the cheapest in the same currency, since exchange rates are unknown. Nothing is
+/// cheaper than free, in any currency. Reorders the candidates by currency.
 fn set_price_terms(candidates: &mut [Ranked]) {
     let same = |a: &Ranked, b: &Ranked| a.currency == b.currency;
     let is_mixed = candidates.chunk_by(same).nth(1).is_some();
     if is_mixed {
         candidates.sort_by_cached_key(|candidate| candidate.currency.clone());
     }
+    let has_free = is_mixed && candidates.iter().any(|candidate| candidate.total_micro == 0);
     for rivals in candidates.chunk_by_mut(same) {
         let cheapest = rivals.iter().map(|candidate| candidate.total_micro).min().unwrap_or(0);
         let is_alone = is_mixed && rivals.len() == 1;
         for Ranked { terms, total_micro, .. } in rivals {
-            terms.price = if is_alone { PRICE_ALONE } else { permille(*total_micro - cheapest, *total_micro) };
+            let term = if is_alone { PRICE_ALONE } else { permille(*total_micro - cheapest, *total_micro) };
+            terms.price = match *total_micro {
+                0 => 0,
+                // The others keep their order, in case the free one is busy.
+                _ if has_free => PRICE_ALONE + term / 2,
+                _ => term,
+            };
         }
     }
 }
@@ -262,6 +269,7 @@ mod tests {
         assert_eq!(terms(&[(400, "CNY"), (1, "EUR"), (100, "CNY")]), [750, PRICE_ALONE, 0]);
         assert_eq!(terms(&[(400, "CNY"), (2, "EUR"), (100, "CNY"), (1, "EUR")]), [750, 500, 0, 0]);
         assert_eq!(terms(&[(400, "CNY"), (1, "EUR")]), [PRICE_ALONE, PRICE_ALONE], "neither is known to be cheaper");
+        assert_eq!(terms(&[(400, "CNY"), (0, ""), (100, "CNY")]), [875, 0, 500]);
         assert_eq!(terms(&[(400, "CNY")]), [0]);
         assert!(terms(&[]).is_empty());
     }

@@ -42,7 +42,10 @@ const t = texts({
   writer: ['Output of', '来源任务'],
   none: ['This project has no datasets', '该项目没有数据集'],
   copy: ['Copy to…', '复制到…'],
-  copyEffect: ['The region stores it until the copy is deleted.', '该区域将一直保存此副本，直到副本被删除。'],
+  copyEffect: [
+    'The region stores it until the copy is deleted, and another region charges its price for storage.',
+    '该区域将一直保存此副本，直到副本被删除；其他区域按其存储价格收费。',
+  ],
   copying: [(region: string) => `copying to ${region}`, (region: string) => `正在复制到 ${region}`],
   failed: [(region: string) => `the copy to ${region} failed`, (region: string) => `复制到 ${region} 失败`],
   remove: [(name: string) => `Delete ${name}`, (name: string) => `删除 ${name}`],
