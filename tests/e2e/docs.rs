@@ -87,13 +87,21 @@ fn routes() -> String {
 
 /// `docs/cli.md`, generated from the definitions that parse the command line.
 fn commands() -> String {
-    fn rows(command: &clap::Command, path: &str) -> String {
-        let path = format!("{path} {}", command.get_name());
-        if command.has_subcommands() {
-            return command.get_subcommands().map(|verb| rows(verb, &path)).collect();
-        }
+    fn verbs(command: &clap::Command, prefix: &str) -> Vec<String> {
+        let of = |verb: &clap::Command| {
+            let name = format!("{prefix}{}", verb.get_name());
+            if verb.has_subcommands() { verbs(verb, &format!("{name} ")) } else { vec![format!("`{name}`")] }
+        };
+        command.get_subcommands().flat_map(of).collect()
+    }
+    fn row(command: &clap::Command) -> String {
         let about = table_cell(&command.get_about().expect("help").to_string());
-        format!("| `{}` | {about} |\n", path.trim())
+        // A noun's help may end with some of its verbs.
+        let names_verbs =
+            |rest: &str| command.find_subcommand(rest.split([',', '.']).next().unwrap_or_default()).is_some();
+        let purpose = about.rsplit_once(": ").filter(|(_, rest)| names_verbs(rest)).map(|(head, _)| format!("{head}."));
+        let (name, verbs) = (command.get_name(), verbs(command, "").join(", "));
+        format!("| `{name}` | {} | {verbs} |\n", purpose.as_deref().unwrap_or(&about))
     }
     let root = node::cli::Cli::command();
     let option = |option: &clap::Arg| {
@@ -104,10 +112,10 @@ fn commands() -> String {
         )
     };
     format!(
-        "# Command line\n\nGenerated from the code. `causeway COMMAND --help` and the man pages give each command's options and \
-         examples;\n`causeway --help` gives the exit codes.\n\n| command | purpose |\n|---|---|\n{}\n\
+        "# Command line\n\nGenerated from the code. `causeway COMMAND [VERB] --help` and the man pages give each one's purpose, \
+         options and examples;\n`causeway --help` gives the exit codes.\n\n| command | purpose | verbs |\n|---|---|---|\n{}\n\
          ## Options of every command\n\n| option | meaning |\n|---|---|\n{}",
-        root.get_subcommands().map(|noun| rows(noun, "")).collect::<String>(),
+        root.get_subcommands().map(row).collect::<String>(),
         root.get_arguments().map(option).collect::<String>(),
     )
 }
