@@ -50,25 +50,35 @@ async fn a_server_is_sold_once_across_crashes_and_a_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     let mut ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
-    let buyer = ring.client(0).unwrap();
-    prints(&ring, 0, "booking offers --gpus H800:8 --for 1d --provider r1", 0, "211.97 CNY");
-    prints(&ring, 0, "booking create train --gpus H800:8 --for 1d --provider r1 -y", 0, "active");
-    prints(&ring, 0, "booking extend train --for 1d -y", 0, "423.94 CNY");
+    let buyer = ring.client(1).unwrap();
+    let saved = backup::back_up(&ring, 1, &[]);
+    prints(&ring, 1, "booking offers --gpus H800:8 --for 1d --provider r0", 0, "211.97 CNY");
+    prints(&ring, 1, "booking create train --gpus H800:8 --for 1d --provider r0 -y", 0, "active");
+    prints(&ring, 1, "booking extend train --for 1d -y", 0, "423.94 CNY");
     let booking = buyer.get("/v1/bookings/train", vec![]).await.unwrap()["id"].as_str().unwrap().to_owned();
-    ring.kill_and_restart(1).await.unwrap();
-    let seller = ring.client(1).unwrap();
+    ring.kill_and_restart(0).await.unwrap();
+    let seller = ring.client(0).unwrap();
+    // The buyer gets the booking back from the seller, with its name and its extension.
+    backup::lose(&mut ring, 1);
+    backup::restore(&ring, 1, &saved);
+    backup::start(&mut ring, 1).await;
+    let buyer = ring.client(1).unwrap();
+    wait_for(&buyer, "/v1/restore", |report| report["finished"] == true).await;
+    prints(&ring, 1, "booking list", 0, "423.94 CNY");
 
-    let other = start(&seller, &document("touch out", "r1"), "other").await;
+    let other = start(&seller, &document("touch out", "r0"), "other").await;
     wait_for(&seller, &format!("/v1/tasks/{other}"), |task| has_reason(task, "book")).await;
-    let mut trainer = document(TRAINER, "r1");
+    let mut trainer = document(TRAINER, "r0");
     (trainer["checkpoint"], trainer["grace_period"]) = (json!({ "path": "state" }), json!("5s"));
     (trainer["booking"], trainer["retry"]) = (json!("train"), json!({ "max_attempts": 1 }));
+    let plan = buyer.post("/v1/plans", trainer.clone()).await.unwrap();
+    assert!(plan["feasible"] == true && plan["offers"][0]["price_hour_micro"] == 0, "{plan}");
     let task = start(&buyer, &trainer, "trainer").await;
     let path = format!("/v1/tasks/{task}");
     wait_for(&buyer, &path, |task| task["state"] == "running").await;
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {task}")).1.contains("trapped") }).await.unwrap();
+    until(WAIT_TIMEOUT, || async { cli(&ring, 1, &format!("task logs {task}")).1.contains("trapped") }).await.unwrap();
 
-    prints(&ring, 0, "booking cancel train -y", 0, "cancelled");
+    prints(&ring, 1, "booking cancel train -y", 0, "cancelled");
     assert_eq!(ended(&seller, &other, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     wait_for(&buyer, &path, |task| has_reason(task, "booking")).await;
     let total = buyer.get("/v1/bookings/train", vec![]).await.unwrap()["terms"]["total_micro"].as_i64().unwrap();
@@ -79,7 +89,7 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     };
     wait_for(&buyer, &format!("/v1/receipts?task={booking}"), is_billed).await;
 
-    prints(&ring, 0, "booking create train --gpus H800:8 --for 1d --provider r1 -y", 0, "active");
+    prints(&ring, 1, "booking create train --gpus H800:8 --for 1d --provider r0 -y", 0, "active");
     let done = ended(&buyer, &task, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(done["state"], "succeeded", "{done}");
     let receipts = buyer.get(&format!("/v1/receipts?task={task}"), vec![]).await.unwrap();

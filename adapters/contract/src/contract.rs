@@ -394,6 +394,12 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("run one rank of a gang"))
     }
 
+    /// Returns the state of one rank's checkpoints. Only called with the job feature `RANKS`.
+    async fn rank_checkpoint(&self, key: RunKey) -> Result<crate::gang::RankCheckpoint, AdapterError> {
+        let _ = key;
+        Err(AdapterError::unsupported("run one rank of a gang"))
+    }
+
     /// Describes what a starting run is doing, such as pulling its image or downloading an input.
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
         let _ = key;

@@ -17,6 +17,20 @@ pub const ADDRESSES_VARIABLE: &str = "CAUSEWAY_RANK_ADDRESSES";
 /// The variable that holds the ranks' shared secret. It is removed before the command starts.
 pub const KEY_VARIABLE: &str = "CAUSEWAY_RANK_KEY";
 
+/// The state of the checkpoints of one rank.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RankCheckpoint {
+    /// The number of its latest checkpoint; 0 if it has none.
+    pub sequence: u64,
+    /// How many of its checkpoints had new files other than logs.
+    pub saves: u64,
+    /// Its folder has such files, and the latest checkpoint lacks them.
+    pub is_behind: bool,
+    /// Its command has ended, so this is final.
+    pub has_ended: bool,
+}
+
 /// Lets the ranks log in to each other. All get the same `addresses`, by rank, and the same secret `key`.
 pub fn connect(request: &mut RunRequest, addresses: &[String], key: &str) {
     request.env.insert(ADDRESSES_VARIABLE.to_owned(), addresses.join(","));

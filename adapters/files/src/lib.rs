@@ -11,6 +11,7 @@ pub mod folder;
 pub mod limits;
 pub mod log;
 pub mod outputs;
+pub mod ranks;
 pub mod remote;
 pub mod start;
 pub mod volume;

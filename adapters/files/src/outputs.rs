@@ -9,12 +9,13 @@ pub mod report;
 mod tests;
 
 pub use cpi::legacy::{executable_marker, executable_outputs};
-pub use ending::Ending;
-pub use names::{archive_folder, archive_name, archived_output, is_result_of};
+pub use ending::{Ending, write_report};
+pub use names::{archive_folder, archive_name, archived_output, is_archive, is_result_of};
 
 use crate::archive::tree::{Folder, Resolved, kind};
 use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, Skipped, to_file};
 use crate::folder::{Pattern, Position, digest_of, is_pattern, split_pattern};
+use crate::ranks::Rank;
 use adapter_contract::contract::{OutputFound, RunOutput};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -56,18 +57,18 @@ impl Collected {
 /// The total length of the files, including holes, is limited to `bytes_max`. An output that would exceed it is left
 /// out and fails the run, optional or not.
 pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
-    collect_with_report(work, wanted, archives, bytes_max, &mut Report::default())
+    collect_with_report(work, wanted, archives, (bytes_max, None), &mut Report::default())
 }
 
 fn collect_with_report(
     work: &Path,
     wanted: &[RunOutput],
     archives: &Path,
-    bytes_max: u64,
+    (bytes_max, rank): (u64, Option<Rank>),
     report: &mut Report,
 ) -> Collected {
     let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
-    let mut collector = Collector { work, archives, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() };
+    let mut collector = Collector { work, archives, bytes_left: bytes_max, disk_left, rank, hashed: BTreeMap::new() };
     let mut all = Collected::default();
     let (mut missing, mut escaping) = (Vec::new(), Vec::new());
     for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
@@ -112,6 +113,7 @@ struct Collector<'a> {
     bytes_left: u64,
     /// Disk space left for further archives, including their headers.
     disk_left: u64,
+    rank: Option<Rank>,
     /// By inode: a file with several names is read and counted once.
     hashed: BTreeMap<(u64, u64), (ContentDigest, u64)>,
 }
@@ -134,7 +136,7 @@ impl Collector<'_> {
         let limits = Limits::bytes(self.bytes_left);
         let (packed, digest, size_bytes) = to_file(&source, |out| {
             let mut packer = Packer::new(Bounded { out, bytes_left: self.disk_left }, limits);
-            packer.skips_broken_links = true;
+            (packer.skips_broken_links, packer.rank) = (true, self.rank);
             let rest = split_pattern(declared).1;
             match literal {
                 Some(folder) if !is_pattern(declared) => packer.add_contents(&folder)?,

@@ -9,6 +9,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus, on_one_server,
 };
+use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{HostReport, HostRequest, RECHECK_TIMEOUT};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions, image_features};
 use adapter_contract::limits::PoolLimits;
@@ -214,6 +215,17 @@ impl Adapter for PluginAdapter {
         let reply: proto::BarrierReply =
             self.call("barrier", proto::BarrierRequest { key: Some(key.into()), release }, call).await?;
         Ok(reply.reached)
+    }
+
+    async fn rank_checkpoint(&self, key: RunKey) -> Result<RankCheckpoint, AdapterError> {
+        let call = |mut client: Client, request| async move {
+            client.host.get_rank_checkpoint(request).await.map(tonic::Response::into_inner)
+        };
+        let reply: proto::RankCheckpoint = self.call("get_rank_checkpoint", proto::RunKey::from(key), call).await?;
+        let mut rank = RankCheckpoint::default();
+        (rank.sequence, rank.saves) = (reply.sequence, reply.saves);
+        (rank.is_behind, rank.has_ended) = (reply.is_behind, reply.has_ended);
+        Ok(rank)
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {

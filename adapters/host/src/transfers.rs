@@ -57,6 +57,11 @@ impl Fetched {
 }
 
 impl PluginAdapter {
+    /// The folder on this machine for the files of a run on a remote plugin. It is deleted with the run.
+    pub fn files_folder(&self, key: &RunKey) -> PathBuf {
+        self.unit.fetched.folder(key)
+    }
+
     /// Sends the parts of the inputs that the plugin does not have yet.
     pub(super) async fn write_inputs(&self, run: RunKey, inputs: &[RunInput]) -> Result<(), AdapterError> {
         for input in inputs {

@@ -13,6 +13,7 @@ use consensus_core::negotiation::{BookedPeriod, Booking};
 use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId};
 use cpi::run::RunId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// How far the provider's clock may be ahead of the buyer's before an interim receipt is disputed.
@@ -35,6 +36,27 @@ impl SignedBooking {
     /// The booking, if it is signed with a key that `is_own` accepts.
     pub fn verified(&self, federation: &Hash, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<Booking> {
         let covers = self.signature.covers(Role::Booking, federation, &proof::leaf(&self.json));
+        serde_json::from_str(&self.json).ok().filter(|_| covers && is_own(&self.signature.key))
+    }
+}
+
+/// A buyer's own record of a booking, as it signed it. The provider keeps it, and returns it after the buyer's restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedPurchase {
+    json: String,
+    signature: Signature,
+}
+
+impl SignedPurchase {
+    /// Signs a record of `buyer`.
+    pub fn new(buyer: &Identity, record: &impl Serialize) -> Self {
+        let json = serde_json::to_string(record).expect("a record has only plain fields");
+        Self { signature: buyer.sign_hash(Role::Purchase, &proof::leaf(&json)), json }
+    }
+
+    /// The record, if it is signed with a key that `is_own` accepts.
+    pub fn verified<T: DeserializeOwned>(&self, federation: &Hash, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<T> {
+        let covers = self.signature.covers(Role::Purchase, federation, &proof::leaf(&self.json));
         serde_json::from_str(&self.json).ok().filter(|_| covers && is_own(&self.signature.key))
     }
 }

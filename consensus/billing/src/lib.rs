@@ -54,7 +54,7 @@ pub mod tariff;
 #[cfg(test)]
 mod tests;
 
-pub use booking::SignedBooking;
+pub use booking::{SignedBooking, SignedPurchase};
 pub use machine::{Billing, Commit, Config, Counts, Dispute, Identity, ReceiveError, SettleError};
 pub use observation::Observation;
 pub use settlement::{DAY_MS, SettlementConfig};

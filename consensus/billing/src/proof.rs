@@ -26,6 +26,7 @@ pub(crate) enum Role {
     Payee = 5,
     Account = 112,
     Booking = 244,
+    Purchase = 245,
 }
 
 pub(crate) fn leaf(item: &impl Serialize) -> Hash {

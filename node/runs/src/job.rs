@@ -125,7 +125,7 @@ pub(super) fn figures_of(end: &RunEnd) -> RunOutcome {
 }
 
 /// Keeps only the task's outputs and uploads and the reserved outputs, once each. An out-of-bounds path would make the
-/// origin reject the whole outcome on every resend.
+/// origin reject the whole outcome on every resend. A gang fails here if none of its ranks has a required output.
 pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskDocument) {
     let mut named = BTreeSet::from([REPORT_OUTPUT, LEFT_BEHIND_OUTPUT]);
     named.extend(spec.outputs.iter().map(|output| output.path.as_str()));
@@ -136,4 +136,9 @@ pub(super) fn keep_named(end: &mut RunEnd, spec: &TaskDocument) {
         let declared = named.get(found.path.as_str()).copied().or_else(archived);
         declared.is_some_and(|declared| named.remove(declared)) && kept.insert(found.path.clone())
     });
+    let is_returned = |declared: &str| end.outputs.iter().any(|found| is_result_of(declared, &found.path));
+    let missing = spec.outputs.iter().find(|output| spec.ranks > 1 && !output.optional && !is_returned(&output.path));
+    if let Some(output) = missing.filter(|_| end.reason.is_none()) {
+        end.reason = Some(Reason::new(ReasonCode::OutputMissing, format!("{}: no rank has it", output.path)));
+    }
 }

@@ -259,9 +259,11 @@ impl Placement {
         settings.push(Input::Restrict(restrictions));
         settings.push(Input::CreditPolicy(CreditPolicy { weight: section.weights.credit, min: section.credit_min }));
         let restore_bookings = node_billing::restore_bookings(&parts.records).map_err(TaskRecordsError::from)?;
+        let restore_history = node_scheduling::restore_history(&parts.records);
         let restore_series = plugins.restore_series().map_err(TaskRecordsError::from)?;
         let (negotiation, own_digests, _) = negotiation::start_prepared(negotiation_parts, settings, |machine| {
             restore_bookings(machine);
+            restore_history(machine);
             restore_series(machine);
             machine.set_pool_details(plugins.pool_details());
         })?;

@@ -170,6 +170,8 @@ tables! {
     // node-scheduling
     /// The scheduling settings that were changed at run time.
     SCHEDULING_POLICY = b'Z';
+    /// Predicted run times, and past use for fair shares.
+    QUEUE_HISTORY = 0x85;
 
     // node-secrets
     /// Projects' secrets, encrypted with the vault's key. See [`secrets_of`].

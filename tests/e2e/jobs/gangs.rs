@@ -50,6 +50,69 @@ async fn ranks_start_in_one_domain_and_restart_together() {
     assert!(logs.ends_with("0 of 2 at 127.0.0.1\n\n==> rank 1 <==\n1 of 2 at 127.0.0.1\n"), "{logs}");
 }
 
+/// Each rank saves a shard and a file whose name all use. The second run saves again, and the third returns what it finds.
+const SHARDED: &str = "r=$CAUSEWAY_RANK; n=$(($(cat state/step 2>/dev/null || echo 0) + 1)); mkdir -p state out; \
+    if [ $n = 3 ]; then cat state/shard-* state/own > out/seen-$r; echo $r > out/own; [ $r = 0 ] || echo one > last; exit; fi; \
+    echo $n.$r > state/shard-$r; echo own $r > state/own; echo $n > state/step; \
+    touch started; until [ -s go ]; do sleep 0.05; done; exit $(cat go)";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checkpoints_and_outputs_have_the_files_of_every_rank() {
+    let (ring, _port) = one_node().await;
+    let [a, b] = ["a", "b"].map(|name| Machine::join(&ring, name, &invite(&ring)));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    let mut task = shell_task("sharded", SHARDED, &[]);
+    (task["ranks"], task["resources"]["storage"], task["max_runtime"]) = (json!(2), json!("20 MiB"), json!("10m"));
+    (task["outputs"], task["checkpoint"]) = (json!([{ "path": "out/" }, { "path": "last" }]), json!("state"));
+    task["retry"] = json!({ "max_attempts": 3, "on_exit": [75] });
+    let task = submit(&ring.client(0).unwrap(), &task, "sharded").await.unwrap();
+    let id = task["id"].as_str().unwrap();
+    // The first run ends after a periodic checkpoint, and the second before one.
+    let is_saved = || cli(&ring, &format!("task checkpoint {id} --output first")).output().unwrap().status.success();
+    until(WAIT_TIMEOUT, || async { is_saved() }).await.unwrap();
+    finish([&a, &b], ["75", "75"]).await;
+    finish([&a, &b], ["0", "75"]).await;
+    succeeded(&ring, id).await;
+    ok(&ring, &format!("task artifacts {id} --output results"));
+    let read = |path: &str| std::fs::read_to_string(ring.folder().join(path)).unwrap_or_else(|_| format!("no {path}"));
+    let paths = ["first/shard-1", "results/out/seen-0", "results/out/seen-1", "results/last"];
+    assert_eq!(paths.map(read), ["1.1\n", "2.0\n2.1\nown 0\n", "2.0\n2.1\nown 1\n", "one\n"]);
+    assert_eq!(["results/out/own", "results/out/.causeway-ranks/1/own"].map(read), ["0\n", "1\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_short_task_passes_a_gang_that_waits() {
+    let (ring, _port) = one_node().await;
+    let [a, b] = ["a", "b"].map(|name| Machine::join(&ring, name, &invite(&ring)));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    let client = ring.client(0).unwrap();
+    let run = async |name: &str, ranks: u32, limit: &str, script: &str| {
+        let mut task = shell_task(name, script, &[]);
+        (task["ranks"], task["resources"]["cpu"], task["max_runtime"]) = (json!(ranks), json!(1), json!(limit));
+        // With a higher priority, the gang's reservation does not depend on the run times seen so far.
+        task["priority"] = json!(if ranks > 1 { 60 } else { 50 });
+        submit(&client, &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
+    };
+    let explains = async |id: &str, text: &str| {
+        let explained = || ok(&ring, &format!("task explain {id}"));
+        let shown = until(WAIT_TIMEOUT, || async { explained().contains(text) }).await;
+        assert!(shown.is_ok(), "{text:?} is not in {}", explained());
+    };
+    run("first", 1, "1h", "touch out started; until [ -e go ]; do sleep 0.05; done").await;
+    until(WAIT_TIMEOUT, || async { a.runs().len() + b.runs().len() == 1 }).await.unwrap();
+    let gang = run("gang", 2, "10m", "touch out").await;
+    explains(&gang, "expects to start it in").await;
+    let long = run("long", 1, "2h", "touch out").await;
+    explains(&long, "reserved for another task").await;
+    succeeded(&ring, &run("short", 1, "1m", "touch out").await).await;
+    for id in [&gang, &long] {
+        assert_eq!(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["state"], "pending");
+    }
+    std::fs::write([a.runs(), b.runs()].concat()[0].join("go"), "").unwrap();
+    succeeded(&ring, &gang).await;
+    succeeded(&ring, &long).await;
+}
+
 /// Each rank sees only its own data, so only averaged gradients find both weights. Rank 1 dies in the first run.
 const TRAINING: &str = r#"
 import os, torch, torch.distributed as dist

@@ -17,6 +17,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
@@ -378,6 +379,14 @@ impl Adapter for LocalAdapter {
             let _ = self.inner.send(&folder::name_of(&key), Control::Release);
         }
         Ok(has_reached)
+    }
+
+    async fn rank_checkpoint(&self, key: RunKey) -> Result<RankCheckpoint, AdapterError> {
+        let has_ended = self.status(key).await?.is_none_or(|status| matches!(status.state, RunState::Ended(_)));
+        let mut rank = adapter_files::checkpoint::of_rank(&self.folder(key))
+            .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the checkpoint: {error}")))?;
+        rank.has_ended = has_ended;
+        Ok(rank)
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {

@@ -91,6 +91,11 @@ impl RunRecord {
         self.request.env.contains_key(adapter_contract::gang::RANKS_VARIABLE)
     }
 
+    /// Its number in its gang.
+    pub fn rank(&self) -> Option<u32> {
+        self.request.env.get(adapter_contract::gang::RANK_VARIABLE).filter(|_| self.is_rank())?.parse().ok()
+    }
+
     /// The name of its cgroup. The ranks of a gang have the same key, and their workers may share a machine.
     pub fn group_name(&self) -> String {
         let rank = self.request.env.get(adapter_contract::gang::RANK_VARIABLE).and_then(|it| it.parse::<u32>().ok());

@@ -9,6 +9,7 @@
 use super::tree::{Folder, Resolved, kind};
 use super::{ArchiveError, Limits, is_safe_link};
 use crate::folder::Hashing;
+use crate::ranks::Rank;
 use cpi::ids::ContentDigest;
 use rustix::fs::FileType;
 use std::ffi::OsStr;
@@ -109,12 +110,14 @@ pub(crate) struct Packer<W: Write> {
     scopes: Vec<Folder>,
     /// Whether a link without a target is left out even if it points into the archive.
     pub skips_broken_links: bool,
+    /// Limits the files to this rank's part.
+    pub rank: Option<Rank>,
 }
 
 impl<W: Write> Packer<W> {
     pub fn new(out: W, limits: Limits) -> Self {
         let tar = tar::Builder::new(BufWriter::with_capacity(256 << 10, out));
-        Self { tar, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false }
+        Self { tar, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false, rank: None }
     }
 
     pub fn finish(self) -> Result<Packed, ArchiveError> {
@@ -184,8 +187,11 @@ impl<W: Write> Packer<W> {
 
     fn file(&mut self, folder: &Folder, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
         let (file, meta) = folder.open(name).map_err(|error| ArchiveError::io(&folder.path().join(name), error))?;
-        self.admit(meta.len())?;
         let mut header = header(EntryType::Regular, meta.mode(), meta.len(), mtime(&meta));
+        if self.rank.is_some_and(|rank| !rank.includes(&meta, &mut header)) {
+            return Ok(());
+        }
+        self.admit(meta.len())?;
         // The header promises this length, so a file that shrinks is padded.
         let content = (&file).chain(io::repeat(0)).take(meta.len());
         let content = io::BufReader::with_capacity(meta.len().clamp(1, 256 << 10) as usize, content);

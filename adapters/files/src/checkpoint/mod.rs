@@ -19,8 +19,10 @@ mod tree;
 pub use damage::Ending;
 pub use monitor::Monitor;
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
-pub use schedule::{Attempt, Schedule};
+pub use schedule::{Attempt, Schedule, interval_ms};
 
+use crate::ranks::Rank;
+use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{CheckpointFound, RunCheckpoint};
 use baseline::{Baseline, series_of};
 use cpi::ids::ContentDigest;
@@ -33,6 +35,8 @@ use tree::{Entry, Listing, Writers};
 
 const STATE: &str = "checkpoint.json";
 const DRAFT: &str = "checkpoint.draft";
+/// Exists while a rank's folder has changes, other than to logs, that its latest checkpoint lacks.
+const BEHIND: &str = "checkpoint.behind";
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +56,10 @@ struct State {
     #[serde(default)]
     baseline: Baseline,
     draft: Option<Draft>,
+    /// The fingerprint without logs, and how many checkpoints have changed it.
+    contents: Option<ContentDigest>,
+    #[serde(default)]
+    saves: u64,
 }
 
 impl State {
@@ -68,6 +76,7 @@ struct Draft {
     digest: ContentDigest,
     size_bytes: u64,
     fingerprint: ContentDigest,
+    contents: Option<ContentDigest>,
     baseline: Baseline,
     hold: Option<Hold>,
 }
@@ -104,6 +113,7 @@ pub struct Checkpoints {
     quiet: Duration,
     every_ms: u64,
     observed: Observations,
+    rank: Option<Rank>,
 }
 
 impl Checkpoints {
@@ -119,6 +129,7 @@ impl Checkpoints {
             quiet: quiet_time(checkpoint.every_ms),
             every_ms: checkpoint.every_ms,
             observed: Observations::default(),
+            rank: None,
         }
     }
 
@@ -129,6 +140,13 @@ impl Checkpoints {
         self
     }
 
+    /// Saves only this rank's part, for [`crate::ranks::combine`].
+    #[must_use]
+    pub fn of_rank(mut self, rank: Option<Rank>) -> Self {
+        self.rank = rank;
+        self
+    }
+
     /// Treats the folder's present contents as saved. Call this before the command starts, so that a restored
     /// checkpoint is not copied again.
     pub fn skip_current(&self) -> io::Result<()> {
@@ -136,12 +154,35 @@ impl Checkpoints {
     }
 
     fn begin(&self, is_restored: bool) -> io::Result<()> {
-        let listing = self.list(&Writers::new())?;
+        let mut listing = self.list(&Writers::new())?;
+        // Rank 0 packs what it inherits at once, because the other ranks' archives lack it.
+        let fingerprint = self.rank.is_none_or(|rank| rank.number > 0).then(|| listing.fingerprint(true));
+        let contents = Some(listing.fingerprint(false));
+        if let Some(rank) = self.rank {
+            restore::take_variants(&self.root, &self.path, rank.number)?;
+            listing = self.list(&Writers::new())?;
+        }
         let mut baseline = Baseline::of(listing.entries.iter());
         if !is_restored {
             baseline.series.clear();
         }
-        self.write_state(&State { fingerprint: Some(listing.fingerprint(true)), baseline, ..read_state(&self.store)? })
+        self.write_state(&State { fingerprint, contents, baseline, ..read_state(&self.store)? })
+    }
+
+    /// On a rank, records for [`of_rank`] whether the folder has changes that are not saved, and returns that.
+    fn note_behind(&self, listing: &Listing) -> io::Result<bool> {
+        if self.rank.is_none() {
+            return Ok(false);
+        }
+        let (state, marker) = (read_state(&self.store)?, self.store.join(BEHIND));
+        let is_new = state.fingerprint.is_none() || state.contents != Some(listing.fingerprint(false));
+        let is_behind = is_new && state.lacks(listing);
+        match (is_behind, marker.exists()) {
+            (true, false) => std::fs::write(marker, "")?,
+            (false, true) => std::fs::remove_file(marker)?,
+            _ => {}
+        }
+        Ok(is_behind)
     }
 
     /// Saves the folder if it has changed, and publishes it at once. Blocks. `pids` lists the run's processes.
@@ -269,15 +310,16 @@ impl Checkpoints {
         }
         let path = self.store.join(DRAFT);
         let (digest, size_bytes) =
-            listing.pack(&path, &self.inside).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+            listing.pack(&path, &self.inside, self.rank).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
         let baseline = Baseline::of(listing.entries.iter());
-        Ok(Draft { digest, size_bytes, fingerprint: listing.fingerprint(true), baseline, hold: None })
+        let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.fingerprint(false)));
+        Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None })
     }
 
     /// Makes the draft, if there is one, the latest checkpoint.
     fn publish(&self) -> io::Result<Outcome> {
-        let State { latest, draft, .. } = read_state(&self.store)?;
-        let Some(Draft { digest, size_bytes, fingerprint, baseline, .. }) = draft else {
+        let State { latest, draft, contents: before, saves, .. } = read_state(&self.store)?;
+        let Some(Draft { digest, size_bytes, fingerprint, contents, baseline, .. }) = draft else {
             return Ok(Outcome::Unchanged);
         };
         let sequence = latest.map_or(1, |latest| latest.sequence + 1);
@@ -291,6 +333,8 @@ impl Checkpoints {
             fingerprint: Some(fingerprint),
             baseline,
             draft: None,
+            contents,
+            saves: saves + u64::from(contents != before),
         })?;
         Ok(Outcome::Saved(found))
     }
@@ -317,6 +361,16 @@ fn quiet_time(interval_ms: u64) -> Duration {
 /// Returns the latest checkpoint in `store`.
 pub fn latest(store: &Path) -> io::Result<Option<CheckpointFound>> {
     Ok(read_state(store)?.latest)
+}
+
+/// Returns the state of the checkpoints of the rank that keeps them in `store`.
+pub fn of_rank(store: &Path) -> io::Result<RankCheckpoint> {
+    // In this order, because the marker is removed after the state is written.
+    let mut rank = RankCheckpoint::default();
+    rank.is_behind = store.join(BEHIND).exists();
+    let state = read_state(store)?;
+    (rank.sequence, rank.saves) = (state.latest.map_or(0, |latest| latest.sequence), state.saves);
+    Ok(rank)
 }
 
 fn read_state(store: &Path) -> io::Result<State> {

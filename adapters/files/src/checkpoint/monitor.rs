@@ -30,6 +30,8 @@ pub struct Monitor {
     busy: PathBuf,
     error: Option<String>,
     warning: Option<String>,
+    /// The attempt for the present changes has been brought forward.
+    is_hastened: bool,
 }
 
 impl Monitor {
@@ -48,6 +50,7 @@ impl Monitor {
             busy: PathBuf::new(),
             error: None,
             warning: None,
+            is_hastened: false,
         }
     }
 
@@ -85,11 +88,18 @@ impl Monitor {
         let age_ms = now_ms.saturating_sub(self.began_ms);
         let interval_ms = self.schedule.adapt(self.every_ms, age_ms, listing.bytes());
         self.checkpoints.quiet = super::quiet_time(interval_ms);
-        match self.checkpoints.review(&listing, SystemTime::now())? {
+        let review = self.checkpoints.review(&listing, SystemTime::now())?;
+        let is_behind = self.checkpoints.note_behind(&listing)?;
+        self.is_hastened &= is_behind && !matches!(review, Review::Published);
+        match review {
             Review::Waiting => return Ok(None),
             Review::Published => self.schedule.finished(false, self.staged_ms),
             Review::Discarded => self.schedule.found_busy(self.staged_ms),
             Review::NoDraft => {}
+        }
+        // Ranks pack every save, so that all have the same one. Their node keeps to the interval.
+        if is_behind && !std::mem::replace(&mut self.is_hastened, true) {
+            self.schedule.hasten(self.staged_ms);
         }
         let state = read_state(&self.checkpoints.store)?;
         if !state.lacks(&listing) {
@@ -97,7 +107,10 @@ impl Monitor {
             let why = self.why_empty(&listing).or_else(|| {
                 (state.latest.is_none() && !state.baseline.exists()).then(|| self.about("holds only the task's inputs"))
             });
-            self.warning = why.filter(|_| is_late).map(|why| format!("no checkpoint is being saved: {why}"));
+            // Only rank 0 is expected to save.
+            self.warning = why
+                .filter(|_| is_late && !self.is_other_rank())
+                .map(|why| format!("no checkpoint is being saved: {why}"));
             self.schedule.found_idle();
             return Ok(None);
         }
@@ -117,6 +130,10 @@ impl Monitor {
         if self.warning.is_none() {
             self.busy = path;
         }
+    }
+
+    fn is_other_rank(&self) -> bool {
+        self.checkpoints.rank.is_some_and(|rank| rank.number > 0)
     }
 
     fn about(&self, fact: &str) -> String {
@@ -167,7 +184,10 @@ impl Monitor {
     pub fn finish(&mut self, ending: Ending) -> Option<String> {
         let saved = self.checkpoints.list(&tree::Writers::new()).and_then(|listing| {
             self.checkpoints.observed.update(&listing, &[], false);
-            Ok((self.why_empty(&listing), self.checkpoints.finish(ending)?))
+            self.checkpoints.note_behind(&listing)?;
+            let finished = self.checkpoints.finish(ending)?;
+            self.checkpoints.note_behind(&listing)?;
+            Ok((self.why_empty(&listing).filter(|_| !self.is_other_rank()), finished))
         });
         match saved {
             Ok((Some(why), _)) => Some(format!("no checkpoint was saved at the end: {why}")),

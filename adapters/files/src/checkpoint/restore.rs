@@ -1,10 +1,14 @@
 //! Gives a restored checkpoint precedence over the inputs: its folder holds what was saved, and nothing else.
 
+use super::tree::{Listing, Writers, open};
 use crate::archive::tree::{Folder, kind};
 use crate::archive::{ArchiveError, is_safe_link};
+use crate::ranks::VARIANTS;
 use adapter_contract::job::{RunArchive, RunOptions};
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::Errno;
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
 /// The input that holds a restored checkpoint. It is the last of a run's archives.
@@ -44,4 +48,30 @@ fn clear(folder: &Folder, depth: usize) -> Result<(), ArchiveError> {
         }
     }
     Ok(())
+}
+
+/// Gives a rank back its own versions of the files that differed between ranks, and deletes those of the others. They
+/// then count as written by it, as do rank 0's files of the same names, so that the next checkpoint has them all again.
+pub(super) fn take_variants(root: &Path, path: &Path, rank: u32) -> io::Result<()> {
+    let variants = Listing::of(root, &path.join(VARIANTS), &Writers::new())?;
+    if !variants.exists() {
+        return Ok(());
+    }
+    let top = open(&File::open(root)?, path)?;
+    for entry in variants.entries.iter().rev() {
+        let (Some(parent), Some(name)) = (entry.path.parent(), entry.path.file_name()) else { continue };
+        let from = open(&top, &Path::new(VARIANTS).join(parent))?;
+        // The first name of a path is the rank's number.
+        let to = open(&top, &parent.iter().skip(1).collect::<std::path::PathBuf>()).ok().filter(|_| !entry.is_folder());
+        let own = to.as_ref().filter(|_| entry.path.starts_with(rank.to_string()));
+        if own.is_some_and(|to| rustix::fs::renameat(&from, name, to, name).is_ok()) {
+            continue;
+        }
+        if let Some(to) = to.filter(|_| rank == 0) {
+            // Setting its mode again changes only the time of its last change.
+            let _ = open(&to, Path::new(name)).and_then(|file| file.set_permissions(file.metadata()?.permissions()));
+        }
+        rustix::fs::unlinkat(&from, name, if entry.is_folder() { AtFlags::REMOVEDIR } else { AtFlags::empty() })?;
+    }
+    Ok(rustix::fs::unlinkat(&top, VARIANTS, AtFlags::REMOVEDIR)?)
 }

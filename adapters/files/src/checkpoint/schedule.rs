@@ -10,6 +10,11 @@ const EARLY_MS_MIN: u64 = 3000;
 /// The rate at which a checkpoint is assumed to be written and copied: 20 MB/s.
 const BYTES_PER_MS: u64 = 20_000;
 
+/// The time between the checkpoints of a run of this age, whose folder has this size. It is at most `every_ms`.
+pub fn interval_ms(every_ms: u64, age_ms: u64, bytes: u64) -> u64 {
+    (age_ms / AGE_DIVISOR).max(EARLY_MS_MIN).max(bytes / BYTES_PER_MS).min(every_ms)
+}
+
 /// How to make an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
@@ -56,8 +61,13 @@ impl Schedule {
     /// Sets the interval for a run of this age whose folder has this size, and returns it. It is at most `every_ms`.
     pub(super) fn adapt(&mut self, every_ms: u64, age_ms: u64, bytes: u64) -> u64 {
         self.writing_ms = (bytes / BYTES_PER_MS).min(every_ms);
-        self.every_ms = (age_ms / AGE_DIVISOR).max(EARLY_MS_MIN).max(self.writing_ms).min(every_ms);
+        self.every_ms = interval_ms(every_ms, age_ms, bytes);
         self.every_ms
+    }
+
+    /// Makes the next attempt due at the shortest interval after the one at `last_ms`.
+    pub(super) fn hasten(&mut self, last_ms: u64) {
+        self.due_ms = self.due_ms.min(last_ms.saturating_add(EARLY_MS_MIN));
     }
 
     /// Records that the folder is busy. An attempt stays due.

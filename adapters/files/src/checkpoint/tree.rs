@@ -2,6 +2,7 @@
 //! opened one name at a time, relative to its parent's descriptor.
 
 use super::formats::{self, Content};
+use crate::ranks::Rank;
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
@@ -162,7 +163,7 @@ impl Listing {
 
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
     /// absolute path for the run is `inside`, are left out: they could not be restored.
-    pub fn pack(&self, archive: &Path, inside: &Path) -> io::Result<(ContentDigest, u64)> {
+    pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
         let folder = self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let file = Hashing { file: File::create(archive)?, hash: Sha256::new(), bytes: 0 };
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
@@ -171,6 +172,9 @@ impl Listing {
             header.set_mode(meta.mode() & 0o777);
             header.set_mtime(meta.mtime().try_into().unwrap_or(0));
             header.set_size(0);
+            if rank.is_some_and(|rank| !rank.includes(meta, &mut header)) {
+                continue;
+            }
             if meta.is_dir() {
                 header.set_entry_type(tar::EntryType::Directory);
                 tar.append_data(&mut header, path, io::empty())?;
@@ -196,7 +200,7 @@ impl Listing {
     }
 }
 
-fn open(folder: &File, path: &Path) -> io::Result<File> {
+pub(super) fn open(folder: &File, path: &Path) -> io::Result<File> {
     // Without O_NONBLOCK, opening a FIFO would wait for a writer.
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     path.components().try_fold(folder.try_clone()?, |parent, part| match part {

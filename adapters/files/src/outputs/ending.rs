@@ -5,6 +5,7 @@ use super::left_behind::{self, Covered};
 use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
 use super::{Collected, collect_with_report, is_result_of};
 use crate::limits::LimitHit;
+use crate::ranks::Rank;
 use crate::remote::{UploadEvent, UploadOutcome};
 use adapter_contract::contract::{OutputFound, RunOutput};
 use adapter_contract::job::RunOptions;
@@ -41,6 +42,8 @@ pub struct Ending {
     pub file_bytes_max: u64,
     /// Bounds the total length of what is returned, as a runner's gateway does.
     pub sent_bytes_max: u64,
+    /// Set if its folders will be combined with those of other ranks.
+    pub rank: Option<Rank>,
 }
 
 impl Ending {
@@ -60,6 +63,7 @@ impl Ending {
             volumes: Vec::new(),
             file_bytes_max: u64::MAX,
             sent_bytes_max: u64::MAX,
+            rank: None,
         }
     }
 
@@ -83,7 +87,8 @@ impl Ending {
                 wanted.push(RunOutput { path: upload.path.clone(), optional: true });
             }
         }
-        let mut all = collect_with_report(&self.work, &wanted, &self.archives, self.file_bytes_max, &mut report);
+        let mut all =
+            collect_with_report(&self.work, &wanted, &self.archives, (self.file_bytes_max, self.rank), &mut report);
         let bytes_left = self.fit(&mut all, &mut report);
         let is_returned = self.note_uploads(&unsent, &mut all, &mut report);
         let upload_failure = self.upload_failure.clone().map(|reason| final_reason(reason, is_returned));
@@ -185,7 +190,8 @@ fn final_reason(reason: Reason, is_returned: bool) -> Reason {
     Reason::new(code, format!("an upload failed, so the output is in `task artifacts` instead: {}", reason.detail))
 }
 
-fn write_report(report: &Report, archives: &Path, bytes_max: u64) -> io::Result<OutputFound> {
+/// Writes a report into the folder `archives`, unless it is longer than `bytes_max`.
+pub fn write_report(report: &Report, archives: &Path, bytes_max: u64) -> io::Result<OutputFound> {
     let (json, source) = (serde_json::to_vec(report)?, archives.join(REPORT_OUTPUT));
     let size_bytes = json.len() as u64;
     if size_bytes > bytes_max {

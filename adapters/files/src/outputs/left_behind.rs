@@ -19,7 +19,7 @@ use std::path::{Component, Path, PathBuf};
 const BYTES_MAX: u64 = 256 << 30;
 /// Of more files than this, the largest are kept.
 const FILES_MAX: usize = 100_000;
-const NAMED_MAX: usize = 20;
+pub(super) const NAMED_MAX: usize = 20;
 /// Entries that one walk examines.
 const VISITS_MAX: u64 = 4 * ENTRIES_MAX;
 /// An upper bound on what tar adds to an entry besides its path, and to an archive.

@@ -25,6 +25,11 @@ pub fn archive_folder(declared: &str) -> &str {
     if folder.is_empty() { "." } else { folder }
 }
 
+/// Whether `returned` is named like an archive.
+pub fn is_archive(returned: &str) -> bool {
+    returned.ends_with(SUFFIX)
+}
+
 /// Whether `returned` is the output `declared`, as a file or as an archive.
 pub fn is_result_of(declared: &str, returned: &str) -> bool {
     returned == declared || (returned.ends_with(SUFFIX) && returned == archive_name(declared))

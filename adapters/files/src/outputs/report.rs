@@ -50,6 +50,27 @@ impl Report {
         self.kept = Some(KeptArchive { digest: archive.digest, size_bytes: archive.size_bytes, for_ms });
     }
 
+    /// Adds the report of another rank of the same run.
+    pub fn add_rank(&mut self, rank: usize, other: Self) {
+        for note in other.outputs {
+            self.note(&note.path, note.kind, &format!("rank {rank}: {}", note.detail));
+        }
+        if self.limits.is_empty() {
+            self.limits = other.limits;
+        }
+        let Some(other) = other.left_behind else { return };
+        let all = self.left_behind.get_or_insert_default();
+        all.files = all.files.saturating_add(other.files);
+        all.size_bytes = all.size_bytes.saturating_add(other.size_bytes);
+        all.kept_files = all.kept_files.saturating_add(other.kept_files);
+        all.kept_bytes = all.kept_bytes.saturating_add(other.kept_bytes);
+        all.bytes_max = all.bytes_max.saturating_add(other.bytes_max);
+        all.problem = all.problem.take().or(other.problem);
+        all.largest.extend(other.largest);
+        all.largest.sort_by_key(|file| std::cmp::Reverse(file.size_bytes));
+        all.largest.truncate(super::left_behind::NAMED_MAX);
+    }
+
     /// Adds a note about the output `path`, within the bounds of a report.
     pub fn note(&mut self, path: &str, kind: NoteKind, detail: &str) {
         if self.outputs.iter().filter(|note| note.kind == kind).count() < NOTES_MAX {

@@ -2,6 +2,7 @@
 
 use super::service::{Answer, Service, key};
 use crate::wire::{proto, status_of};
+use adapter_contract::gang::RankCheckpoint;
 use tonic::{Request, Response};
 
 #[tonic::async_trait]
@@ -16,5 +17,12 @@ impl proto::host_server::Host for Service {
         let key = key(asked.key)?;
         let reached = adapter.barrier(key, asked.release).await.map_err(|error| status_of(&error))?;
         Ok(Response::new(proto::BarrierReply { reached }))
+    }
+
+    async fn get_rank_checkpoint(&self, request: Request<proto::RunKey>) -> Answer<proto::RankCheckpoint> {
+        let (adapter, key) = (self.adapter()?, key(Some(request.into_inner()))?);
+        let RankCheckpoint { sequence, saves, is_behind, has_ended, .. } =
+            adapter.rank_checkpoint(key).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::RankCheckpoint { sequence, saves, is_behind, has_ended }))
     }
 }

@@ -184,6 +184,11 @@ impl Negotiator {
         self.origin.set_bought(now, bookings);
     }
 
+    /// Why a project cannot run this task document on the booking that it names, if it names one.
+    pub fn booking_refusal(&self, project: &str, document: &[u8]) -> Option<Reason> {
+        self.origin.booking_refusal(project, &booking_of(document)?, document)
+    }
+
     /// Deducts the price of a booking from what a project's hard budgets leave.
     ///
     /// # Errors

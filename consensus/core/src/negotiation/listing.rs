@@ -5,7 +5,7 @@ use super::negotiator::Negotiator;
 use super::provider::Provider;
 use super::record::LeasePhase;
 use crate::catalogue::{Catalogue, ClassEntry, ClassStatus, Listing, PoolDetails, PoolEntry, PoolStatus};
-use crate::catalogue::{ShapeStatus, Supply, Update};
+use crate::catalogue::{Room, ShapeStatus, Supply, Update};
 use crate::time::Now;
 use cpi::identifier::Cpi;
 use cpi::resource::{PoolSpec, Quantity};
@@ -121,14 +121,20 @@ fn status(provider: &Provider, pool: u16, spec: &PoolSpec) -> PoolStatus {
     let classes = (0..=u16::MAX).zip(&spec.classes).map(|(class, declared)| {
         let is_closed = restrictions.closes_class(&spec.name, &declared.name);
         let if_open = |free| if is_closed { Quantity::default() } else { free };
-        let (whole_chips, chip_tenths) = capacity.chips_free(pool, class);
+        let all = Room { free: capacity.free(pool, class), largest_fit: capacity.largest_fit(pool, class) };
+        // Booked servers are not free. Like those of spot runs, they are room that some tasks can get.
+        let unbooked = provider.unbooked((pool, class));
+        let (open, reclaimable) =
+            (unbooked.unwrap_or(all), provider.reclaimable(pool, class).or(unbooked.map(|_| all)));
+        let is_sold_out = unbooked.is_some_and(|room| room.free.chip_milli == 0);
+        let (whole_chips, chip_tenths) = if is_sold_out { (0, 0) } else { capacity.chips_free(pool, class) };
         ClassStatus {
             servers: capacity.open_servers(pool, class),
-            free: if_open(capacity.free(pool, class)),
-            largest_fit: if_open(capacity.largest_fit(pool, class)),
+            free: if_open(open.free),
+            largest_fit: if_open(open.largest_fit),
             whole_chips,
             chip_tenths,
-            reclaimable: provider.reclaimable(pool, class).filter(|_| !is_closed),
+            reclaimable: reclaimable.filter(|_| !is_closed),
         }
     });
     PoolStatus {

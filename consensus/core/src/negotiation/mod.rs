@@ -44,6 +44,7 @@ mod features;
 mod forecast;
 mod frame;
 mod funds;
+mod history;
 mod input;
 mod keeping;
 mod listing;
@@ -106,6 +107,7 @@ pub use frame::{
     open_extended_frame, open_frame, seal_extended_frames, seal_frames,
 };
 pub use funds::{Funds, HeldRuns};
+pub use history::QueueHistory;
 pub use input::{Input, PlanRequest, RunNotice, Submission};
 pub use message::{
     Accepted, Adopt, Ask, AskMode, Attempt, Award, CURRENCY_BYTES_MAX, ClassUpdate, Decline, Ended, Limits, Message,

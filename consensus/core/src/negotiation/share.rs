@@ -61,6 +61,18 @@ impl Account {
         self.history = sum.saturating_mul(AVERAGE_MS) / (AVERAGE_MS + elapsed_ms);
     }
 
+    /// The moving average, unless it is 0.
+    pub fn past_use(&self) -> Option<u128> {
+        (self.history > 0).then_some(self.history)
+    }
+
+    /// Sets the moving average to what was stored `age_ms` ago.
+    pub fn restore_use(&mut self, past_use: u128, age_ms: u64) {
+        // In steps, as it would have faded.
+        let step_ms = u128::from(age_ms / 64);
+        self.history = (0..64).fold(past_use, |rest, _| rest.saturating_mul(AVERAGE_MS) / (AVERAGE_MS + step_ms));
+    }
+
     /// Recent use per weight. The lowest is served first.
     pub fn load(&self) -> u128 {
         self.history.saturating_add(self.cost * LOOKAHEAD_MS) / u128::from(self.quota.weight.unwrap_or(1).max(1))
@@ -82,5 +94,7 @@ mod tests {
         let before = account.load();
         (0..1_440).for_each(|_| account.sample(60_000));
         assert_eq!((account.usage, (account.load() * 100 + before / 2) / before), (Usage::default(), 50));
+        account.restore_use(before, 86_400_000);
+        assert_eq!((account.load() * 100 + before / 2) / before, 50);
     }
 }

@@ -4,7 +4,7 @@ use super::selling::{CHANGE, Request, Response};
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
-use consensus_billing::SignedBooking;
+use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder, price_of};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -28,6 +28,9 @@ pub(super) const CALLS_MAX: usize = 32;
 pub(super) struct Bought {
     pub project: String,
     pub name: String,
+    /// Who ordered it.
+    #[serde(default)]
+    pub user: String,
     pub provider: MemberId,
     /// The latest order.
     pub order: BookingOrder,
@@ -46,10 +49,11 @@ pub(super) struct Bought {
 }
 
 impl Bought {
-    pub fn new(project: &str, name: &str, provider: MemberId, order: BookingOrder) -> Self {
+    pub fn new((project, user): (&str, &str), name: &str, provider: MemberId, order: BookingOrder) -> Self {
         Self {
             project: project.to_owned(),
             name: name.to_owned(),
+            user: user.to_owned(),
             provider,
             pending: Some(Request::Order(order.clone())),
             order,
@@ -88,7 +92,7 @@ impl Bought {
     }
 
     /// Applies the provider's response to `request`.
-    fn apply(&mut self, request: &Request, response: Result<Response, CallError>) {
+    pub fn apply(&mut self, request: &Request, response: Result<Response, CallError>) {
         let is_pending = self.pending.as_ref() == Some(request);
         let Response { booking, refusal, copy } = match response {
             Ok(response) => response,
@@ -129,7 +133,7 @@ fn conflict(detail: impl Into<String>) -> ApiError {
 }
 
 impl Bookings {
-    async fn store_purchase(&self, rows: &mut Rows<Bought>, row: Bought) -> Result<(), ApiError> {
+    pub(super) async fn store_purchase(&self, rows: &mut Rows<Bought>, row: Bought) -> Result<(), ApiError> {
         let id = row.order.id;
         if rows.get(&id).is_none_or(|known| Bought { read_at: row.read_at, ..known.clone() } != row) {
             BOUGHT.store(self.records(), &id, &row).await.map_err(unstored)?;
@@ -155,7 +159,9 @@ impl Bookings {
         let row = self.bought.lock().await.get(&id).cloned();
         let mut row = row.ok_or_else(|| ApiError::not_found("booking"))?;
         let request = row.pending.clone().unwrap_or(Request::Read(id));
-        let response = self.mesh.call(CHANGE, row.provider, &request).await;
+        let record = Bought { pending: None, copy: None, problem: None, is_billed: false, ..row.clone() };
+        let change = (request.clone(), SignedPurchase::new(&self.identity, &record));
+        let response = self.mesh.call(CHANGE, row.provider, &change).await;
         let mut rows = self.bought.lock().await;
         row = rows.get(&id).cloned().unwrap_or(row);
         row.apply(&request, response);

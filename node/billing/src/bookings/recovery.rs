@@ -1,10 +1,12 @@
-//! After a restore, the provider takes back what it signed for its buyers, and sells nothing until it has heard them all.
+//! After a restore, a region takes back what it signed: its sales from the buyers, and its purchases from the providers.
+//! It sells nothing until every buyer has responded.
 
 use super::Bookings;
-use super::selling::{Request, SOLD, Sold};
-use consensus_billing::SignedBooking;
+use super::buying::Bought;
+use super::selling::{Request, Response, SOLD, replacing};
+use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::Booking;
-use cpi::ids::MemberId;
+use cpi::ids::{MemberId, TaskId};
 use node_api::problem::{ApiError, Code};
 use node_mesh::{CallError, Endpoint, StreamClass};
 use std::error::Error;
@@ -12,6 +14,12 @@ use std::error::Error;
 const COPIES: Endpoint<(), Vec<SignedBooking>> = Endpoint::new("bookings.copies").bytes_max(1 << 10, 2 << 20);
 /// Maximum number of copies that a buyer returns, those that end last.
 const COPIES_MAX: usize = 1_000;
+/// The caller's purchases after an id, each with the present state of its booking.
+const PURCHASES: Endpoint<Option<TaskId>, Vec<(TaskId, SignedPurchase, Response)>> =
+    Endpoint::new("bookings.purchases").bytes_max(1 << 10, 2 << 20);
+const PURCHASES_PER_PAGE: usize = 10;
+
+type Failure = Box<dyn Error + Send + Sync>;
 
 /// Orders the states of one booking: it is extended, and perhaps cancelled at last.
 fn progress(booking: &Booking) -> (usize, bool) {
@@ -25,6 +33,20 @@ impl Bookings {
             let mut found: Vec<_> = rows.values().filter(|row| row.provider == provider).collect();
             found.sort_by_key(|row| row.order.until);
             Ok::<_, String>(found.iter().rev().filter_map(|row| row.copy.clone()).take(COPIES_MAX).collect())
+        });
+        self.mesh.serve(PURCHASES, self.clone(), |this, buyer, after: Option<TaskId>| async move {
+            let (rows, mut page) = (this.sold.lock().await, Vec::new());
+            for (id, row) in rows.iter() {
+                let is_own = row.booking.as_ref().is_some_and(|booking| booking.buyer == buyer);
+                if let Some(purchase) = &row.purchase
+                    && is_own
+                    && Some(*id) > after
+                    && page.len() < PURCHASES_PER_PAGE
+                {
+                    page.push((*id, purchase.clone(), this.response(row.booking.clone(), None)));
+                }
+            }
+            Ok::<_, String>(page)
         });
     }
 
@@ -41,12 +63,64 @@ impl Bookings {
         Err(ApiError::new(Code::Unavailable, format!("the provider was restored, and has yet to hear from {region}")))
     }
 
-    /// Fetches, verifies and stores the sales to `buyer` that are later than the stored ones. Call it before that
+    /// Fetches, verifies and stores the bookings with `member` that are later than the stored ones. Call it before that
     /// region's receipts are recovered.
     ///
     /// # Errors
-    /// The buyer does not respond, or the sales cannot be stored. The call can be repeated.
-    pub async fn recover(&self, buyer: MemberId) -> Result<(), Box<dyn Error + Send + Sync>> {
+    /// It does not respond, or the bookings cannot be stored. The call can be repeated.
+    pub async fn recover(&self, member: MemberId) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.recover_sales(member).await?;
+        self.recover_purchases(member).await
+    }
+
+    async fn recover_purchases(&self, provider: MemberId) -> Result<(), Failure> {
+        let mut after: Option<TaskId> = None;
+        loop {
+            let page = match self.mesh.call(PURCHASES, provider, &after).await {
+                Err(CallError::Unsupported { .. }) => return Ok(()),
+                page => page?,
+            };
+            let last = page.last().map(|(id, ..)| *id);
+            if last <= after {
+                break;
+            }
+            after = last;
+            for (_, purchase, response) in page {
+                self.recover_purchase(provider, &purchase, response).await?;
+            }
+        }
+        if after.is_some() {
+            self.update_purchases().await.map_err(|error| error.detail)?;
+        }
+        Ok(())
+    }
+
+    /// The booking counts only as far as this region's own signed order covers it.
+    async fn recover_purchase(
+        &self,
+        provider: MemberId,
+        purchase: &SignedPurchase,
+        response: Response,
+    ) -> Result<(), Failure> {
+        let (me, federation) = (self.accounts.me, self.accounts.federation);
+        let signed = purchase.verified::<Bought>(&federation, |key| self.accounts.members.may_sign(me, key));
+        let Some(mut row) = signed.filter(|row| row.provider == provider) else { return Ok(()) };
+        let (id, mut rows) = (row.order.id, self.bought.lock().await);
+        if let Some(known) = rows.get(&id) {
+            let is_current = |booking: &Booking| booking.is_cancelled || booking.until() >= row.order.until;
+            if known.booking.as_ref().is_some_and(is_current) {
+                return Ok(());
+            }
+            // It was confirmed or extended since the backup. A cancellation that is still pending stays.
+            row.pending = known.pending.clone().filter(|_| known.is_cancelled);
+            row.is_cancelled |= known.is_cancelled;
+        }
+        row.apply(&Request::Read(id), Ok(response));
+        crate::labels::note_booking(self.records(), id, row.user.clone(), &row.name).await?;
+        Ok(self.store_purchase(&mut rows, row).await.map_err(|error| error.detail)?)
+    }
+
+    async fn recover_sales(&self, buyer: MemberId) -> Result<(), Failure> {
         let copies = match self.mesh.call(COPIES, buyer, &()).await {
             Err(CallError::Unsupported { .. }) => return Ok(()),
             copies => copies?,
@@ -59,7 +133,7 @@ impl Bookings {
             };
             let known = rows.get(&booking.id).and_then(|row| row.booking.as_ref());
             if booking.buyer == buyer && known.is_none_or(|known| progress(known) < progress(&booking)) {
-                let (id, row) = (booking.id, Sold { booking: Some(booking), is_billed: false });
+                let (id, row) = (booking.id, replacing(&rows, booking));
                 SOLD.store(self.records(), &id, &row).await?;
                 rows.insert(id, row);
             }

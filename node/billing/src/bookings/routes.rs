@@ -212,7 +212,7 @@ async fn create(
     id[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
     let (place, span) = ((new.pool, new.class, new.servers), (from, Timestamp(from.0 + new.duration_s * 1000)));
     let order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
-    let (row, user) = (Bought::new(owner.project, &new.name, provider, order), owner.user.to_owned());
+    let (row, user) = (Bought::new((owner.project, owner.user), &new.name, provider, order), owner.user.to_owned());
     let create = async move {
         let row = bookings.create(row, has_start).await?;
         crate::labels::note_booking(bookings.records(), row.order.id, user, &row.name)

@@ -3,7 +3,7 @@
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{detached, unstored};
-use consensus_billing::SignedBooking;
+use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const SOLD: Table<TaskId, Sold> = Table::versioned::<1>(tables::SOLD_BOOKINGS);
 pub(super) const OFFERS: Endpoint<BookingQuery, Vec<Booking>> =
     Endpoint::new("bookings.offers").bytes_max(32 << 10, 1 << 20);
-pub(super) const CHANGE: Endpoint<Request, Response> = Endpoint::new("bookings.change").bytes_max(8 << 10, 1 << 20);
+pub(super) const CHANGE: Endpoint<(Request, SignedPurchase), Response> =
+    Endpoint::new("bookings.change").bytes_max(64 << 10, 1 << 20);
 /// Maximum number of offers in one response.
 const OFFERS_MAX: usize = 100;
 
@@ -25,6 +26,9 @@ pub(super) struct Sold {
     pub booking: Option<Booking>,
     /// Whether billing has closed all its periods.
     pub is_billed: bool,
+    /// The buyer's record at its latest order.
+    #[serde(default)]
+    pub purchase: Option<SignedPurchase>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -45,6 +49,12 @@ pub(super) struct Response {
     pub copy: Option<SignedBooking>,
 }
 
+/// The row for a later state of a booking.
+pub(super) fn replacing(rows: &Rows<Sold>, booking: Booking) -> Sold {
+    let purchase = rows.get(&booking.id).and_then(|row| row.purchase.clone());
+    Sold { booking: Some(booking), is_billed: false, purchase }
+}
+
 /// The bookings that are not over.
 pub(super) fn current(rows: &Rows<Sold>) -> Vec<Booking> {
     rows.values().filter_map(|row| row.booking.as_ref()).filter(|booking| !booking.is_over(now())).cloned().collect()
@@ -56,13 +66,24 @@ impl Bookings {
             let offers = this.negotiate(move |machine, now| machine.booking_offers(now, buyer, &query)).await;
             offers.map(|offers| offers.into_iter().take(OFFERS_MAX).collect()).map_err(|error| error.detail)
         });
-        self.mesh.serve(CHANGE, self.clone(), |this, buyer, request| async move {
-            detached(async move { this.respond(Some(buyer), request).await }).await.map_err(|error| error.detail)
-        });
+        self.mesh.serve(
+            CHANGE,
+            self.clone(),
+            |this, buyer, (request, purchase): (Request, SignedPurchase)| async move {
+                detached(async move { this.respond(Some((buyer, purchase)), request).await })
+                    .await
+                    .map_err(|error| error.detail)
+            },
+        );
     }
 
     /// Handles the request of a buyer or, without one, of this region's operator.
-    pub(super) async fn respond(&self, buyer: Option<MemberId>, request: Request) -> Result<Response, ApiError> {
+    pub(super) async fn respond(
+        &self,
+        buyer: Option<(MemberId, SignedPurchase)>,
+        request: Request,
+    ) -> Result<Response, ApiError> {
+        let (buyer, mut purchase) = buyer.unzip();
         let mut rows = self.sold.lock().await;
         let id = match &request {
             Request::Order(order) => order.id,
@@ -76,6 +97,8 @@ impl Bookings {
         self.check_caught_up(buyer, &request)?;
         let mut refusal = None;
         match request {
+            // A restored provider lacks the buyer's record.
+            Request::Read(_) if booking.is_some() && before.as_ref().is_some_and(|row| row.purchase.is_none()) => {}
             Request::Read(_) => return Ok(self.response(booking, refusal)),
             Request::Cancel(_) => booking.iter_mut().for_each(|booking| booking.cancel(now())),
             Request::Order(_) if before.is_some() && booking.as_ref().is_none_or(|it| it.is_over(now())) => {
@@ -91,8 +114,10 @@ impl Bookings {
             }
         }
         // A refused order is stored too, because a copy of it that is still in flight must not succeed.
-        if before.as_ref().is_none_or(|row| row.booking != booking) {
-            let row = Sold { is_billed: booking.is_none(), booking: booking.clone() };
+        let brings_record = |row: &Sold| booking.is_some() && row.purchase.is_none() && purchase.is_some();
+        if before.as_ref().is_none_or(|row| row.booking != booking || brings_record(row)) {
+            purchase = purchase.or(before.and_then(|row| row.purchase)).filter(|_| booking.is_some());
+            let row = Sold { is_billed: booking.is_none(), booking: booking.clone(), purchase };
             let stored = SOLD.store(self.records(), &id, &row).await;
             if stored.is_ok() {
                 rows.insert(id, row);
@@ -103,7 +128,7 @@ impl Bookings {
         Ok(self.response(booking, refusal))
     }
 
-    fn response(&self, booking: Option<Booking>, refusal: Option<String>) -> Response {
+    pub(super) fn response(&self, booking: Option<Booking>, refusal: Option<String>) -> Response {
         Response { copy: booking.as_ref().map(|booking| SignedBooking::new(&self.identity, booking)), booking, refusal }
     }
 
@@ -120,7 +145,7 @@ impl Bookings {
         }
         self.publish_sales(&rows).await?;
         for booking in self.negotiate(|machine, now| machine.repair_bookings(now)).await? {
-            let (id, row) = (booking.id, Sold { booking: Some(booking), is_billed: false });
+            let (id, row) = (booking.id, replacing(&rows, booking));
             SOLD.store(self.records(), &id, &row).await.map_err(unstored)?;
             rows.insert(id, row);
         }

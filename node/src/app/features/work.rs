@@ -99,6 +99,8 @@ pub(super) async fn datasets(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn scheduling(app: &mut App) -> anyhow::Result<()> {
     app.provide(app.placement()?.scheduling(app.get()?));
+    let history = node_scheduling::keep_history(app.records.clone(), app.placement()?.negotiation.clone());
+    background::spawn("queue_history", app.stop.clone().run_until_cancelled_owned(history));
     Ok(())
 }
 

@@ -306,6 +306,10 @@ impl Adapter for Workers {
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
+        let names = self.names_of(key).await?;
+        if names.len() > 1 {
+            return self.gang_checkpoint(key, &names, after).await;
+        }
         let worker = self.required_worker_of(key).await?;
         self.reachable(&worker, key)?;
         worker.adapter.checkpoint(key, after).await

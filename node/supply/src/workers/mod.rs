@@ -6,7 +6,7 @@
 //! - `enrolment` issues tokens and admits machines.
 //! - `monitor` follows each connection, and checks a worker before it gets work.
 //! - `backend` is the adapter of the pools: it routes each call to the run's worker.
-//! - `gang` runs one task on several workers.
+//! - `gang` runs one task on several workers, and combines the files of its ranks.
 //! - `admin` lists, drains and removes workers.
 
 mod admin;

@@ -6,7 +6,6 @@ use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
 use consensus_core::negotiation::{MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores, StartOption};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
-use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{CapacityKind, StartTime};
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::access::DEFAULT_PROJECT;
@@ -31,11 +30,12 @@ impl TaskService {
         hidden: &[ContentDigest],
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
-        if let Some(name) = &spec.job.booking {
-            let detail = format!("a task with `booking` has no plan: it runs on {name:?}, at no charge");
-            return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, detail)));
-        }
         let mut request = self.plan_request(&spec, hidden)?;
+        let (name, document) = (project.to_owned(), request.document.clone());
+        let refusal = self.parts.negotiation.inspect(move |machine| machine.booking_refusal(&name, &document)).await?;
+        if let Some(refusal) = refusal {
+            return Err(TaskError::Refused(refusal));
+        }
         let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
@@ -56,7 +56,7 @@ impl TaskService {
         }
         let mut view = PricedPlanView::new(plan, Some(purchase));
         view.declared_chips = self.with_declared_chips(&result).await?;
-        view.starts = starts;
+        view.starts = starts.filter(|_| spec.job.booking.is_none());
         Ok(view)
     }
 

@@ -5,9 +5,10 @@
 use super::Origin;
 use super::task::Task;
 use crate::extension::tags;
-use crate::negotiation::booking::Booking;
+use crate::negotiation::booking::{Booking, booking_of};
 use crate::negotiation::cost::amount_in_words;
 use crate::negotiation::external::{Pin, Scores};
+use crate::negotiation::input::PlanRequest;
 use crate::negotiation::volumes::sites;
 use crate::time::Timestamp;
 use cpi::ids::TaskId;
@@ -29,6 +30,10 @@ fn is_at(booking: &Booking, site: &VolumeSite) -> bool {
         && site.class.as_ref().is_none_or(|class| *class == booking.class)
 }
 
+fn pin_of(booking: &Booking) -> Pin {
+    Pin { member: booking.provider, pool: booking.pool.as_str().into(), class: booking.class.as_str().into() }
+}
+
 impl Task {
     /// The booking that it runs on.
     pub(super) fn booking(&self) -> Option<TaskId> {
@@ -42,7 +47,7 @@ impl Origin {
     }
 
     /// Why a project cannot submit a task for the booking with this name.
-    pub(super) fn booking_refusal(&self, project: &str, name: &str, document: &[u8]) -> Option<Reason> {
+    pub(in crate::negotiation) fn booking_refusal(&self, project: &str, name: &str, document: &[u8]) -> Option<Reason> {
         let detail = match self.bought.all.get(&(project.to_owned(), name.to_owned())) {
             None => format!("project {project} has no confirmed booking {name}; see `causeway booking list`"),
             Some(booking) if booking.is_over(self.bought.at) => format!("the booking {name} has ended"),
@@ -54,14 +59,20 @@ impl Origin {
         Some(Reason::new(ReasonCode::InvalidTask, detail))
     }
 
+    /// Pins a plan to the booking that its document names, and returns that. Such a plan has nothing to hold.
+    pub(super) fn plan_on_booking(&self, project: &str, request: &mut PlanRequest) -> Option<TaskId> {
+        let booking = self.bought.all.get(&(project.to_owned(), booking_of(&request.document)?))?;
+        (request.scores, request.hold) = (Scores::Pinned(Box::new(pin_of(booking))), false);
+        Some(booking.id)
+    }
+
     /// Pins a task to the current booking of the name in its document. A custodian that has adopted it keeps the last.
     pub(super) fn follow_booking(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Some(name) = task.extensions.get(tags::BOOKING_NAME) else { return };
         let key = (self.projects.all[task.charge.project].name.clone(), name);
         if let Some(booking) = self.bought.all.get(&key).filter(|booking| task.booking() != Some(booking.id)) {
-            let (pool, class) = (booking.pool.as_str().into(), booking.class.as_str().into());
-            let pin = Pin { member: booking.provider, pool, class };
+            let pin = pin_of(booking);
             task.extensions.set(tags::BOOKING, &booking.id);
             task.extensions.set(tags::PIN, &pin);
             task.scores = Scores::Pinned(Box::new(pin));

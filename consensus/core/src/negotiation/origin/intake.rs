@@ -71,7 +71,8 @@ impl Origin {
                 out.push(Action::Admitted { task: id, result: Err(reason) });
                 return;
             }
-            Some(Ok(plan)) => Some(plan),
+            // The plan of a task on a booking holds nothing, and the booking decides its place and price.
+            Some(Ok(plan)) => extensions.get(tags::BOOKING_NAME).is_none().then_some(plan),
             None => None,
         };
         self.directory.demand_mut().count(&submission.need);

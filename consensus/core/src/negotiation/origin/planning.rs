@@ -20,6 +20,7 @@ use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::{Choice, PlanResult, PlannedOffer};
+use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::ranking::lead_time::{keep_in_time, with_lead_time};
 use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
@@ -53,6 +54,7 @@ impl Origin {
     /// Begins a plan.
     pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, mut request: PlanRequest, out: &mut Outbox) {
         crate::negotiation::volumes::pin(&mut request.scores, &request.document);
+        let booking = project.and_then(|project| self.plan_on_booking(project, &mut request));
         if self.plans.len() >= PLANS_MAX {
             self.plans.pop_first();
         }
@@ -73,7 +75,7 @@ impl Origin {
         add_carbon_price(&ranking_input, &mut ranking, Flexibility::read(&request.document, now.wall).as_deref());
         let project = project.and_then(|name| self.projects.find(name)).map(|id| &self.projects.all[id]);
         let payer = Payer { project, ..payer_of(&request) };
-        if payer.is_limited() {
+        if payer.is_limited() && booking.is_none() {
             keep_payable((&self.directory, &request.need, features), &mut ranking, |currency, price| {
                 payer.objection(currency, price)
             });
@@ -90,7 +92,14 @@ impl Origin {
                 // Sent first, so that the reply arrives before the offer whose score it affects.
                 out.send(candidate.member, seek(Attempt { task: TaskId(id.0), fence }, &request.wishes));
             }
-            let ask = ask(&request, candidate, fence, AskMode::Quote);
+            let mut ask = ask(&request, candidate, fence, AskMode::Quote);
+            if booking.is_some() {
+                let stop_ms = RunTime::read(&request.need, &request.document).stop_ms;
+                ask.extensions.set(
+                    tags::QUEUE_TERMS,
+                    &QueueTerms { project: u32::MAX, booking, stop_ms, ..QueueTerms::default() },
+                );
+            }
             out.send(candidate.member, ask);
             waiting.insert(candidate.member, now.mono);
             let region = self.directory.get(candidate.member);

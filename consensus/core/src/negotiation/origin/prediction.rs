@@ -48,7 +48,7 @@ struct Mean {
     latest: u64,
 }
 
-/// The run times that this origin has seen since it started.
+/// The run times that this origin has seen.
 #[derive(Debug, Default)]
 pub struct Predictor {
     pub is_off: bool,
@@ -62,6 +62,21 @@ impl Predictor {
         let mean = kinship.0.iter().find_map(|key| self.means.get(key)).filter(|_| !self.is_off);
         let used_ppm = mean.map_or(MILLION / 2, |mean| mean.used_ppm);
         ((u128::from(limit_ms) * u128::from(used_ppm) / u128::from(MILLION)) as u64).max(1)
+    }
+
+    /// Each mean with its key and its number of runs, the least recently used first.
+    pub fn saved(&self) -> Vec<(u64, u64, u64)> {
+        let mut means: Vec<(&u64, &Mean)> = self.means.iter().collect();
+        means.sort_by_key(|(_, mean)| mean.latest);
+        means.into_iter().map(|(key, mean)| (*key, mean.used_ppm, mean.runs)).collect()
+    }
+
+    pub fn restore(&mut self, saved: &[(u64, u64, u64)]) {
+        for &(key, used_ppm, runs) in saved {
+            self.runs += 1;
+            let mean = Mean { used_ppm: used_ppm.min(MILLION), runs: runs.min(RUNS_MAX), latest: self.runs };
+            self.means.insert(key, mean);
+        }
     }
 
     /// Learns from a run that ended by itself.
@@ -101,7 +116,9 @@ mod tests {
         predictor.learn(&kinship("ana", "train-1"), 2_700_000, HOUR_MS);
         predictor.learn(&kinship("ana", "eval"), 900_000, HOUR_MS);
         predictor.learn(&kinship("bo", "train"), 0, HOUR_MS);
-        let minutes = |user, name| predictor.predict_ms(&kinship(user, name), HOUR_MS).div_ceil(60_000);
+        let mut restored = Predictor::default();
+        restored.restore(&predictor.saved());
+        let minutes = |user, name| restored.predict_ms(&kinship(user, name), HOUR_MS).div_ceil(60_000);
         let tasks = [("ana", "train-2"), ("ana", "eval"), ("ana", "new"), ("cy", "train")];
         assert_eq!(tasks.map(|(user, name)| minutes(user, name)), [45, 15, 30, 20]);
     }

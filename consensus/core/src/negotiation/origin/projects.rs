@@ -1,7 +1,7 @@
 //! What each project uses at this origin. A task is charged from the start of a placement round, so that concurrent
 //! rounds cannot exceed a limit together, until the round fails or its run is over.
 //!
-//! Nothing here is stored. After a restart, use is rebuilt from the custody records.
+//! Nothing here is stored. After a restart, use is rebuilt from the custody records, and past use from `history`.
 
 use super::Origin;
 use super::fair_queue::{ProjectId, Rank};
@@ -141,6 +141,18 @@ impl Origin {
     /// A project's current use, without stored bytes.
     pub fn project_usage(&self, name: &str) -> Usage {
         self.projects.find(name).map(|project| self.projects.all[project].account.usage).unwrap_or_default()
+    }
+
+    pub(in crate::negotiation) fn past_use(&self) -> Vec<(String, u128)> {
+        self.projects.all.iter().filter_map(|it| it.account.past_use().map(|used| (it.name.clone(), used))).collect()
+    }
+
+    pub(in crate::negotiation) fn restore_use(&mut self, projects: Vec<(String, u128)>, age_ms: u64) {
+        for (name, used) in projects {
+            let project = self.projects.intern(&name);
+            self.projects.all[project].account.restore_use(used, age_ms);
+            self.reorder(project);
+        }
     }
 
     /// Counts a task that is submitted or resumed as open.

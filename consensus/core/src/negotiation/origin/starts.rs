@@ -34,7 +34,7 @@ pub(super) const WINDOW_MS: u64 = 24 * HOUR_MS;
 const TOLERANCE: f64 = 1.02;
 /// The part of the usual use within the window that competes with the tasks that wait now. The rest arrives late enough
 /// to wait for later hours.
-const COMPETING_SHARE: f64 = 14.0 / 24.0;
+const COMPETING_SHARE: f64 = 8.0 / 24.0;
 /// A class that is full and has been this busy is not expected to have room.
 const SATURATED_PERMILLE: u32 = 900;
 /// What a gram of CO2 adds to a cost without `price_per_tonne`. It decides only between pools that are free of charge.

@@ -403,6 +403,13 @@ impl Provider {
     pub(super) fn figures(&self, targets: &[Target]) -> Vec<ClassUpdate> {
         let mut places: Vec<(u16, u16)> = targets.iter().take(4).filter_map(|t| self.capacity.find(t)).collect();
         places.dedup();
-        places.into_iter().map(|(pool, class)| self.capacity.update(pool, class)).collect()
+        let figures = |place: (u16, u16)| {
+            let all = self.capacity.update(place.0, place.1);
+            match self.unbooked(place) {
+                Some(room) => ClassUpdate { free: room.free, largest_fit: room.largest_fit, ..all },
+                None => all,
+            }
+        };
+        places.into_iter().map(figures).collect()
     }
 }

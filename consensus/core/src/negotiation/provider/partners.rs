@@ -70,6 +70,16 @@ impl Provider {
         self.partners.accounts.get(&origin).map(|account| account.usage).unwrap_or_default()
     }
 
+    pub(in crate::negotiation) fn past_use(&self) -> Vec<(MemberId, u128)> {
+        self.partners.accounts.iter().filter_map(|(origin, account)| Some((*origin, account.past_use()?))).collect()
+    }
+
+    pub(in crate::negotiation) fn restore_use(&mut self, origins: Vec<(MemberId, u128)>, age_ms: u64) {
+        for (origin, used) in origins {
+            self.partners.accounts.entry(origin).or_default().restore_use(used, age_ms);
+        }
+    }
+
     /// At most once a second, updates the origins' averages. Call it before each input.
     pub(in crate::negotiation) fn sample(&mut self, now: Monotonic) {
         if let Some(elapsed_ms) = sample_due(&mut self.partners.sampled, now) {

@@ -75,6 +75,7 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
     supervision.download()?;
     supervision.wait_at_barrier()?;
     if supervision.cause.is_none() {
+        supervision.rank = supervision.record.rank().map(adapter_files::ranks::Rank::begin);
         supervision.ending().record_inputs();
         supervision.run_command()?;
     }
@@ -130,6 +131,8 @@ struct Supervision<'a> {
     volumes: Vec<RunVolume>,
     limits: limits::Limits,
     saver: Option<checkpoint::Saver>,
+    /// Set in a gang, just before the command starts.
+    rank: Option<adapter_files::ranks::Rank>,
     step: Step,
     /// The process of the current step until it is reaped, and then its status until the step takes it.
     child: Option<Pid>,
@@ -258,6 +261,7 @@ impl<'a> Supervision<'a> {
             volumes,
             limits: limits::Limits::new(started_ms),
             saver: None,
+            rank: None,
             step: Step::Download,
             child: None,
             exited: None,

@@ -1,9 +1,11 @@
 //! Sold servers: which of them a task may use, and what happens to runs when a booking begins or ends.
 
 use super::{Claim, Place};
+use crate::catalogue::Room;
 use crate::extension::tags;
-use crate::negotiation::amount::elapsed_in_words;
+use crate::negotiation::amount::{elapsed_in_words, most};
 use crate::negotiation::booking::Booking;
+use crate::negotiation::capacity::least;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
@@ -12,15 +14,18 @@ use crate::negotiation::provider::{Due, HostInput, Provider};
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Quantity;
+use std::collections::BTreeSet;
 
 /// The longest time for which bookings are not checked, in ms, in case the wall clock steps.
 const CHECK_MS_MAX: u64 = 60_000;
 
 impl Provider {
     pub(in crate::negotiation) fn set_bookings(&mut self, now: Timestamp, bookings: Vec<Booking>) {
+        let before = std::mem::replace(&mut self.calendar.bookings_at, now);
+        let has_begun = bookings.iter().any(|booking| before < booking.from() && booking.from() <= now);
         let bookings = bookings.into_iter().map(|booking| (booking.id, booking)).collect();
-        self.calendar.bookings_at = now;
-        if self.calendar.bookings != bookings {
+        if has_begun || self.calendar.bookings != bookings {
             self.calendar.bookings = bookings;
             self.note_bookings();
         }
@@ -50,6 +55,26 @@ impl Provider {
         let pool = self.capacity.pool(place.0);
         let class = &pool.classes[usize::from(place.1)].name;
         self.calendar.bookings.values().filter(move |it| it.pool == pool.name && it.class == *class)
+    }
+
+    /// The free capacity of a class without its booked servers, if it has any now.
+    pub(in crate::negotiation) fn unbooked(&self, place: (u16, u16)) -> Option<Room> {
+        let now = self.calendar.bookings_at;
+        let current = self.bookings_in(place).filter(|booking| booking.from() <= now && now < booking.until());
+        let booked: BTreeSet<u32> = current.flat_map(|booking| booking.servers.iter().copied()).collect();
+        if booked.is_empty() {
+            return None;
+        }
+        let mut room = Room { free: self.capacity.free(place.0, place.1), largest_fit: Quantity::default() };
+        for server in 0..self.capacity.pool(place.0).classes[usize::from(place.1)].servers {
+            let Some(outlook) = self.capacity.outlook(place.0, place.1, server) else { continue };
+            if booked.contains(&server) {
+                room.free = room.free.checked_sub(&least(&room.free, &outlook.unallocated())).unwrap_or_default();
+            } else {
+                room.largest_fit = most(&room.largest_fit, &outlook.largest());
+            }
+        }
+        Some(room)
     }
 
     /// Whether bookings keep a task off a server. Other tasks must end before one begins.

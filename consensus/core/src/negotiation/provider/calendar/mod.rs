@@ -134,6 +134,8 @@ pub(in crate::negotiation) struct Calendar {
     bookings: BTreeMap<TaskId, Booking>,
     bookings_at: Timestamp,
     turnover: BTreeMap<Place, Turnover>,
+    /// That from before the start, until its class appears.
+    stored_turnover: Vec<(Target, Turnover)>,
     /// The earliest time of the next review, and the provider's count of changes at the last. `None` forces one.
     next_review: Monotonic,
     reviewed_changes: Option<u64>,
@@ -286,5 +288,11 @@ impl Provider {
         calendar.tenants.clear();
         let turnover = std::mem::take(&mut calendar.turnover).into_iter();
         calendar.turnover = turnover.filter_map(|(place, turnover)| Some((moved(place)?, turnover))).collect();
+        for (target, turnover) in std::mem::take(&mut calendar.stored_turnover) {
+            match capacity.find(&target) {
+                Some(place) => calendar.turnover.extend([(place, turnover)]),
+                None => calendar.stored_turnover.push((target, turnover)),
+            }
+        }
     }
 }

@@ -13,6 +13,10 @@ use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
+use std::collections::BTreeSet;
+
+/// Spot tasks leave one of so many chips idle.
+const HEADROOM_DIVISOR: u64 = 100;
 
 /// A task as the calendar sees it.
 #[derive(Debug, Clone, Copy)]
@@ -141,6 +145,25 @@ impl Provider {
             && self.turn(claim.now.mono, other, wanted).group < self.turn(claim.now.mono, claim, way).group
     }
 
+    /// The servers that a spot task must leave alone, because a hundredth of the class's chips stays idle next to
+    /// guaranteed runs. Many guaranteed tasks then start at once, and preempt nothing.
+    fn headroom_servers(&self, claim: &Claim, way: &Way) -> BTreeSet<u32> {
+        let (pool, class) = way.place;
+        let open_milli =
+            self.capacity.per_server(pool, class).chip_milli * u64::from(self.capacity.open_servers(pool, class));
+        let (headroom_milli, asked_milli) = (open_milli / HEADROOM_DIVISOR / 1000 * 1000, way.size().chip_milli);
+        if !claim.is_preemptible || headroom_milli == 0 || asked_milli == 0 {
+            return BTreeSet::new();
+        }
+        let free_milli = self.capacity.free(pool, class).chip_milli;
+        if !(asked_milli..asked_milli + headroom_milli).contains(&free_milli) {
+            return BTreeSet::new();
+        }
+        let here = self.leases.values().filter(|it| it.slot.is_some_and(|slot| (slot.pool, slot.class) == way.place));
+        let guaranteed = here.filter(|lease| !self.spot.runs.contains_key(&lease.record.attempt));
+        guaranteed.flat_map(|lease| lease.record.servers()).collect()
+    }
+
     /// The best servers that a task may take now, with `each` on each of `ranks`.
     pub(in crate::negotiation::provider) fn find_room(
         &self,
@@ -173,8 +196,10 @@ impl Provider {
     ) -> impl Fn(u32) -> bool {
         let way = Way { place, each: *each, ranks };
         let (reservations, must_yield) = (self.reservations_against(claim, &way), self.must_yield(claim, &way));
+        let headroom = self.headroom_servers(claim, &way);
         move |server| {
             !must_yield
+                && !headroom.contains(&server)
                 && self.spares_loans(place, server, each, claim.end())
                 && reservations.iter().all(|it| it.spares(server, each))
                 && !self.is_shut(place, server, claim)
@@ -250,6 +275,9 @@ impl Provider {
             cause = Cause::Promised;
         } else if claim.host.is_some() {
             detail = format!("the worker of {name} that has the task's volumes has no room for it now");
+        } else if is_free && !self.headroom_servers(claim, &way).is_empty() {
+            detail += ", but the last free chips are kept for guaranteed tasks";
+            cause = Cause::Reserved;
         } else if is_free {
             detail += match (claim.span.booking, self.bookings_in(place).next()) {
                 (Some(_), _) => ", but the servers of the task's booking are in use",

@@ -11,6 +11,7 @@ use crate::negotiation::provider::Provider;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::share::cost;
+use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::ids::TaskId;
 use cpi::resource::Quantity;
@@ -118,6 +119,25 @@ impl Provider {
         let added = cost(size).min(1 << 40) * ms;
         let sum = kept.saturating_mul(past.mean_ms.into()).saturating_add(added * ms);
         *past = Turnover { mean_ms: (sum / (kept + added).max(1)) as u64, work: kept + added, at: now };
+    }
+
+    /// The pool, class, typical run time and work of each class in which a run has ended.
+    pub(in crate::negotiation) fn typical_runs(&self) -> Vec<(String, String, u64, u128)> {
+        let named = self.calendar.turnover.iter().map(|((pool, class), it)| {
+            let pool = self.capacity.pool(*pool);
+            (pool.name.clone(), pool.classes[usize::from(*class)].name.clone(), it.mean_ms, it.work)
+        });
+        named.collect()
+    }
+
+    pub(in crate::negotiation) fn restore_typical_runs(&mut self, classes: Vec<(String, String, u64, u128)>) {
+        let restored = classes.into_iter().map(|(pool, class, mean_ms, work)| {
+            (
+                Target { variant: 0, pool: pool.into(), class: class.into() },
+                Turnover { mean_ms, work, at: Monotonic(0) },
+            )
+        });
+        self.calendar.stored_turnover = restored.collect();
     }
 
     /// How long shorter tasks may overtake a task that waits for this class. It is 0 until a run has ended there.

@@ -4,9 +4,13 @@
 //! others. Each call of [`Workers::gang_status`] takes the next step from what the workers report, so a node that
 //! restarts needs no state of its own.
 
+mod checkpoints;
+mod outputs;
+
 use super::{Worker, Workers};
 use adapter_contract::contract::{
-    Adapter as _, AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus, Usage,
+    Adapter as _, AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunOutput, RunRequest, RunState,
+    RunStatus, Usage,
 };
 use adapter_contract::gang::{OWN_ADDRESS_VARIABLE, combine, is_failure, log_heading, specialize};
 use adapter_contract::job::RunOptions;
@@ -16,11 +20,11 @@ use cpi::reason::{Reason, ReasonCode};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-/// The grace period of the other ranks after one has failed, in which rank 0 can save a checkpoint.
+/// The grace period of the other ranks after one has failed, in which they can save a checkpoint.
 const FAILURE_GRACE_MS: u64 = 30_000;
 /// The first and the longest interval at which a starting gang is polled.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -34,7 +38,10 @@ pub(super) struct Gang {
     is_followed: bool,
     /// The secret with which its ranks log in to each other. Each attempt to submit them has the same.
     ssh_key: Option<u128>,
+    /// Its result once the outputs are combined, which goes on in the background.
+    combined: Option<Arc<OnceLock<Option<RunEnd>>>>,
     end: Option<RunEnd>,
+    checkpoints: checkpoints::Progress,
     /// The length of each rank's log, once the run has ended.
     log_lengths: BTreeMap<LogStream, Vec<u64>>,
 }
@@ -123,6 +130,12 @@ impl Workers {
         let lapse = Instant::now() + Duration::from_millis(request.lease_ttl_ms);
         self.with_gang(key, |gang| gang.is_submitting = true);
         let ssh_key = self.with_gang(key, |gang| *gang.ssh_key.get_or_insert_with(rand::random::<u128>)).to_string();
+        if let Some(checkpoint) = &options.checkpoint {
+            checkpoints::note_interval(&workers[0].adapter.files_folder(&key), checkpoint.every_ms).await;
+        }
+        // Any rank may write an output.
+        let outputs: Vec<RunOutput> =
+            request.outputs.iter().map(|output| RunOutput { path: output.path.clone(), optional: true }).collect();
         let all: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let submissions = (0_u32..).zip(workers).zip(&addresses).map(|((rank, worker), address)| {
             let (mut request, mut options) = (request.clone(), options.clone());
@@ -130,8 +143,10 @@ impl Workers {
             adapter_contract::gang::connect(&mut request, &all, &ssh_key);
             request.env.insert(OWN_ADDRESS_VARIABLE.to_owned(), address.to_string());
             (request.pool, request.class, request.ranks) = (WORKER_POOL.to_owned(), WORKER_POOL.to_owned(), 1);
+            request.outputs.clone_from(&outputs);
             if rank > 0 {
-                (options.checkpoint, options.uploads) = (None, Vec::new());
+                // Its part of an upload returns with the files that it leaves behind.
+                options.uploads.clear();
             }
             worker.adapter.submit_job(request, options)
         });
@@ -224,7 +239,7 @@ impl Workers {
         let ends: Vec<Option<&RunEnd>> =
             states.iter().map(|state| if let RunState::Ended(end) = state { Some(end) } else { None }).collect();
         if let Some(end) = combine(&ends).filter(|_| ends.iter().all(Option::is_some)) {
-            return Ok(Some(RunState::Ended(self.with_gang(key, |gang| gang.end.get_or_insert(end).clone()))));
+            return Ok(Some(self.with_all_outputs(key, names, end, &ends).map_or(RunState::Running, RunState::Ended)));
         }
         let starting = workers_in(|state| *state == RunState::Starting);
         let is_cancelled = ends.iter().flatten().any(|end| end.reason.is_some());

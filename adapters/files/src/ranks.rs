@@ -1,0 +1,148 @@
+//! One folder out of those of a gang's ranks, as if they had shared a file system.
+//!
+//! A rank's archive has the files that its command wrote. Rank 0's also has the *inherited* ones, which were inputs or
+//! were restored. [`combine`] puts them together, and a written file replaces an inherited one. If ranks wrote different
+//! files under one name, the lowest rank's keeps the name, and the others go to `.causeway-ranks/RANK/`.
+
+use crate::archive::{ArchiveError, ENTRIES_MAX, Packed, to_file};
+use cpi::ids::ContentDigest;
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io::{self, BufWriter, Read as _, Write};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tar::{EntryType, Header};
+
+/// The folder for the files whose names a lower rank has taken.
+pub(crate) const VARIANTS: &str = ".causeway-ranks";
+/// The group name that marks an inherited entry.
+const INHERITED: &str = "inherited";
+/// The kernel's clock for file times lags by less than this.
+const CLOCK_LAG: Duration = Duration::from_millis(20);
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// A rank, and the time from which changes to its files are its own.
+#[derive(Debug, Clone, Copy)]
+pub struct Rank {
+    pub(crate) number: u32,
+    since: SystemTime,
+}
+
+impl Rank {
+    /// Call this once the inputs are in place, and before the command starts. Blocks for 20 ms.
+    pub fn begin(number: u32) -> Self {
+        let since = SystemTime::now();
+        std::thread::sleep(CLOCK_LAG);
+        Self { number, since }
+    }
+
+    /// Returns whether an entry belongs in this rank's archive, and marks its header if it is inherited.
+    pub(crate) fn includes(&self, meta: &Metadata, header: &mut Header) -> bool {
+        let changed = UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32);
+        changed > self.since || (self.number == 0 && header.set_groupname(INHERITED).is_ok())
+    }
+}
+
+/// What has a name in the result.
+enum Content<'a> {
+    Folder,
+    Link(PathBuf),
+    /// An archive, and the offset and length in it.
+    File(&'a File, u64, u64),
+}
+
+impl Content<'_> {
+    fn equals(&self, other: &Self) -> io::Result<bool> {
+        match (self, other) {
+            (Self::Folder, Self::Folder) => Ok(true),
+            (Self::Link(one), Self::Link(other)) => Ok(one == other),
+            (Self::File(one, at, length), Self::File(other, other_at, other_length)) if length == other_length => {
+                for done in (0..*length).step_by(BUFFER_BYTES) {
+                    let count = (length - done).min(BUFFER_BYTES as u64) as usize;
+                    let (mut left, mut right) = (vec![0; count], vec![0; count]);
+                    one.read_exact_at(&mut left, at + done)?;
+                    other.read_exact_at(&mut right, other_at + done)?;
+                    if left != right {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+}
+
+struct Union<'a, W: Write> {
+    tar: tar::Builder<BufWriter<W>>,
+    names: BTreeMap<PathBuf, Content<'a>>,
+}
+
+impl<'a, W: Write> Union<'a, W> {
+    /// Adds either the inherited entries of an archive, or the others. `file` is the archive at `source`.
+    fn add(&mut self, rank: usize, (source, file): (&Path, &'a File), inherited: bool) -> io::Result<()> {
+        let mut archive = tar::Archive::new(File::open(source)?);
+        for entry in archive.entries_with_seek()? {
+            let mut entry = entry?;
+            let mut header = entry.header().clone();
+            if (header.groupname_bytes() == Some(INHERITED.as_bytes())) != inherited {
+                continue;
+            }
+            let content = match header.entry_type() {
+                EntryType::Directory => Content::Folder,
+                EntryType::Symlink => Content::Link(entry.link_name()?.unwrap_or_default().into_owned()),
+                EntryType::Regular => Content::File(file, entry.raw_file_position(), entry.size()),
+                _ => return Err(io::Error::other("an entry is no file, folder or link")),
+            };
+            let mut path = entry.path()?.into_owned();
+            let is_no_folder = |above: &Path| self.names.get(above).is_some_and(|it| !matches!(it, Content::Folder));
+            let is_blocked = path.ancestors().skip(1).any(is_no_folder);
+            match self.names.get(&path) {
+                None if !is_blocked => {}
+                _ if inherited => continue,
+                Some(taken) if taken.equals(&content)? => continue,
+                _ => path = Path::new(VARIANTS).join(rank.to_string()).join(&path),
+            }
+            match &content {
+                Content::Link(target) => self.tar.append_link(&mut header, &path, target)?,
+                Content::Folder => self.tar.append_data(&mut header, &path, io::empty())?,
+                Content::File(_, _, length) => {
+                    let mut bytes = (&mut entry).take(*length);
+                    self.tar.append_data(&mut header, &path, io::BufReader::with_capacity(256 << 10, &mut bytes))?;
+                    if bytes.limit() > 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+            }
+            for above in path.ancestors().skip(1) {
+                self.names.entry(above.to_owned()).or_insert(Content::Folder);
+            }
+            self.names.insert(path, content);
+            if self.names.len() as u64 > ENTRIES_MAX {
+                return Err(io::Error::other(format!("the ranks have more than {ENTRIES_MAX} files together")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Combines the archives of ranks, given in ascending order, into the file `into`. Returns its digest and size. Blocking.
+pub fn combine(archives: &[(usize, PathBuf)], into: &Path) -> io::Result<(ContentDigest, u64)> {
+    let files = archives.iter().map(|(_, source)| File::open(source)).collect::<io::Result<Vec<File>>>()?;
+    let write = |out: &mut dyn Write| -> io::Result<()> {
+        let tar = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, out));
+        let mut union = Union { tar, names: BTreeMap::new() };
+        for inherited in [false, true] {
+            for ((rank, source), file) in archives.iter().zip(&files) {
+                union.add(*rank, (source.as_path(), file), inherited)?;
+            }
+        }
+        union.tar.into_inner()?.flush()
+    };
+    match to_file(into, |out| write(out).map(|()| Packed::default()).map_err(ArchiveError::Write)) {
+        Ok((_, digest, size_bytes)) => Ok((digest, size_bytes)),
+        Err(ArchiveError::Write(error)) => Err(error),
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
