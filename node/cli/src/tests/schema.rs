@@ -32,7 +32,13 @@ impl Schema {
     }
 
     fn has(&self, path: &str) -> bool {
-        path.split('.').try_fold(&self.root, |schema, name| self.resolve(schema)["properties"].get(name)).is_some()
+        path.split('.').try_fold(&self.root, |schema, name| self.property(schema, name)).is_some()
+    }
+
+    /// Finds a field of an object, or of any of the parts that are flattened into it.
+    fn property<'a>(&'a self, schema: &'a Value, name: &str) -> Option<&'a Value> {
+        let mut parts = schema["allOf"].as_array().into_iter().flatten();
+        parts.find_map(|part| self.property(part, name)).or_else(|| self.resolve(schema)["properties"].get(name))
     }
 
     /// Adds an empty or zero value for each required field that `value` lacks, recursively.
