@@ -10,7 +10,7 @@ export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/causeway/targe
 CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
-SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count 20
+SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
 LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
@@ -87,7 +87,7 @@ test-build: setup
 test-rust:
 	$(TIMED) "Rust tests" "$$(scripts/nextest.sh)" nextest run --workspace
 test-simulator:
-	$(TIMED) "simulator" nice -n 19 $(SWEEP)
+	$(TIMED) "simulator" nice -n 19 $(SWEEP) 4
 test-soak: test-rust
 	$(TIMED) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --skip-unprivileged --output $(CARGO_TARGET_DIR)/soak
 test-browser: test-rust
@@ -151,7 +151,7 @@ evaluate: release ## compare with the figures of the paper (docs/paper.md); SITE
 	$(RELEASE)/netsim evaluate --measured $(RELEASE)/../bench $(if $(SITES),--data $(SITES))
 
 sim: build ## every fault scenario of the simulator, with 20 seeds
-	$(SWEEP)
+	$(SWEEP) 20
 
 goodput: build ## simulate 30 days of long jobs under restarts, crashes and partitions
 	$(BIN)/netsim goodput

@@ -38,6 +38,16 @@ mod tests {
         i64::from((scramble(scramble(seed).wrapping_add(step)) >> 56) as u8 as i8)
     }
 
+    /// A plain loop, because this crate is not optimised and iterators would take several times as long.
+    fn dot(a: &[i64], b: &[i64]) -> i64 {
+        let (mut sum, mut at) = (0, a.len());
+        while at > 0 {
+            at -= 1;
+            sum += a[at] * b[at];
+        }
+        sum
+    }
+
     /// The slowest test of this crate: 3.3 billion 64-bit multiplications.
     #[test]
     fn the_known_digests_follow_from_the_definition() {
@@ -58,8 +68,7 @@ mod tests {
                 values = weights[l]
                     .chunks(*inputs as usize)
                     .map(|w| {
-                        let sum: i64 = w.iter().zip(&values).map(|(w, v)| w * v).sum();
-                        let scaled = (sum + (1 << (shift - 1))).div_euclid(1 << shift);
+                        let scaled = (dot(w, &values) + (1 << (shift - 1))).div_euclid(1 << shift);
                         scaled.clamp(if l < 2 { 0 } else { -128 }, 127)
                     })
                     .collect();
