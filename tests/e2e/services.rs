@@ -285,6 +285,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("adapter", "fake".to_owned()),
         ("host", "gpu-1".to_owned()),
         ("worker", "gpu-1".to_owned()),
+        ("service", "qwen".to_owned()),
         ("workspace", "lab".to_owned()),
         ("release", "1".to_owned()),
         ("seq", "1".to_owned()),

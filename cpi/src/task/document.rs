@@ -147,27 +147,40 @@ impl ParsedTask {
     /// # Errors
     /// [`TaskDocumentError`] with the line number. Call [`super::validate_task`] afterwards to check the values.
     pub fn parse(bytes: &[u8], format: Format) -> Result<Self, TaskDocumentError> {
+        Self::parse_with_block(bytes, format, None).map(|(parsed, _)| parsed)
+    }
+
+    /// Like [`Self::parse`], for a document that may have the top-level field `block` too. Returns its value unread.
+    pub fn parse_with_block(
+        bytes: &[u8],
+        format: Format,
+        block: Option<&str>,
+    ) -> Result<(Self, Option<text::Node>), TaskDocumentError> {
         if bytes.len() > DOCUMENT_BYTES_MAX {
             return Err(TaskDocumentError::TooLarge { bytes: bytes.len() });
         }
         let text = text::decode(bytes).map_err(|error| TaskDocumentError::NotText { offset: error.offset })?;
-        let documents = match format {
+        let mut documents = match format {
             Format::Yaml => text::parse_yaml(&text),
             Format::Json => text::parse_json(&text),
         }?;
-        let root = match &documents.roots[..] {
+        let root = match &mut documents.roots[..] {
             [root] => root,
             [] => return Err(TaskDocumentError::at(START, "the document is empty; a task needs `name` and `run`")),
             [_, second, ..] => {
                 return Err(TaskDocumentError::at(second.at, "a second document begins here; a file holds one task"));
             }
         };
+        let value = block.and_then(|block| root.get(block)).cloned();
+        if let text::Content::Map(entries) = &mut root.content {
+            entries.retain(|entry| Some(entry.key.as_str()) != block);
+        }
         let mut reader = reader::Reader { places: Places::default(), warnings: documents.warnings };
         let canonical = reader.task(root).map_err(|error| error.with_hint(&text))?;
         let mut document: TaskDocument =
             serde_json::from_value(canonical).map_err(|error| TaskDocumentError::at(root.at, &error.to_string()))?;
         document.fill_defaults();
-        Ok(Self { document, places: reader.places, warnings: reader.warnings })
+        Ok((Self { document, places: reader.places, warnings: reader.warnings }, value))
     }
 }
 

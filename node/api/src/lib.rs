@@ -36,6 +36,7 @@ pub mod quotas;
 pub mod reports;
 pub mod scheduling;
 pub mod secrets;
+pub mod services;
 pub mod spot;
 pub mod storage;
 pub mod streams;

@@ -1,4 +1,4 @@
-//! Pins that never expire, for datasets. Each has the id of no task, which must stay secret from other members.
+//! Pins that never expire, for datasets and task templates. Each has the id of no task, which must stay secret from other members.
 
 use crate::pins::{Pin, PinOwner};
 use crate::projects::ProjectArtifacts;
@@ -11,6 +11,8 @@ use std::io::{self, Read};
 
 /// The time of a lasting pin. No release finds it old enough to remove.
 const NEVER_MS: u64 = u64::MAX;
+/// Begins the ids of the pins of templates. A task's id begins with the time.
+const TEMPLATE: [u8; 6] = *b"\x7ftempl";
 
 impl ArtifactStore {
     /// Adds `digests` to the lasting pin `id`. Durable on return. Blocking.
@@ -29,8 +31,24 @@ impl ArtifactStore {
         Ok(())
     }
 
-    /// The ids of the lasting pins.
+    /// A new id for the lasting pin of a document from which tasks are made later.
+    pub fn new_template_pin() -> TaskId {
+        let mut id: [u8; 16] = rand::random();
+        id[..TEMPLATE.len()].copy_from_slice(&TEMPLATE);
+        TaskId(id)
+    }
+
+    /// The ids of the lasting pins of templates.
+    pub fn template_pins(&self) -> Vec<TaskId> {
+        self.all_lasting_pins().into_iter().filter(|id| id.0.starts_with(&TEMPLATE)).collect()
+    }
+
+    /// The ids of the other lasting pins.
     pub fn lasting_pins(&self) -> Vec<TaskId> {
+        self.all_lasting_pins().into_iter().filter(|id| !id.0.starts_with(&TEMPLATE)).collect()
+    }
+
+    fn all_lasting_pins(&self) -> Vec<TaskId> {
         let pins = self.pins();
         let lasting = pins.owners().filter(|owner| pins.get(owner).is_some_and(|pin| pin.made_ms == NEVER_MS));
         lasting.map(PinOwner::task).collect()

@@ -52,6 +52,7 @@ pub mod resource;
 pub mod results;
 pub mod scheduling;
 mod secret;
+pub mod service;
 pub mod service_key;
 pub mod signin;
 pub mod spot;

@@ -41,6 +41,9 @@ pub enum UserVerb {
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskVerb),
+    /// Models and other HTTP services with replicas: up, list, status, logs, scale, rollback, down, key, usage.
+    #[command(subcommand)]
+    Service(crate::service::ServiceCommand),
     /// Interactive tasks with a lasting home: create, list, open, stop, start, delete.
     #[command(subcommand)]
     Workspace(crate::workspace::WorkspaceCommand),
@@ -111,6 +114,7 @@ impl UserVerb {
             Self::Auth(command) => block_on(identity::run(command, context)),
             Self::Context(command) => contexts::run(command, context),
             Self::Task(command) => block_on(command.run(context)),
+            Self::Service(command) => block_on(crate::service::run(command, context)),
             Self::Workspace(command) => block_on(crate::workspace::run(command, context)),
             Self::Result(command) => block_on(crate::results::run(command, context)),
             Self::Data(command) => block_on(crate::data::run(command, context)),

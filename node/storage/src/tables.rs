@@ -189,6 +189,10 @@ tables! {
     /// Limits on the volumes of projects and partner regions.
     VOLUME_QUOTAS = 0xf2;
 
+    // node-services
+    /// Services, with their versions and replicas.
+    SERVICES = 0x89;
+
     // node-streams
     /// The pools whose runs cannot be entered.
     POOLS_REFUSING_EXEC = 0xfb;

@@ -214,3 +214,16 @@ def test_a_dataset_is_uploaded_read_written_and_downloaded(client, tmp_path):
     with pytest.raises(ApiError) as gone:
         client.dataset(first)
     assert gone.value.status == 404
+
+
+def test_a_service_is_started_from_a_file_and_taken_down(client, tmp_path):
+    (tmp_path / "page.txt").write_text("hello")
+    document = "name: web\nrun: exec python3 -m http.server -b 127.0.0.1 $PORT\ninputs: [page.txt]\n"
+    (tmp_path / "web.yaml").write_text(document + "service: { ready: /page.txt }\n")
+    service = client.services.wait(client.services.up(tmp_path / "web.yaml"), timeout=60)
+    assert client.get(service.replicas[0].task).state == "running"
+    assert [(one.name, one.state) for one in client.services] == [("web", "ready")]
+    with pytest.raises(ApiError, match="no earlier version"):
+        client.services.rollback("web")
+    assert client.services.scale("web", 0).state == "idle"
+    assert client.services.down("web").state == "stopping"

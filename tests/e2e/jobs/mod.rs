@@ -21,6 +21,7 @@ mod python;
 mod results;
 mod retries;
 mod secrets;
+mod serving;
 mod sizing;
 mod storage;
 mod transfers;

@@ -109,6 +109,10 @@ tags! {
     /// On an ask without a task document: the worker that has the task's volumes.
     pub(crate) VOLUME_HOST: u64 = optional(241);
 
+    // Services: from 340.
+    /// On an activity report and its event: the run has been preempted, and its notice has begun.
+    pub PREEMPTED: bool = optional(340);
+
     // Pools: from 64.
 
     // Budgets and balances: from 112.

@@ -46,7 +46,8 @@ const FOREIGN: &[(&[&str], &str, &str)] = &[
     (&["account", "project", "namespace"], "", "choose the project with --project"),
     (&["usespot", "spot", "spotpolicy"], "", "`objective: cost` prefers the cheapest offer"),
     (&["driver", "config"], "", "write `image`, and `command` or `run`, at the top level"),
-    (&["ports", "service"], "", "tasks are batch jobs and publish no ports"),
+    (&["ports"], "", "tasks are batch jobs and publish no ports"),
+    (&["service"], "", "start a document that has this block with `causeway service up`"),
     (&["type"], "", "every task is a batch job; chips have a `model` or a `kind`"),
     (&["description", "labels", "annotations", "meta", "metadata", "tags"], "", "top-level fields that begin with x- may hold your own notes"),
 ];

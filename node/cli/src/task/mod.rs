@@ -4,7 +4,7 @@ mod arrays;
 pub(crate) mod checkpoint;
 pub mod command;
 mod diff;
-mod document;
+pub(crate) mod document;
 pub(crate) mod env;
 pub(crate) mod failover;
 pub(crate) mod files;
@@ -118,7 +118,7 @@ pub enum TaskCommand {
         /// The document, YAML or JSON, or `-`.
         file: String,
     },
-    /// Converts an sbatch script or a Kubernetes Job to a task document, and names what it cannot carry over. Works
+    /// Converts a job of Slurm, Kubernetes, SkyPilot or dstack to a document, and names what it cannot carry over. Works
     /// without a node.
     #[command(
         after_help = "Examples:\n  causeway task import train.sbatch --output task.yaml\n  causeway task import job.yaml"

@@ -141,6 +141,10 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<tasks::TaskView>(task::STATUS, &["cost.summary"]);
     check::<tasks::checkpoint::TaskCheckpointView>(task::checkpoint::COLUMNS, &[]);
     check::<node_api::secrets::SecretView>(crate::project_secret::COLUMNS, &[]);
+    check::<node_api::services::ServiceView>(crate::service::COLUMNS, &[]);
+    check::<node_api::services::ServiceView>(crate::service::STATUS, &[]);
+    check::<node_api::services::ServiceReplica>(crate::service::REPLICAS, &[]);
+    check::<node_api::services::ServiceVersion>(crate::service::VERSIONS, &[]);
     check::<tasks::ArtifactView>(task::files::ARTIFACTS, &[]);
     check::<tasks::EventView>(task::follow::EVENTS, &[]);
     check::<tasks::places::TaskPlace>(task::places::COLUMNS, &["task", "as"]);

@@ -64,6 +64,7 @@ features! {
     work::gateway => node_gateway::routes::router,
     money::volumes => node_volumes::routes::router,
     work::workspaces => node_workspaces::routes::router,
+    work::services => node_services::routes::router,
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
     restore::accounts,

@@ -146,6 +146,13 @@ pub(super) async fn workspaces(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn services(app: &mut App) -> anyhow::Result<()> {
+    let (records, tasks) = (app.records.clone(), app.placement()?.tasks.service());
+    let services = node_services::Services::open(records, tasks, app.get()?, &app.metrics, &app.stop).await;
+    app.provide(services.context("reading the services")?);
+    Ok(())
+}
+
 pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (members, store) = (placement.members.clone(), placement.artifacts.store.clone());

@@ -275,6 +275,10 @@ const REPEATABLE: &[&str] = &[
     // A name is created once; a second request gets 409.
     "/v1/projects",
     "/v1/volumes",
+    "/v1/services:parse",
+    "/v1/services/{service}",
+    "/v1/services/{service}/scale",
+    "/v1/services/{service}/rollback",
     "/v1/workspaces",
     "/v1/workspaces/{workspace}/spec",
     "/v1/workspaces/{workspace}/start",

@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use cpi::task::job::TaskDocument;
-use cpi::task::{FieldError, Format, ParsedTask, parse_task, resolve_chips, validate_task};
+use cpi::task::{FieldError, Format, ParsedTask, TaskDocumentError, parse_task, resolve_chips, validate_task};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use node_api::tasks::{DocumentError, DocumentText, DocumentView, Validation};
@@ -55,8 +55,17 @@ impl DocumentBody {
 
     /// Parses and validates the task document.
     pub fn parse(self, state: &AppState) -> Result<TaskDocument, ApiError> {
+        self.parse_with(state, |bytes, format| Ok((ParsedTask::parse(bytes, format)?, ()))).map(|(spec, ())| spec)
+    }
+
+    /// Like [`Self::parse`], for a document of which `read` makes a task and something more.
+    pub fn parse_with<T>(
+        self,
+        state: &AppState,
+        read: impl FnOnce(&[u8], Format) -> Result<(ParsedTask, T), TaskDocumentError>,
+    ) -> Result<(TaskDocument, T), ApiError> {
         let Self { bytes, format } = self;
-        let parsed = ParsedTask::parse(&bytes, format).map_err(|error| {
+        let (parsed, more) = read(&bytes[..], format).map_err(|error| {
             let is_json = |text: String| serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
             if format == Format::Json && !cpi::text::decode(&bytes).is_ok_and(is_json) {
                 return ApiError::new(Code::MalformedBody, error.to_string());
@@ -78,7 +87,7 @@ impl DocumentBody {
                 NO_DIGEST,
             )));
         }
-        Ok(spec)
+        Ok((spec, more))
     }
 }
 

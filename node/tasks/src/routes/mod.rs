@@ -16,6 +16,7 @@ mod transfer;
 mod usage;
 
 pub use documents::DocumentBody;
+pub use tasks::check_inputs;
 
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;

@@ -120,10 +120,7 @@ pub async fn submit(
     if query.dry_run {
         return Ok((StatusCode::OK, Json(RepeatedOrValid::Valid { valid: true })).into_response());
     }
-    check_readable(&state, &creator.caller, named_inputs(&spec)).await?;
-    if !spec.job.folders.is_empty() {
-        check_readable(&state, &creator.caller, service.clone()?.0.folder_parts(&spec)?).await?;
-    }
+    check_inputs(&state, &creator.caller, &spec).await?;
     let began = std::time::Instant::now();
     let Submitted { mut task, created } = match service {
         Ok(Service(service)) => service.submit_admitted(&owner, key, spec, plan, slot).await?,
@@ -162,6 +159,16 @@ async fn admit(
 }
 
 /// Refuses inputs that the caller knows only by their digests, as if they were not stored.
+pub async fn check_inputs(state: &AppState, caller: &Caller, spec: &cpi::task::TaskDocument) -> Result<(), ApiError> {
+    check_readable(state, caller, named_inputs(spec)).await?;
+    if !spec.job.folders.is_empty() {
+        let service = state.extension::<Arc<TaskService>>();
+        let service = service.ok_or_else(|| ApiError::new(Code::Unavailable, "the task service has not started"))?;
+        check_readable(state, caller, service.folder_parts(spec)?).await?;
+    }
+    Ok(())
+}
+
 async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArtifact<'_>>) -> Result<(), ApiError> {
     for input in inputs {
         if !may_read(state, caller, &input.digest).await? {

@@ -34,6 +34,7 @@ mod resume;
 pub mod retention;
 mod retry;
 pub mod storage;
+mod templates;
 pub(crate) mod usage;
 
 use crate::admission::Slot;

@@ -19,6 +19,17 @@ export const tasks: Section = {
       component: lazy(() => import('./submit/NewTask')),
     },
     {
+      path: '/tasks/services',
+      label: ['Services', '服务'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./services/Services')),
+    },
+    {
+      path: '/tasks/services/:name',
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./services/ServicePage')),
+    },
+    {
       path: '/tasks/volumes',
       label: ['Volumes', '存储卷'],
       allowed: (access) => access.canAnywhere('view'),

@@ -2,7 +2,7 @@
 
 from ._streams import Forward
 from .client import Client, Document
-from .errors import ApiError, CausewayError, TaskFailed, Unreachable, WaitTimeout
+from .errors import ApiError, CausewayError, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
 from .models import (
     Artifact,
     Booking,
@@ -15,7 +15,9 @@ from .models import (
     Purchase,
     Reason,
     Refusal,
+    Replica,
     RunReport,
+    Service,
     Task,
     Usage,
     UsagePoint,
@@ -39,7 +41,10 @@ __all__ = [
     "Purchase",
     "Reason",
     "Refusal",
+    "Replica",
     "RunReport",
+    "Service",
+    "ServiceFailed",
     "Task",
     "TaskFailed",
     "Unreachable",

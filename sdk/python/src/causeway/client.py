@@ -22,6 +22,7 @@ from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._merge import Merge
 from ._outputs import save
+from ._services import Services
 from ._streams import Forward, execute
 from ._volumes import Volumes
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
@@ -66,6 +67,7 @@ class Client(DatasetCalls):
     ) -> None:
         self._connection = Connection(address, token, project, ca_file)
         self.volumes = Volumes(self._connection)
+        self.services = Services(self._connection, _source)
         self._submitted: dict[str, float] = {}
 
     def __enter__(self) -> Self:
@@ -343,10 +345,7 @@ class Client(DatasetCalls):
     @contextmanager
     def _prepared(self, document: Document, follow_links: bool, plan: Plan | None) -> Iterator[tuple[Json, Inputs]]:
         """The node parses the document, so that the SDK accepts exactly the forms that the CLI does."""
-        if isinstance(document, Mapping):
-            text, base = json.dumps(dict(document), default=os.fspath, ensure_ascii=False), Path()
-        else:
-            text, base = _read(Path(document)), Path(document).parent
+        text, base = _source(document)
         parsed = self._connection.call("POST", "/v1/tasks:validate", json={"text": text})
         if not parsed.get("document"):
             error = parsed["errors"][0]
@@ -356,6 +355,13 @@ class Client(DatasetCalls):
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(base, Path(scratch), follow_links)
             yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
+
+
+def _source(document: Document) -> tuple[str, Path]:
+    """A document's text, and the folder to which its paths are relative."""
+    if isinstance(document, Mapping):
+        return json.dumps(dict(document), default=os.fspath, ensure_ascii=False), Path()
+    return _read(Path(document)), Path(document).parent
 
 
 def _path(task: Task | str) -> str:

@@ -39,5 +39,9 @@ class TaskFailed(CausewayError):
         return type(self), (self.task,), self.__dict__
 
 
+class ServiceFailed(CausewayError):
+    """A service's version was given up or replaced, or the service is being taken down."""
+
+
 class WaitTimeout(CausewayError, TimeoutError):
     """A task did not end in time. It continues."""

@@ -302,6 +302,39 @@ class LogEntry:
 
 
 @dataclass(frozen=True)
+class Replica:
+    """A replica of a service. `task` is the id of its task, which has its logs."""
+
+    number: int
+    version: int
+    state: str
+    region: str | None
+    task: str | None
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["number"], raw["version"], raw["state"], raw.get("region"), raw.get("task"))
+
+
+@dataclass(frozen=True)
+class Service:
+    """The status of a service at one moment."""
+
+    name: str
+    state: str
+    detail: str | None
+    version: int
+    model: str | None
+    replicas: list[Replica]
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        model, replicas = raw["spec"].get("model"), [Replica.parse(one) for one in raw["replicas"]]
+        return cls(raw["name"], raw["state"], raw.get("detail"), raw["version"], model, replicas, raw)
+
+
+@dataclass(frozen=True)
 class Volume:
     """A lasting volume. `price_hour_micro` is in millionths of `currency`, for its whole size."""
 

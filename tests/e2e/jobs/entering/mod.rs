@@ -6,11 +6,16 @@ use std::process::{Command, Stdio};
 
 /// Runs `NAME.sh` after `common.sh` in the ring's folder, with `variables`. A failure shows its trace.
 pub(super) fn scenario(ring: &Ring, name: &str, variables: &[(&str, &str)]) {
-    let (scripts, folder) = (concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/jobs/entering"), ring.folder().join(name));
+    scenario_in("entering", ring, name, variables);
+}
+
+/// Like [`scenario`], for a script in another folder of `jobs`.
+pub(super) fn scenario_in(area: &str, ring: &Ring, name: &str, variables: &[(&str, &str)]) {
+    let (jobs, folder) = (concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/jobs"), ring.folder().join(name));
     std::fs::create_dir(&folder).unwrap();
     let trace = std::fs::File::create(folder.join("trace")).unwrap();
     let mut bash = Command::new("timeout");
-    bash.args(["900", "bash", "-c", &format!(". {scripts}/common.sh; . {scripts}/{name}.sh")]).current_dir(&folder);
+    bash.args(["900", "bash", "-c", &format!(". {jobs}/entering/common.sh; . {jobs}/{area}/{name}.sh")]).current_dir(&folder);
     bash.envs(variables.iter().copied()).env("PROGRAM", binary("causeway").unwrap());
     bash.envs(ring.nodes.iter().enumerate().map(|(at, node)| (format!("NODE{at}"), &node.data_dir)));
     bash.env("URL", ring.client(0).unwrap().base()).stdin(Stdio::null());

@@ -147,13 +147,17 @@ impl Origin {
             }
             Progress::Activity(text) => {
                 let (count, next_at) = task.activity;
-                if count < ACTIVITIES_MAX && next_at <= now.mono && !text.is_empty() {
+                let is_preempted = extensions.get(tags::PREEMPTED) == Some(true);
+                if count < ACTIVITIES_MAX && (next_at <= now.mono || is_preempted) && !text.is_empty() {
                     task.activity = (count + 1, now.mono.plus_ms(ACTIVITY_EVERY_MS));
                     // A waiting event without a reason: older custodians could not read a new kind.
                     let (actor, state) = (Actor::Provider(from), task.state);
                     task.record_event(now, actor, EventKind::Waiting, state, None, Some(from), target, text);
                     if let Some(wait) = extensions.get(tags::PLATFORM_WAIT) {
                         task.tag_event(tags::PLATFORM_WAIT, &wait);
+                    }
+                    if is_preempted {
+                        task.tag_event(tags::PREEMPTED, &true);
                     }
                     out.persist(task.take_records());
                 }

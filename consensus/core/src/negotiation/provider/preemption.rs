@@ -12,7 +12,7 @@ use super::lease::Lease;
 use super::reclaim::Victims;
 use super::{Due, Provider};
 use crate::capability::EXTENSIONS;
-use crate::extension::tags;
+use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::capacity::{Seat, Slot};
 use crate::negotiation::cause::Cause;
@@ -268,7 +268,8 @@ impl Provider {
             return;
         }
         let notice = duration_in_words(runs().map(|run| run.terms.notice_ms).max().unwrap_or(0));
-        self.report_activity(successor, format!("waiting up to {notice} for preempted spot runs to stop"), out);
+        let text = format!("waiting up to {notice} for preempted spot runs to stop");
+        self.report_activity(successor, text, Extensions::default(), out);
         for attempt in victims {
             self.spot.yielding.insert(attempt, Yield::Preempted);
             self.changes += 1;
@@ -284,13 +285,14 @@ impl Provider {
             lease.extensions.set(tags::CAUSE, &Cause::Preemption);
             lease.write(out);
             out.run_after(lease.persist, RunOrder::Cancel(attempt));
-            self.report_activity(attempt, "preempted; stopping the run".to_owned(), out);
+            let tag = Extensions::of(tags::PREEMPTED, &true);
+            self.report_activity(attempt, "preempted; stopping the run".to_owned(), tag, out);
         }
     }
 
-    fn report_activity(&self, attempt: Attempt, text: String, out: &mut Outbox) {
+    fn report_activity(&self, attempt: Attempt, text: String, extensions: Extensions, out: &mut Outbox) {
         if let Some(holder) = self.holder_of(&attempt).filter(|holder| out.supports(*holder, EXTENSIONS)) {
-            out.send(holder, Message::Progress(attempt, Progress::Activity(text)));
+            out.send(holder, Extended::new(Message::Progress(attempt, Progress::Activity(text)), extensions));
         }
     }
 }

@@ -30,6 +30,13 @@ pub struct Draft {
     pub storage: Option<ByteSize>,
     /// `gpus` or `chips`, and its value as YAML.
     pub chips: Option<(&'static str, String)>,
+    /// Other requests for GPUs, each of which becomes a variant.
+    pub other_chips: Vec<String>,
+    pub capacity: Option<&'static str>,
+    /// Each as YAML.
+    pub inputs: Vec<String>,
+    /// The fields of the `service` block, with their values as YAML. Empty for a task.
+    pub service: Vec<(&'static str, String)>,
     pub ranks: u64,
     pub array: Option<String>,
     pub max_failures: Option<u64>,
@@ -107,6 +114,9 @@ impl Draft {
         if self.storage.is_some() {
             self.remark("resources.storage limits all of the run's files, including its inputs and outputs");
         }
+        if !self.service.is_empty() {
+            return;
+        }
         if self.max_runtime.is_none() {
             self.max_runtime = Some(DurationText::from_secs(3600));
             self.remark("no time limit is given: the run is stopped after 1h unless you raise max_runtime");
@@ -133,11 +143,20 @@ impl Draft {
             self.storage.map(|size| ("storage", size.to_string())),
             self.chips.as_ref().map(|(name, chips)| (*name, chips.clone())),
         ];
+        let variant = |chips: &String| {
+            let amounts: Vec<String> = resources[..3].iter().flatten().map(|(name, value)| format!("{name}: {value}, ")).collect();
+            format!("\n  - {{ name: {0}, resources: {{ {1}gpus: {0} }} }}", scalar(chips), amounts.concat())
+        };
+        let variants: String = self.other_chips.iter().map(variant).collect();
         field("name", Some(scalar(&self.name)));
         field("image", self.image.as_deref().map(scalar));
         field("image_pull_secret", self.image_pull_secret.as_deref().map(scalar));
         field("workdir", self.workdir.as_deref().map(scalar));
         field("resources", Some(resources.into_iter().flatten().map(|(name, value)| entry(name, &value)).collect()));
+        field("variants", Some(variants));
+        field("capacity", self.capacity.map(str::to_owned));
+        field("inputs", Some(self.inputs.iter().flat_map(|input| ["\n  - ", input.as_str()]).collect()));
+        field("service", Some(self.service.iter().map(|(name, value)| entry(name, value)).collect()));
         field("ranks", (self.ranks > 1).then(|| self.ranks.to_string()));
         field("array", self.array.as_deref().map(array));
         field("max_failures", self.max_failures.map(|count| count.to_string()));
@@ -147,7 +166,7 @@ impl Draft {
         field("notify", self.notify.as_ref().map(|(to, when)| entry("to", &list(to)) + &entry("when", &list(when))));
         field("env", Some(self.env.iter().map(|(name, value)| entry(&scalar(name), &scalar(value))).collect()));
         field("secrets", Some(list(&self.secrets)));
-        field("# outputs", Some("[results/, \"*.csv\"]".to_owned()));
+        field("# outputs", self.service.is_empty().then(|| "[results/, \"*.csv\"]".to_owned()));
         field("command", Some(list(&self.command)));
         field("run", self.script.as_deref().map(|script| block(script, "  ")));
         yaml
@@ -164,7 +183,7 @@ fn array(indices: &str) -> String {
 }
 
 /// Quotes text unless every YAML parser reads it as that text.
-fn scalar(text: &str) -> String {
+pub(super) fn scalar(text: &str) -> String {
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
         && !["null", "true", "false", "yes", "no", "on", "off", "y", "n"].contains(&text.to_lowercase().as_str());

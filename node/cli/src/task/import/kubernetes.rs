@@ -8,8 +8,10 @@ use cpi::text::{Content, Entry, Node};
 use cpi::units::DurationText;
 
 /// Why fields are dropped, and what takes their place.
+pub(super) type Dropped = [(&'static [&'static str], &'static str)];
+
 #[rustfmt::skip]
-const DROPPED: &[(&[&str], &str)] = &[
+const DROPPED: &Dropped = &[
     (&["namespace", "queue", "serviceAccountName", "serviceAccount"], "choose the project with `task run --project`"),
     (&["volumes", "volumeMounts"], "use inputs and outputs for data, and volumes for scratch space; /dev/shm needs none"),
     (&["initContainers"], "put their commands at the beginning of a run script"),
@@ -95,10 +97,15 @@ impl<'a> Object<'a> {
 
     /// Notes the fields that were not read, unless they are empty.
     pub fn finish(self, draft: &mut Draft) {
+        self.finish_with(draft, DROPPED);
+    }
+
+    /// Like [`Self::finish`], with the advice for another format.
+    pub fn finish_with(self, draft: &mut Draft, dropped: &Dropped) {
         for Entry { key, at, value } in &self.rest {
             if value.text().is_some() || !value.items().is_empty() || !value.entries().is_empty() {
                 let is_about = |name: &&str| name == key || self.path.ends_with(name);
-                let advice = DROPPED.iter().find(|(names, _)| names.iter().any(is_about));
+                let advice = dropped.iter().find(|(names, _)| names.iter().any(is_about));
                 let why = advice.map_or("tasks have no such setting", |(_, why)| *why);
                 draft.note(at.line, &self.path_of(key), &format!("dropped: {why}"));
             }

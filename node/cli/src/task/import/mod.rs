@@ -1,13 +1,16 @@
-//! `task import`: converts an sbatch script or a Kubernetes Job to a task document, and names what it cannot carry over.
+//! `task import`: converts a job of Slurm, Kubernetes, SkyPilot or dstack to a task document, and names what it cannot carry over.
 
+mod cloud;
 mod container;
 mod directives;
 mod draft;
+mod dstack;
 mod kubernetes;
 mod operators;
 mod review;
 mod sbatch;
 mod script;
+mod skypilot;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +28,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Arguments of `task import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// An sbatch script, a Kubernetes Job in YAML or JSON, or `-`.
+    /// An sbatch script, a Kubernetes Job in YAML or JSON, a file of SkyPilot or dstack, or `-`.
     file: String,
     /// Write the task document to this file instead of standard output.
     #[arg(long, value_name = "FILE")]
@@ -47,9 +50,11 @@ pub(super) fn import(output: &Output, options: ImportArgs) -> Result<Exit, CliEr
         .map_err(|message| CliError::usage(format!("{file}: {message}")))?;
     // Slurm runs a script in the folder from which it was submitted, but `workdir` is relative to the document.
     if let (Some(workdir), Some(folder)) = (&mut draft.workdir, target.as_deref().and_then(Path::parent))
+        && !workdir.starts_with('~')
         && !matches!(folder.to_str(), Some("" | "."))
     {
-        *workdir = std::env::current_dir()?.to_string_lossy().into_owned();
+        let folder = std::env::current_dir()?.join(&*workdir).components().collect::<PathBuf>();
+        *workdir = folder.to_string_lossy().into_owned();
     }
     let yaml = draft.to_yaml();
     match &target {
@@ -64,7 +69,8 @@ pub(super) fn import(output: &Output, options: ImportArgs) -> Result<Exit, CliEr
     }
     check(&yaml).map_err(|errors| anyhow::anyhow!("the task document needs editing before it can run: {errors}"))?;
     if let Some(target) = target {
-        output.next(format!("causeway task run {}", target.display()));
+        let verb = if draft.service.is_empty() { "task run" } else { "service up" };
+        output.next(format!("causeway {verb} {}", target.display()));
     }
     Ok(Exit::Ok)
 }
@@ -82,19 +88,31 @@ fn convert_with(text: &str, name: &str, file_name: Option<&str>, arguments: &[St
         sbatch::convert(&text, file_name.unwrap_or("sbatch"), arguments)?
     } else if !arguments.is_empty() {
         return Err("only an sbatch script takes arguments".to_owned());
+    } else if let Some(converted) = cloud::convert(&text) {
+        converted?
     } else if text.trim_start().starts_with('{') || text.lines().map(str::trim_start).any(is_field) {
         kubernetes::convert(&text)?
     } else {
-        return Err("neither an sbatch script (no #! or #SBATCH line) nor a Kubernetes Job (no apiVersion)".to_owned());
+        return Err("neither an sbatch script (no #! or #SBATCH line), a Kubernetes Job (no apiVersion), \
+            nor a file of SkyPilot (no run) or dstack (no type)".to_owned());
     };
     let name = if draft.name.is_empty() { name } else { &draft.name };
     draft.name = name.chars().filter(|c| !c.is_control()).take(64).collect();
+    if !draft.service.is_empty() {
+        let plain = draft.name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let plain = plain.trim_start_matches(|c: char| !c.is_ascii_lowercase());
+        draft.name = (if plain.is_empty() { "service" } else { plain }).chars().take(40).collect();
+    }
     Ok(draft)
 }
 
-/// Reads the document back as `task run` would.
+/// Reads the document back as `task run` or `service up` would.
 pub fn check(yaml: &str) -> Result<TaskDocument, String> {
-    let task = parse_task(yaml.as_bytes(), Format::Yaml).map_err(|error| error.to_string())?;
+    let task = match yaml.lines().any(|line| line == "service:") {
+        true => node_api::services::parse_service(yaml.as_bytes(), Format::Yaml).map(|(task, _)| task.document),
+        false => parse_task(yaml.as_bytes(), Format::Yaml),
+    };
+    let task = task.map_err(|error| error.to_string())?;
     validate_task(&task, &Dictionary::latest())
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
     Ok(task)

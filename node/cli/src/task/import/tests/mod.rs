@@ -1,5 +1,6 @@
 //! Tests that imported jobs are valid tasks which do what the originals do.
 
+mod cloud;
 mod slurm;
 
 use super::{check, convert};
@@ -229,7 +230,8 @@ fn what_the_source_would_refuse_is_refused_with_its_line() {
         ("kind: Service\n---\napiVersion: kubeflow.org/v1\nkind: MPIJob", "line 3: MPIJob (kubeflow.org/v1) is not"),
         ("kind: Job\nspec: { completionMode: indexed }", "line 2: `spec.completionMode` must be Indexed or"),
         ("kind: Job\nspec: {}", "line 2: `spec.template.spec.containers` is missing"),
-        ("name: a task\nrun: ls", "neither an sbatch script"),
+        ("name: a task", "neither an sbatch script"),
+        ("name: a task\nrun: ls\nmax_runtime: 1h", "this is already a task document"),
     ] {
         let error = convert(text, "file").unwrap_err();
         assert!(error.starts_with(message), "{error}");

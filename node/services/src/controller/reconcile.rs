@@ -1,0 +1,188 @@
+//! One round of the controller: scales, gives up a broken version, retires replicas and adds new ones.
+
+use super::{Controller, Phase, Replica, SETTLE_MS, Stage, UNREADY_MAX_MS};
+use cpi::units::DurationText;
+use node_api::services::ReplicaState::{Draining, Ready, Starting, Unready, Waiting};
+use std::cmp::Reverse;
+
+/// A version that is not proven is given up after this many failures, unless one of its replicas works.
+const FAILURES_MAX: u32 = 3;
+/// The delay before a new replica doubles with each failure, up to this.
+const BACKOFF_MAX_MS: u64 = 600_000;
+/// Failures are forgotten once a replica is ready and none has failed for this long.
+const FORGET_AFTER_MS: u64 = 1_800_000;
+
+impl Controller {
+    /// `load` is the highest number of requests in flight and queued since the last tick.
+    pub fn tick(&mut self, now: u64, load: u32) {
+        self.rescale(now, load);
+        self.enforce_timeouts(now);
+        self.judge_version(now);
+        self.retire(now);
+        self.launch(now);
+    }
+
+    fn rescale(&mut self, now: u64, load: u32) {
+        // A model may take longer to load than its first client waits.
+        if self.state.wanted > 0 && !self.numbers(now, &[Starting]).is_empty() {
+            self.scaler.want(now, 1);
+        }
+        let (concurrency, window_ms) = (self.spec().concurrency, self.spec().scale_down_after_s * 1000);
+        let needed = self.scaler.sample(now, load, concurrency, window_ms);
+        let state = &mut self.state;
+        state.wanted = if state.is_down { 0 } else { needed.max(state.min_replicas).min(state.max_replicas) };
+    }
+
+    fn set_stage(&mut self, number: u32, stage: Stage) {
+        if let Some(replica) = self.state.replicas.get_mut(&number) {
+            replica.stage = stage;
+        }
+    }
+
+    fn enforce_timeouts(&mut self, now: u64) {
+        // A replica that is replaced before its time limit has not failed, so the timeout must come earlier.
+        let start_ms = (self.spec().start_timeout_s * 1000).min(self.version().max_runtime_ms / 2);
+        let drain_ms = self.spec().drain_timeout_s * 1000;
+        for number in self.numbers(now, &[Starting, Unready, Draining]) {
+            let (replica, Some(health)) = (&self.state.replicas[&number], self.health.get(&number)) else { continue };
+            let cause = match replica.stage {
+                // The load was read before the gateway knew of the draining, unless a tick has passed.
+                Stage::Draining { since_ms } if now > since_ms && (health.in_flight == 0 || now >= since_ms + drain_ms) => None,
+                Stage::Draining { .. } => continue,
+                _ if replica.was_ready && self.failing_ms(now, number) >= UNREADY_MAX_MS => {
+                    Some("it stopped passing its probes".to_owned())
+                }
+                _ if !replica.was_ready && health.running_since.is_some_and(|since| now >= since + start_ms) => {
+                    Some(format!("it was not ready within {} (`start_timeout`)", DurationText { ms: start_ms }))
+                }
+                _ => continue,
+            };
+            if let Some(cause) = cause {
+                let cause = format!("{cause}: {}", health.probe_error.as_deref().unwrap_or("no probe has ended"));
+                self.fail(now, number, cause);
+            }
+            self.set_stage(number, Stage::Stopping);
+        }
+    }
+
+    fn has_current(&self, numbers: &[u32]) -> bool {
+        numbers.iter().any(|number| self.state.replicas[number].version == self.state.current)
+    }
+
+    /// Whether the current version has failed so often that no more of its replicas are started.
+    fn is_suspect(&self, now: u64) -> bool {
+        self.state.failures >= FAILURES_MAX && !self.version().is_proven && !self.has_current(&self.numbers(now, &[Ready]))
+    }
+
+    fn judge_version(&mut self, now: u64) {
+        let Some(failure) = self.state.last_failure.clone() else { return };
+        if now >= failure.at_ms + FORGET_AFTER_MS && self.has_current(&self.numbers(now, &[Ready])) {
+            self.state.failures = 0;
+        }
+        // A replica that is still starting may show that the others failed through their pools.
+        if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting])) {
+            return;
+        }
+        let broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
+        let serving = self.numbers(now, &[Ready]).into_iter().map(|number| self.state.replicas[&number].version);
+        let fallback = serving.filter(|version| self.state.versions[version].broken.is_none()).max().or(self.previous());
+        if let Some(version) = self.state.versions.get_mut(&self.state.current) {
+            version.broken.get_or_insert(broken);
+        }
+        if let Some(fallback) = fallback {
+            (self.state.current, self.state.failures) = (fallback, 0);
+        }
+    }
+
+    /// Whether a replica is in the last `1 / parts` of its `max_runtime`.
+    fn is_in_last(&self, now: u64, number: u32, parts: u64) -> bool {
+        let limit_ms = self.state.versions[&self.state.replicas[&number].version].max_runtime_ms;
+        let Some(Phase::Running { started_ms, .. }) = self.phase(number) else { return false };
+        now >= started_ms + limit_ms - limit_ms / parts
+    }
+
+    /// How many replicas of the floor, or how many others, are wanted.
+    fn wanted_of(&self, is_floor: bool) -> usize {
+        let floor = self.spec().guaranteed.min(self.state.wanted);
+        (if is_floor { floor } else { self.state.wanted - floor }) as usize
+    }
+
+    /// The replicas of one kind that need no replacement, those most worth keeping first.
+    fn sound(&self, now: u64, is_floor: bool) -> Vec<u32> {
+        let mut numbers = self.numbers(now, &[Waiting, Starting, Ready]);
+        numbers.retain(|number| {
+            let replica = &self.state.replicas[number];
+            (replica.version, replica.is_floor, replica.is_preempted) == (self.state.current, is_floor, false)
+                && !self.is_in_last(now, *number, 4)
+                && self.version().broken.is_none()
+        });
+        let region = |number: u32| match self.phase(number) {
+            Some(Phase::Running { region, .. }) => Some(region.as_str()),
+            _ => None,
+        };
+        // The first replica of each region comes before the second of any, so that scaling down keeps them spread.
+        let all = numbers.clone();
+        numbers.sort_by_cached_key(|number| {
+            let state = self.replica_state(now, *number);
+            let older_there = all.iter().filter(|other| *other < number && region(**other) == region(*number)).count();
+            (state != Ready, state != Starting, older_there, *number)
+        });
+        numbers
+    }
+
+    /// Whether a replica can take over the requests of another.
+    fn is_settled(&self, now: u64, number: u32) -> bool {
+        let passed = self.health.get(&number).and_then(|health| health.passed);
+        self.replica_state(now, number) == Ready && passed.is_some_and(|(first, last)| last >= first + SETTLE_MS)
+    }
+
+    fn retire(&mut self, now: u64) {
+        let kept: Vec<u32> =
+            [true, false].into_iter().flat_map(|kind| self.sound(now, kind).into_iter().take(self.wanted_of(kind))).collect();
+        for number in self.numbers(now, &[Waiting, Starting]).into_iter().filter(|number| !kept.contains(number)) {
+            self.set_stage(number, Stage::Stopping);
+        }
+        let mut others = self.numbers(now, &[Ready, Unready]);
+        others.retain(|number| !kept.contains(number));
+        others.sort_by_cached_key(|number| {
+            (self.is_settled(now, *number), Reverse(self.is_in_last(now, *number, 8)), *number)
+        });
+        for number in others {
+            // Without spare capacity, one replica at a time must make room. Before its time limit that is better than
+            // losing all at once.
+            let is_overdue = self.is_in_last(now, number, 8) && self.state.wanted > 1;
+            let missing_max = usize::from(self.spec().surge == Some(0) || is_overdue);
+            let mut rest = self.numbers(now, &[Ready]);
+            rest.retain(|other| *other != number && self.is_settled(now, *other));
+            let floor = rest.iter().filter(|other| self.state.replicas[*other].is_floor).count();
+            let keeps_floor = !self.state.replicas[&number].is_floor || floor + missing_max >= self.wanted_of(true);
+            if keeps_floor && rest.len() + missing_max >= self.state.wanted as usize {
+                self.set_stage(number, Stage::Draining { since_ms: now });
+            }
+        }
+    }
+
+    fn launch(&mut self, now: u64) {
+        let backoff_ms = (1_000_u64 << self.state.failures.saturating_sub(1).min(20)).min(BACKOFF_MAX_MS);
+        let is_early = self.state.last_failure.as_ref().is_some_and(|failure| now < failure.at_ms + backoff_ms);
+        if is_early || self.version().broken.is_some() || self.is_suspect(now) {
+            return;
+        }
+        let (wanted, max) = (self.state.wanted as usize, self.state.max_replicas as usize);
+        let surge = self.spec().surge.map_or(wanted.div_ceil(4), |surge| surge as usize);
+        let active = self.numbers(now, &[Waiting, Starting, Ready]).len();
+        let (draining, unready) = (self.numbers(now, &[Draining]).len(), self.numbers(now, &[Unready]).len());
+        // Unready replicas do not count, or the loss of a region would be repaired one surge at a time.
+        let mut room = (wanted + surge).saturating_sub(active);
+        room = room.min((max + surge).saturating_sub(active + draining + unready.saturating_sub(max)));
+        for is_floor in [true, false] {
+            let missing = self.wanted_of(is_floor).saturating_sub(self.sound(now, is_floor).len()).min(room);
+            room -= missing;
+            for _ in 0..missing {
+                self.state.last_number += 1;
+                let replica = Replica { version: self.state.current, is_floor, ..Replica::default() };
+                self.state.replicas.insert(self.state.last_number, replica);
+            }
+        }
+    }
+}

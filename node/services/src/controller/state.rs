@@ -1,0 +1,68 @@
+//! What the controller stores. Everything else is observed again after a restart.
+
+use cpi::ids::TaskId;
+use node_api::services::ServiceSpec;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub versions: BTreeMap<u32, Version>,
+    /// The version of new replicas. It is in `versions`.
+    pub current: u32,
+    pub min_replicas: u32,
+    pub max_replicas: u32,
+    /// The number of replicas that the load calls for.
+    pub wanted: u32,
+    /// By number. A replica is added before its task is submitted, and removed after that has ended.
+    pub replicas: BTreeMap<u32, Replica>,
+    pub last_number: u32,
+    /// Recent failures of the current version.
+    pub failures: u32,
+    pub last_failure: Option<Failure>,
+    pub is_down: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Version {
+    /// Its range of replicas is only the initial one.
+    pub spec: ServiceSpec,
+    pub max_runtime_ms: u64,
+    /// A replica has been ready, so that a broken successor returns to this version.
+    pub has_served: bool,
+    /// A replica has been ready for so long that failures are blamed on the surroundings.
+    pub is_proven: bool,
+    pub broken: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub at_ms: u64,
+    pub task: Option<TaskId>,
+    pub cause: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    pub version: u32,
+    /// It is one of the `guaranteed` replicas of a spot service.
+    pub is_floor: bool,
+    /// `None` until the outcome of its submission is known.
+    pub task: Option<TaskId>,
+    /// The run of that task, once it has started. A later run is no longer this replica.
+    pub run: Option<u32>,
+    pub was_ready: bool,
+    pub is_preempted: bool,
+    pub stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    #[default]
+    Active,
+    Draining {
+        since_ms: u64,
+    },
+    Stopping,
+}

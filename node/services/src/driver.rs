@@ -1,0 +1,193 @@
+//! Drives the controllers: reports tasks, load and probes to them, and performs their actions.
+
+use crate::controller::{Action, Phase};
+use crate::service::{Entry, Key, Services};
+use crate::task;
+use consensus_store::StoreError;
+use cpi::ids::TaskId;
+use cpi::task::TaskDocument;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use node_api::services::ReplicaState;
+use node_api::time::now_ms;
+use node_tasks::service::TaskError;
+use node_telemetry::metrics::Metrics;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use std::time::Duration;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A round waits this long for a submission or a cancellation. The next round repeats it.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Who cancels replicas, in their tasks' histories.
+const USER: &str = "service-controller";
+const SERVICE_STATES: [&str; 7] = ["starting", "scaling", "updating", "ready", "idle", "failed", "stopping"];
+const REPLICA_STATES: [&str; 6] = ["waiting", "starting", "ready", "unready", "draining", "stopping"];
+
+type ByState = Family<[(&'static str, &'static str); 1], Gauge>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Gauges {
+    services: ByState,
+    replicas: ByState,
+    submitted: Counter,
+}
+
+impl Gauges {
+    pub fn register(metrics: &Metrics) -> Self {
+        let this = Self::default();
+        metrics.with_registry(|all| {
+            all.register("services", "Services, by state", this.services.clone());
+            all.register("service_replicas", "Replicas of services, by state", this.replicas.clone());
+            all.register("service_replicas_submitted", "Tasks submitted as replicas", this.submitted.clone());
+        });
+        this
+    }
+}
+
+fn count(gauges: &ByState, names: &[&'static str], states: &[impl serde::Serialize]) {
+    let states: Vec<serde_json::Value> = states.iter().map(|state| serde_json::json!(state)).collect();
+    for name in names {
+        let count = states.iter().filter(|state| state.as_str() == Some(*name)).count();
+        gauges.get_or_create(&[("state", *name)]).set(count as i64);
+    }
+}
+
+impl Services {
+    pub(crate) async fn round(self) -> Result<(), StoreError> {
+        let keys: Vec<Key> = self.all.lock().await.keys().cloned().collect();
+        let (mut services, mut replicas) = (Vec::new(), Vec::new());
+        for key in keys {
+            let mut all = self.all.lock().await;
+            let Some(entry) = all.get_mut(&key) else { continue };
+            self.reconcile(&key, entry).await?;
+            let (controller, now) = (&entry.controller, now_ms());
+            if !controller.state().is_down || !controller.state().replicas.is_empty() {
+                services.push(controller.service_state(now));
+                replicas.extend(controller.state().replicas.keys().map(|number| controller.replica_state(now, *number)));
+            } else if let Err(error) = self.remove(&key).await {
+                tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to remove a service");
+            } else {
+                all.remove(&key);
+                self.release_pins(&all).await;
+            }
+        }
+        count(&self.gauges.services, &SERVICE_STATES, &services);
+        count(&self.gauges.replicas, &REPLICA_STATES, &replicas);
+        Ok(())
+    }
+
+    pub(crate) async fn reconcile(&self, key: &Key, entry: &mut Entry) -> Result<(), StoreError> {
+        let (now, load) = (now_ms(), self.gateway.take_load(&key.0, &key.1));
+        let (version, replicas) = (entry.controller.state().current, entry.controller.state().replicas.clone());
+        for (number, replica) in replicas {
+            let Some(id) = replica.task else { continue };
+            if let Some(phase) = self.phase(id, entry.templates[&replica.version].is_spot) {
+                entry.controller.observe(now, number, phase, load.replicas.get(&id).copied().unwrap_or(0));
+            }
+        }
+        entry.controller.tick(now, load.peak);
+        if entry.controller.state().current != version {
+            tracing::warn!(project = %key.0, service = %key.1, version, "gave up a broken version of a service");
+        }
+        self.publish(key, entry, now);
+        self.store(key, entry).await?;
+        for action in entry.controller.actions() {
+            if tokio::time::timeout(ACTION_TIMEOUT, self.perform(entry, action)).await.is_err() {
+                break;
+            }
+        }
+        self.store(key, entry).await
+    }
+
+    /// `None` if the task cannot be read now.
+    fn phase(&self, id: TaskId, is_spot: bool) -> Option<Phase> {
+        match self.tasks.get(id) {
+            Ok(view) => Some(task::phase(&view, is_spot && self.tasks.is_preempted(id))),
+            Err(TaskError::NotFound { .. }) => Some(Phase::Ended { failure: None }),
+            Err(error) => {
+                tracing::warn!(task_id = %id, %error, "failed to read the task of a replica");
+                None
+            }
+        }
+    }
+
+    async fn perform(&self, entry: &mut Entry, action: Action) {
+        match action {
+            Action::Submit(number) => {
+                if let Some(outcome) = self.submit(entry, number).await {
+                    entry.controller.submitted(now_ms(), number, outcome);
+                }
+            }
+            Action::Cancel(id) => {
+                if let Err(error) = self.tasks.cancel(USER, id).await {
+                    tracing::warn!(task_id = %id, %error, "failed to cancel a replica; will retry");
+                }
+            }
+        }
+    }
+
+    /// `None` if it is not known whether the task exists.
+    async fn submit(&self, entry: &Entry, number: u32) -> Option<Result<TaskId, String>> {
+        let replica = entry.controller.state().replicas.get(&number)?;
+        let (template, key) = (&entry.templates[&replica.version], entry.idempotency_key(number));
+        let document = match serde_json::from_str::<TaskDocument>(&template.document) {
+            Ok(document) => task::document(document, number, entry.port(number, replica), replica.is_floor),
+            Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
+        };
+        match self.tasks.submit_document(&template.principal, Some(key), document, None).await {
+            Ok(submitted) => {
+                self.gauges.submitted.inc_by(u64::from(submitted.created));
+                submitted.task.id.parse().ok().map(Ok)
+            }
+            Err(TaskError::KeyReused { task } | TaskError::KeyOutlives { task }) => Some(Ok(task)),
+            Err(TaskError::Driver(_) | TaskError::Records(_)) => None,
+            Err(error) => Some(Err(format!("its task was refused: {error}"))),
+        }
+    }
+
+    /// Gives the gateway the replicas that may get requests.
+    pub(crate) fn publish(&self, key: &Key, entry: &Entry, now: u64) {
+        let (controller, mut replicas) = (&entry.controller, Vec::new());
+        for (number, replica) in &controller.state().replicas {
+            let state = controller.replica_state(now, *number);
+            if let (Some(task), ReplicaState::Ready | ReplicaState::Unready) = (replica.task, state) {
+                let (port, draining) = (entry.port(*number, replica), state == ReplicaState::Unready);
+                replicas.push(node_gateway::Replica { task, port, draining });
+            }
+        }
+        let (project, name, spec) = (key.0.clone(), key.1.clone(), controller.spec());
+        self.gateway.set(node_gateway::Route {
+            name,
+            project,
+            model: spec.model.clone(),
+            concurrency: spec.concurrency,
+            replicas,
+        });
+    }
+
+    pub(crate) async fn probe_round(self) {
+        let mut probes = FuturesUnordered::new();
+        let all = self.all.lock().await;
+        for (key, entry) in all.iter() {
+            let state = entry.controller.state();
+            for number in entry.controller.due_probes(now_ms()) {
+                let replica = &state.replicas[&number];
+                let (port, path) = (entry.port(number, replica), state.versions[&replica.version].spec.ready.clone());
+                probes.extend(replica.task.map(|task| self.clone().probe(key.clone(), number, task, port, path)));
+            }
+        }
+        drop(all);
+        while probes.next().await.is_some() {}
+    }
+
+    async fn probe(self, key: Key, number: u32, task: TaskId, port: u16, path: String) {
+        let outcome = self.gateway.probe(task, port, &path, PROBE_TIMEOUT).await;
+        let mut all = self.all.lock().await;
+        let Some(Entry { controller, .. }) = all.get_mut(&key) else { return };
+        if controller.state().replicas.get(&number).is_some_and(|replica| replica.task == Some(task)) {
+            controller.probed(now_ms(), number, outcome);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! `/v1/services`: the services of the project that `X-Project` names.
+
+use crate::Services;
+use crate::controller::Controller;
+use crate::service::{Key, check_up};
+use axum::extract::State;
+use axum::http::StatusCode;
+use node_api::access::Permission;
+use node_api::page::{Page, PageQuery, PageRequest};
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::services::{ParsedService, REPLICAS_MAX, RollbackService, ScaleService, ServiceView, parse_service};
+use node_api::tasks::DocumentText;
+use node_api::time::now_ms;
+use node_http::caller::Creator;
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use node_tasks::routes::{DocumentBody, check_inputs};
+use utoipa_axum::router::OpenApiRouter;
+
+/// The routes of this feature.
+pub fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        list => AnyProject(View),
+        parse => Region(Catalog),
+        put => AnyProject(Submit),
+        get => AnyProject(View),
+        scale => AnyProject(Submit),
+        rollback => AnyProject(Submit),
+        down => AnyProject(Cancel),
+    ]
+}
+
+fn key_of(state: &AppState, creator: &Creator, permission: Permission, name: String) -> Result<Key, ApiError> {
+    Ok((creator.owner(state, permission)?.project.to_owned(), name))
+}
+
+/// Lists a project's services by name.
+#[utoipa::path(get, path = "/v1/services", tag = "services", params(PageQuery),
+    responses((status = 200, description = "A page", body = Page<ServiceView>)))]
+async fn list(
+    State(state): State<AppState>,
+    Service(services): Service<Services>,
+    creator: Creator,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<Page<ServiceView>>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("services\n{project}"))?;
+    Ok(Json(page.cut(services.list(project).await, |service| service.name.clone())))
+}
+
+/// Parses a service document without any effect, for a client that has to upload its local inputs.
+#[utoipa::path(post, path = "/v1/services:parse", tag = "services", request_body = DocumentText,
+    responses((status = 200, description = "Its long form", body = ParsedService)))]
+async fn parse(Json(DocumentText { text }): Json<DocumentText>) -> Result<Json<ParsedService>, ApiError> {
+    let (mut task, spec) = parse_service(text.as_bytes(), cpi::task::Format::Yaml)?;
+    task.document.omit_defaults();
+    let mut parsed = ParsedService::default();
+    (parsed.document, parsed.service) = (serde_json::json!(task.document), spec.block());
+    Ok(Json(parsed))
+}
+
+/// Creates or updates a service from a task document with a `service` block, in JSON or YAML.
+#[utoipa::path(put, path = "/v1/services/{service}", tag = "services", request_body = Object,
+    params(("service" = String, Path, description = "The service's name, as in the document")),
+    responses((status = 200, description = "Stored; its replicas follow", body = ServiceView)))]
+async fn put(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    body: DocumentBody,
+) -> Result<Json<ServiceView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let (task, spec) = body.parse_with(&state, parse_service)?;
+    if task.name != name {
+        return Err(ApiError::field(FieldError::new("name", "expected the name that the request's path has")));
+    }
+    check_inputs(&state, &creator.caller, &task).await?;
+    let (Service(services), key) = (services?, (owner.project.to_owned(), name));
+    Ok(Json(services.put(&owner, &key, task, spec).await?))
+}
+
+/// Returns a service with its replicas and versions.
+#[utoipa::path(get, path = "/v1/services/{service}", tag = "services",
+    params(("service" = String, Path, description = "The service's name")),
+    responses((status = 200, description = "The service", body = ServiceView)))]
+async fn get(
+    State(state): State<AppState>,
+    Service(services): Service<Services>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<Json<ServiceView>, ApiError> {
+    let key = key_of(&state, &creator, Permission::View, name)?;
+    Ok(Json(services.get(&key).await?))
+}
+
+/// Sets the range of a service's replicas, until its next update.
+#[utoipa::path(post, path = "/v1/services/{service}/scale", tag = "services", request_body = ScaleService,
+    params(("service" = String, Path, description = "The service's name")),
+    responses((status = 200, description = "The service", body = ServiceView)))]
+async fn scale(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(range): Json<ScaleService>,
+) -> Result<Json<ServiceView>, ApiError> {
+    let key = key_of(&state, &creator, Permission::Submit, name)?;
+    if range.min_replicas > range.max_replicas || range.max_replicas > REPLICAS_MAX {
+        let message = format!("expected at least `min_replicas`, and at most {REPLICAS_MAX}");
+        return Err(ApiError::field(FieldError::new("max_replicas", message)));
+    }
+    let change = |controller: &mut Controller| -> Result<(), ApiError> {
+        check_up(&key, controller)?;
+        controller.scale(range.min_replicas, range.max_replicas);
+        Ok(())
+    };
+    let Service(services) = services?;
+    Ok(Json(services.change(&key, change).await?))
+}
+
+/// Returns a service to an earlier version, by a rolling update. Name the version to make the request repeatable.
+#[utoipa::path(post, path = "/v1/services/{service}/rollback", tag = "services", request_body = RollbackService,
+    params(("service" = String, Path, description = "The service's name")),
+    responses((status = 200, description = "The service", body = ServiceView)))]
+async fn rollback(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(to): Json<RollbackService>,
+) -> Result<Json<ServiceView>, ApiError> {
+    let key = key_of(&state, &creator, Permission::Submit, name)?;
+    let change = |controller: &mut Controller| -> Result<(), ApiError> {
+        check_up(&key, controller)?;
+        let Some(version) = to.version.or(controller.previous()) else {
+            let error = ApiError::new(Code::Conflict, format!("service {} has no earlier version that has served", key.1));
+            return Err(error.hint("`causeway service status` lists its versions."));
+        };
+        if !controller.state().versions.contains_key(&version) {
+            return Err(ApiError::not_found(format!("version {version} of service {}", key.1)));
+        }
+        controller.select(now_ms(), version);
+        Ok(())
+    };
+    let Service(services) = services?;
+    Ok(Json(services.change(&key, change).await?))
+}
+
+/// Takes a service down. Its replicas finish their requests and stop; then it is removed with its keys.
+#[utoipa::path(delete, path = "/v1/services/{service}", tag = "services",
+    params(("service" = String, Path, description = "The service's name")),
+    responses((status = 202, description = "Stopping", body = ServiceView)))]
+async fn down(
+    State(state): State<AppState>,
+    Service(services): Service<Services>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<(StatusCode, Json<ServiceView>), ApiError> {
+    let key = key_of(&state, &creator, Permission::Cancel, name)?;
+    let change = |controller: &mut Controller| -> Result<(), ApiError> {
+        controller.down();
+        Ok(())
+    };
+    Ok((StatusCode::ACCEPTED, Json(services.change(&key, change).await?)))
+}

@@ -1,0 +1,56 @@
+//! The task of a replica: its document, and its state as the controller sees it.
+
+use crate::controller::Phase;
+use cpi::reason::ReasonCode;
+use cpi::task::{Durability, TaskDocument};
+use node_api::tasks::{ReasonView, TaskView};
+
+/// Above the ports of outgoing connections.
+const FIRST_PORT: u64 = 61_000;
+const PORTS: u64 = 4_500;
+/// Has the service's name. Replicas with the same value avoid each other's regions.
+const SPREAD_VARIABLE: &str = "SERVICE_NAME";
+
+/// Replicas may share a machine's network, so each gets another port. If it is taken, the replacement has the next.
+pub(crate) fn port(incarnation: u64, number: u32) -> u16 {
+    (FIRST_PORT + (incarnation % PORTS + u64::from(number)) % PORTS) as u16
+}
+
+pub(crate) fn document(mut task: TaskDocument, number: u32, port: u16, is_floor: bool) -> TaskDocument {
+    let service = task.name.clone();
+    task.name = format!("{service}-{number}");
+    task.env.insert("PORT".to_owned(), port.to_string());
+    task.env.entry(SPREAD_VARIABLE.to_owned()).or_insert(service);
+    task.placement.spread.get_or_insert_with(|| SPREAD_VARIABLE.to_owned());
+    // If the origin is lost, its runs are frozen and then killed. A custodian would keep them running, unused.
+    task.durability = Some(Durability::Local);
+    if is_floor {
+        task.job.capacity = None;
+    }
+    task
+}
+
+pub(crate) fn describe(reason: &ReasonView) -> String {
+    if reason.detail.is_empty() { reason.sentence.clone() } else { reason.detail.clone() }
+}
+
+pub(crate) fn phase(task: &TaskView, is_preempted: bool) -> Phase {
+    let is_expired = task.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::TimeLimit.code());
+    match task.state.as_str() {
+        "succeeded" => Phase::Ended { failure: Some("its program exited with code 0".to_owned()) },
+        "failed" if !is_expired => {
+            Phase::Ended { failure: Some(task.reason.as_ref().map_or_else(|| "it failed".to_owned(), describe)) }
+        }
+        "failed" | "cancelled" => Phase::Ended { failure: None },
+        "finishing" => Phase::Ending,
+        _ if task.cancel_requested => Phase::Ending,
+        "running" => {
+            let started = task.started_at.as_ref().unwrap_or(&task.submitted_at).parse::<jiff::Timestamp>();
+            let started_ms = started.map_or(0, |at| at.as_millisecond().unsigned_abs());
+            let region = task.place.as_ref().map(|place| place.region.clone()).unwrap_or_default();
+            Phase::Running { run: task.runs, started_ms, region, is_preempted }
+        }
+        "staging" => Phase::Staging,
+        _ => Phase::Waiting,
+    }
+}

@@ -1,0 +1,62 @@
+//! Renders a service for the API.
+
+use crate::service::{Entry, Key, Services};
+use crate::task::describe;
+use node_api::access::Owner;
+use node_api::services::{ReplicaState, ServiceReplica, ServiceState, ServiceVersion, ServiceView};
+use node_api::time::now_ms;
+
+impl Services {
+    pub(crate) fn view(&self, key: &Key, entry: &Entry) -> ServiceView {
+        let (controller, state, now) = (&entry.controller, entry.controller.state(), now_ms());
+        let (load, mut view) = (self.gateway.load(&key.0, &key.1), ServiceView::default());
+        (view.project, view.name, view.created_at) = (key.0.clone(), key.1.clone(), entry.created_at.clone());
+        (view.state, view.version, view.wanted) = (controller.service_state(now), state.current, state.wanted);
+        (view.spec, view.previous_version) = (controller.spec().clone(), controller.previous());
+        (view.spec.min_replicas, view.spec.max_replicas) = (state.min_replicas, state.max_replicas);
+        (view.in_flight, view.queued) = (load.in_flight, load.queued);
+        view.url = self.gateway.listener_url(&key.0, &key.1).filter(|_| controller.spec().model.is_none());
+        view.failed_task = state.last_failure.as_ref().and_then(|failure| failure.task).map(|task| task.to_string());
+        for (number, replica) in &state.replicas {
+            let mut shown = ServiceReplica::default();
+            (shown.number, shown.version, shown.state) = (*number, replica.version, controller.replica_state(now, *number));
+            shown.spot = entry.templates[&replica.version].is_spot && !replica.is_floor;
+            shown.in_flight = replica.task.and_then(|task| load.replicas.get(&task).copied()).unwrap_or(0);
+            let cause = if replica.is_preempted { Some("it was preempted") } else { controller.probe_error(*number) };
+            shown.detail = cause.map(str::to_owned);
+            if let Some(task) = replica.task.and_then(|task| self.tasks.get(task).ok()) {
+                shown.detail = shown.detail.take().or(task.reason.as_ref().map(describe));
+                (shown.task, shown.started_at) = (Some(task.id), task.started_at);
+                if let Some(place) = task.place {
+                    (shown.region, shown.pool) = (Some(place.region), Some(place.pool));
+                    (shown.price_hour_micro, shown.currency) = (Some(place.price_hour_micro), Some(place.currency));
+                }
+            }
+            view.ready += u32::from(shown.state == ReplicaState::Ready);
+            view.replicas.push(shown);
+        }
+        for (number, version) in &state.versions {
+            let (template, mut shown) = (&entry.templates[number], ServiceVersion::default());
+            (shown.number, shown.served, shown.broken) = (*number, version.has_served, version.broken.clone());
+            shown.created_by = Owner::parse(&template.principal).user.to_owned();
+            shown.created_at = template.created_at.clone();
+            view.versions.push(shown);
+        }
+        view.detail = detail(&view, entry);
+        view
+    }
+}
+
+fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
+    let state = entry.controller.state();
+    let broken = view.versions.iter().rev().filter(|version| version.number >= view.version).find_map(|version| {
+        Some(format!("version {} was given up: {}", version.number, version.broken.as_ref()?))
+    });
+    if !matches!(view.state, ServiceState::Starting | ServiceState::Scaling | ServiceState::Updating) {
+        return broken;
+    }
+    let failure = state.last_failure.as_ref().filter(|_| state.failures > 0);
+    let mut unready = view.replicas.iter().rev().filter(|replica| replica.state != ReplicaState::Ready);
+    let waiting = unready.find_map(|replica| Some(format!("replica {}: {}", replica.number, replica.detail.as_ref()?)));
+    failure.map(|failure| format!("a replica failed: {}", failure.cause)).or(waiting).or(broken)
+}

@@ -1,0 +1,66 @@
+//! For features that keep a document, a *template*, and make tasks from it later.
+
+use super::{TaskError, TaskService};
+use consensus_core::extension::tags;
+use cpi::ids::TaskId;
+use cpi::task::TaskDocument;
+use node_artifacts::ArtifactStore;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl TaskService {
+    /// Makes the checks of a submission, and gives the template's datasets their current versions.
+    pub async fn check_template(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
+        self.pin_datasets(project, spec).await?;
+        self.read(spec, true, &[])?;
+        self.check_secrets(project, spec).map_err(TaskError::Refused)
+    }
+
+    /// Whether this region lies inside the residency and the classification of a checked template.
+    pub fn is_inside_residency(&self, spec: &TaskDocument) -> bool {
+        let (me, members) = (self.parts.mesh.me(), self.parts.members.load());
+        let (Ok(residency), Some(own)) = (self.task_residency(spec), members.get(&me)) else { return false };
+        cpi::residency::admits(&residency, me, &own.place.country, &own.place.city)
+    }
+
+    /// Keeps the template's uploaded inputs until [`Self::retain_templates`] leaves out the returned pin. `pin` is the
+    /// one that an earlier call returned for it.
+    pub async fn pin_template(&self, pin: Option<TaskId>, spec: &TaskDocument) -> Result<TaskId, TaskError> {
+        let (pin, digests) = (pin.unwrap_or_else(ArtifactStore::new_template_pin), self.find_inputs(spec)?);
+        if !digests.is_empty() {
+            let store = self.parts.store.clone();
+            let pinned = tokio::task::spawn_blocking(move || store.pin_lasting(pin, digests));
+            pinned.await.map_err(std::io::Error::other)??;
+        }
+        Ok(pin)
+    }
+
+    /// Removes the pins of all other templates.
+    pub async fn retain_templates(&self, pins: &BTreeSet<TaskId>) -> Result<(), TaskError> {
+        let (store, mut unused) = (self.parts.store.clone(), self.parts.store.template_pins());
+        unused.retain(|pin| !pins.contains(pin));
+        let unpinned = tokio::task::spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
+        Ok(unpinned.await.map_err(std::io::Error::other)??)
+    }
+
+    /// The open tasks whose idempotency keys begin with `prefix`, by principal and key. It finds expired keys too.
+    pub fn open_tasks_by_key(&self, prefix: &str) -> Result<BTreeMap<(String, String), TaskId>, TaskError> {
+        let (mut found, mut before) = (BTreeMap::new(), None);
+        loop {
+            let page = self.read_model().tasks_before(|state| !state.is_ended(), before, 1_000)?;
+            let Some(last) = page.last() else { return Ok(found) };
+            before = Some(last.record.task);
+            for task in &page {
+                if let Some(key) = task.record.idempotency_key.as_ref().filter(|key| key.starts_with(prefix)) {
+                    found.insert((task.record.principal.clone(), key.clone()), task.record.task);
+                }
+            }
+        }
+    }
+
+    /// Whether the task's latest event is the notice of a preemption.
+    pub fn is_preempted(&self, id: TaskId) -> bool {
+        let tagged = self.latest_progress(id).and_then(|event| self.read_model().records().event_extensions(&event).ok());
+        tagged.is_some_and(|tagged| tagged.get(tags::PREEMPTED) == Some(true))
+    }
+}

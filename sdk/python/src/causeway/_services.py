@@ -1,0 +1,85 @@
+"""A project's services."""
+
+import os
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from ._http import Connection
+from ._inputs import Inputs
+from .errors import ServiceFailed, WaitTimeout
+from .models import Json, Service
+
+POLL_SECONDS = 0.5
+
+
+class Services:
+    """The calls of `Client.services`. Iterating over it yields the project's services."""
+
+    def __init__(self, connection: Connection, read: Callable[[Any], tuple[str, Path]]) -> None:
+        self._connection = connection
+        self._read = read
+
+    def __iter__(self) -> Iterator[Service]:
+        params: Json = {}
+        while True:
+            page = self._connection.call("GET", "/v1/services", params=params)
+            yield from map(Service.parse, page["items"])
+            if not page.get("next_page_token"):
+                return
+            params = {"page_token": page["next_page_token"]}
+
+    @property
+    def base_url(self) -> str:
+        """The `base_url` for OpenAI's client."""
+        return str(self._connection.http.base_url).rstrip("/") + "/openai/v1"
+
+    def up(self, document: Mapping[str, Any] | str | os.PathLike[str], *, follow_links: bool = False) -> Service:
+        """Uploads the local inputs, and creates or updates the service. It is charged until `down`."""
+        text, base = self._read(document)
+        parsed = self._connection.call("POST", "/v1/services:parse", json={"text": text})
+        with tempfile.TemporaryDirectory() as scratch:
+            inputs = Inputs(base, Path(scratch), follow_links)
+            resolved = inputs.resolve(parsed["document"]) | {"service": parsed["service"]}
+            inputs.upload(self._connection)
+        return Service.parse(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
+
+    def get(self, name: str) -> Service:
+        """Returns a service's current status."""
+        return Service.parse(self._connection.call("GET", _path(name)))
+
+    def wait(self, service: Service | str, *, timeout: float | None = None) -> Service:
+        """Waits until all wanted replicas are ready and of the service's version. Raises `ServiceFailed` if none will."""
+        began = time.monotonic()
+        first = self.get(service) if isinstance(service, str) else service
+        while True:
+            now = self.get(first.name)
+            if now.version != first.version or now.state in ("failed", "stopping"):
+                raise ServiceFailed(f"service {now.name}: {now.detail or 'it was changed meanwhile'}")
+            if now.state in ("ready", "idle"):
+                return now
+            if timeout is not None and time.monotonic() - began >= timeout:
+                raise WaitTimeout(f"service {now.name} is still {now.state} after {timeout} s")
+            time.sleep(POLL_SECONDS)
+
+    def scale(self, name: str, min_replicas: int, max_replicas: int | None = None) -> Service:
+        """Sets the number of replicas, or the range within which the load decides, until the next `up`."""
+        body = {"min_replicas": min_replicas, "max_replicas": min_replicas if max_replicas is None else max_replicas}
+        return Service.parse(self._connection.call("POST", _path(name) + "/scale", json=body))
+
+    def rollback(self, name: str, *, version: int | None = None) -> Service:
+        """Returns to `version`, by default the latest earlier one that has served."""
+        # The request may be repeated, and must not go back twice.
+        body = {"version": self.get(name).raw.get("previous_version") if version is None else version}
+        return Service.parse(self._connection.call("POST", _path(name) + "/rollback", json=body))
+
+    def down(self, name: str) -> Service:
+        """Lets the replicas finish their requests, and removes the service with its keys. Returns at once."""
+        return Service.parse(self._connection.call("DELETE", _path(name)))
+
+
+def _path(name: str) -> str:
+    return "/v1/services/" + quote(name, safe="")

@@ -1,0 +1,6 @@
+# shellcheck shell=bash source-path=SCRIPTDIR
+. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+
+eventually prints 'from one' ask
+holds "[r['number'] for r in ready] == [1, 2, 3]"
+open_tasks 3
