@@ -246,7 +246,12 @@ async fn pause(context: &Context, began: Instant, name: &str) -> Result<(), CliE
 }
 
 /// Shows a service that was just changed, with `wait` once the change has taken effect.
-async fn follow(context: &Context, client: &Client, mut service: Reply<ServiceView>, wait: bool) -> Result<(), CliError> {
+async fn follow(
+    context: &Context,
+    client: &Client,
+    mut service: Reply<ServiceView>,
+    wait: bool,
+) -> Result<(), CliError> {
     let (name, version, began, mut reported) = (service.name.clone(), service.version, Instant::now(), String::new());
     if !wait {
         show(context, &service)?;

@@ -65,7 +65,8 @@ impl Services {
             let (controller, now) = (&entry.controller, now_ms());
             if !controller.state().is_down || !controller.state().replicas.is_empty() {
                 services.push(controller.service_state(now));
-                replicas.extend(controller.state().replicas.keys().map(|number| controller.replica_state(now, *number)));
+                replicas
+                    .extend(controller.state().replicas.keys().map(|number| controller.replica_state(now, *number)));
             } else if let Err(error) = self.remove(&key).await {
                 tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to remove a service");
             } else {

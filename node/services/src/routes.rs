@@ -134,7 +134,8 @@ async fn rollback(
     let change = |controller: &mut Controller| -> Result<(), ApiError> {
         check_up(&key, controller)?;
         let Some(version) = to.version.or(controller.previous()) else {
-            let error = ApiError::new(Code::Conflict, format!("service {} has no earlier version that has served", key.1));
+            let error =
+                ApiError::new(Code::Conflict, format!("service {} has no earlier version that has served", key.1));
             return Err(error.hint("`causeway service status` lists its versions."));
         };
         if !controller.state().versions.contains_key(&version) {

@@ -207,7 +207,8 @@ impl Services {
             Some(Entry { controller, templates, .. }) => {
                 check_up(key, controller)?;
                 let old = controller.spec();
-                templates[&controller.state().current].document != document || (old.port, &old.ready) != (spec.port, &spec.ready)
+                templates[&controller.state().current].document != document
+                    || (old.port, &old.ready) != (spec.port, &spec.ready)
             }
             None if all.keys().filter(|other| other.0 == key.0).count() >= SERVICES_PER_PROJECT_MAX => {
                 let detail = format!("project {} has {SERVICES_PER_PROJECT_MAX} services, which is the limit", key.0);

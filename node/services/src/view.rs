@@ -19,7 +19,8 @@ impl Services {
         view.failed_task = state.last_failure.as_ref().and_then(|failure| failure.task).map(|task| task.to_string());
         for (number, replica) in &state.replicas {
             let mut shown = ServiceReplica::default();
-            (shown.number, shown.version, shown.state) = (*number, replica.version, controller.replica_state(now, *number));
+            (shown.number, shown.version, shown.state) =
+                (*number, replica.version, controller.replica_state(now, *number));
             shown.spot = entry.templates[&replica.version].is_spot && !replica.is_floor;
             shown.in_flight = replica.task.and_then(|task| load.replicas.get(&task).copied()).unwrap_or(0);
             let cause = if replica.is_preempted { Some("it was preempted") } else { controller.probe_error(*number) };
@@ -49,9 +50,12 @@ impl Services {
 
 fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
     let state = entry.controller.state();
-    let broken = view.versions.iter().rev().filter(|version| version.number >= view.version).find_map(|version| {
-        Some(format!("version {} was given up: {}", version.number, version.broken.as_ref()?))
-    });
+    let broken = view
+        .versions
+        .iter()
+        .rev()
+        .filter(|version| version.number >= view.version)
+        .find_map(|version| Some(format!("version {} was given up: {}", version.number, version.broken.as_ref()?)));
     if !matches!(view.state, ServiceState::Starting | ServiceState::Scaling | ServiceState::Updating) {
         return broken;
     }

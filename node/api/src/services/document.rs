@@ -54,8 +54,16 @@ fn unsuitable(task: &ParsedTask, spec: &ServiceSpec) -> Option<(&'static str, &'
     let checks = [
         (!is_name, "name", "a service's name has 1 to 40 of a-z, 0-9 and -, and begins with a letter"),
         (task.env.contains_key("PORT"), "env.PORT", "replicas get this variable; write `service.port` to choose it"),
-        (task.budget.is_some(), "budget", "it would limit each replica but not the service; set a budget on the project"),
-        (task.durability == Some(Durability::Quorum), "durability", "replicas are `local`: only the origin can use them"),
+        (
+            task.budget.is_some(),
+            "budget",
+            "it would limit each replica but not the service; set a budget on the project",
+        ),
+        (
+            task.durability == Some(Durability::Quorum),
+            "durability",
+            "replicas are `local`: only the origin can use them",
+        ),
         (spec.guaranteed > 0 && !is_spot, "capacity", "`service.guaranteed` needs `capacity: spot` or `auto`"),
         (!job.task_inputs.is_empty(), "inputs", "a task's outputs expire; write them to a dataset, and name that"),
         (task.deadline.is_some(), "deadline", BATCH),
@@ -86,7 +94,9 @@ fn number(text: &str, range: RangeInclusive<u32>) -> Result<u32, String> {
 
 fn seconds(text: &str) -> Result<u64, String> {
     let seconds = text.parse::<DurationText>().ok().map(|time| time.ms / 1000);
-    seconds.filter(|seconds| (1..=MAX_RUNTIME_S).contains(seconds)).ok_or_else(|| "write 1s to 7d, as in 10m".to_owned())
+    seconds
+        .filter(|seconds| (1..=MAX_RUNTIME_S).contains(seconds))
+        .ok_or_else(|| "write 1s to 7d, as in 10m".to_owned())
 }
 
 impl ServiceSpec {
@@ -135,12 +145,14 @@ mod tests {
     use super::*;
 
     fn parse(rest: &str) -> Result<(ParsedTask, ServiceSpec), String> {
-        parse_service(format!("name: qwen\nrun: serve\n{rest}").as_bytes(), Format::Yaml).map_err(|error| error.to_string())
+        parse_service(format!("name: qwen\nrun: serve\n{rest}").as_bytes(), Format::Yaml)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_document_survives_being_sent_as_json() {
-        let (task, spec) = parse("service: { model: Qwen/Qwen3, replicas: 0..8, surge: 0, drain_timeout: 2m }").unwrap();
+        let (task, spec) =
+            parse("service: { model: Qwen/Qwen3, replicas: 0..8, surge: 0, drain_timeout: 2m }").unwrap();
         assert_eq!((spec.min_replicas, spec.max_replicas, spec.surge, spec.drain_timeout_s), (0, 8, Some(0), 120));
         assert_eq!(task.document.max_runtime.ms, MAX_RUNTIME_S * 1000);
         let mut sent = json!(task.document);

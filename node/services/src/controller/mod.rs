@@ -36,11 +36,18 @@ const VERSIONS_KEPT: usize = 10;
 pub(crate) enum Phase {
     Waiting,
     Staging,
-    Running { run: u32, started_ms: u64, region: String, is_preempted: bool },
+    Running {
+        run: u32,
+        started_ms: u64,
+        region: String,
+        is_preempted: bool,
+    },
     /// Its program has exited, or it is being cancelled.
     Ending,
     /// `failure` is absent if it was cancelled or reached its time limit.
-    Ended { failure: Option<String> },
+    Ended {
+        failure: Option<String>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,7 +249,12 @@ impl Controller {
 
     /// The replicas that are in one of `states`.
     pub fn numbers(&self, now: u64, states: &[ReplicaState]) -> Vec<u32> {
-        self.state.replicas.keys().copied().filter(|number| states.contains(&self.replica_state(now, *number))).collect()
+        self.state
+            .replicas
+            .keys()
+            .copied()
+            .filter(|number| states.contains(&self.replica_state(now, *number)))
+            .collect()
     }
 
     pub fn service_state(&self, now: u64) -> ServiceState {

@@ -47,7 +47,11 @@ impl Controller {
             let (replica, Some(health)) = (&self.state.replicas[&number], self.health.get(&number)) else { continue };
             let cause = match replica.stage {
                 // The load was read before the gateway knew of the draining, unless a tick has passed.
-                Stage::Draining { since_ms } if now > since_ms && (health.in_flight == 0 || now >= since_ms + drain_ms) => None,
+                Stage::Draining { since_ms }
+                    if now > since_ms && (health.in_flight == 0 || now >= since_ms + drain_ms) =>
+                {
+                    None
+                }
                 Stage::Draining { .. } => continue,
                 _ if replica.was_ready && self.failing_ms(now, number) >= UNREADY_MAX_MS => {
                     Some("it stopped passing its probes".to_owned())
@@ -71,7 +75,9 @@ impl Controller {
 
     /// Whether the current version has failed so often that no more of its replicas are started.
     fn is_suspect(&self, now: u64) -> bool {
-        self.state.failures >= FAILURES_MAX && !self.version().is_proven && !self.has_current(&self.numbers(now, &[Ready]))
+        self.state.failures >= FAILURES_MAX
+            && !self.version().is_proven
+            && !self.has_current(&self.numbers(now, &[Ready]))
     }
 
     fn judge_version(&mut self, now: u64) {
@@ -85,7 +91,8 @@ impl Controller {
         }
         let broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
         let serving = self.numbers(now, &[Ready]).into_iter().map(|number| self.state.replicas[&number].version);
-        let fallback = serving.filter(|version| self.state.versions[version].broken.is_none()).max().or(self.previous());
+        let fallback =
+            serving.filter(|version| self.state.versions[version].broken.is_none()).max().or(self.previous());
         if let Some(version) = self.state.versions.get_mut(&self.state.current) {
             version.broken.get_or_insert(broken);
         }
@@ -137,8 +144,10 @@ impl Controller {
     }
 
     fn retire(&mut self, now: u64) {
-        let kept: Vec<u32> =
-            [true, false].into_iter().flat_map(|kind| self.sound(now, kind).into_iter().take(self.wanted_of(kind))).collect();
+        let kept: Vec<u32> = [true, false]
+            .into_iter()
+            .flat_map(|kind| self.sound(now, kind).into_iter().take(self.wanted_of(kind)))
+            .collect();
         for number in self.numbers(now, &[Waiting, Starting]).into_iter().filter(|number| !kept.contains(number)) {
             self.set_stage(number, Stage::Stopping);
         }

@@ -122,7 +122,8 @@ impl World {
         }
         for number in self.controller.due_probes(self.now) {
             let task = &self.tasks[&number];
-            let is_loaded = matches!(task.phase, Phase::Running { started_ms, .. } if self.now >= started_ms + LOADING_MS);
+            let is_loaded =
+                matches!(task.phase, Phase::Running { started_ms, .. } if self.now >= started_ms + LOADING_MS);
             let passes = is_loaded && !task.is_cut_off && self.programs[&task.version] == Program::Good;
             self.controller.probed(self.now, number, if passes { Ok(()) } else { Err("refused".to_owned()) });
         }
@@ -299,7 +300,9 @@ fn disturb(world: &mut World, random: &mut ChaCha8Rng) {
         (1, Some(task)) => task.phase = Phase::Ended { failure: Some("out of memory".to_owned()) },
         (2, Some(Task { phase: Phase::Running { is_preempted, .. }, .. })) => *is_preempted = true,
         (3, Some(task)) => task.phase = Phase::Waiting,
-        (4, _) => world.update(next, [Program::Good, Program::Crashes, Program::Hangs][random.random_range(0..3_usize)]),
+        (4, _) => {
+            world.update(next, [Program::Good, Program::Crashes, Program::Hangs][random.random_range(0..3_usize)])
+        }
         (5, _) => world.controller.scale(next.min_replicas, next.max_replicas),
         (6, _) => world.controller.select(world.now, world.controller.previous().unwrap_or(1)),
         (7, _) => world.capacity = random.random_range(0..12),

@@ -39,7 +39,8 @@ impl TaskService {
     pub async fn retain_templates(&self, pins: &BTreeSet<TaskId>) -> Result<(), TaskError> {
         let (store, mut unused) = (self.parts.store.clone(), self.parts.store.template_pins());
         unused.retain(|pin| !pins.contains(pin));
-        let unpinned = tokio::task::spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
+        let unpinned =
+            tokio::task::spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
         Ok(unpinned.await.map_err(std::io::Error::other)??)
     }
 
@@ -60,7 +61,8 @@ impl TaskService {
 
     /// Whether the task's latest event is the notice of a preemption.
     pub fn is_preempted(&self, id: TaskId) -> bool {
-        let tagged = self.latest_progress(id).and_then(|event| self.read_model().records().event_extensions(&event).ok());
+        let tagged =
+            self.latest_progress(id).and_then(|event| self.read_model().records().event_extensions(&event).ok());
         tagged.is_some_and(|tagged| tagged.get(tags::PREEMPTED) == Some(true))
     }
 }

@@ -15,7 +15,8 @@ pub(super) fn scenario_in(area: &str, ring: &Ring, name: &str, variables: &[(&st
     std::fs::create_dir(&folder).unwrap();
     let trace = std::fs::File::create(folder.join("trace")).unwrap();
     let mut bash = Command::new("timeout");
-    bash.args(["900", "bash", "-c", &format!(". {jobs}/entering/common.sh; . {jobs}/{area}/{name}.sh")]).current_dir(&folder);
+    bash.args(["900", "bash", "-c", &format!(". {jobs}/entering/common.sh; . {jobs}/{area}/{name}.sh")])
+        .current_dir(&folder);
     bash.envs(variables.iter().copied()).env("PROGRAM", binary("causeway").unwrap());
     bash.envs(ring.nodes.iter().enumerate().map(|(at, node)| (format!("NODE{at}"), &node.data_dir)));
     bash.env("URL", ring.client(0).unwrap().base()).stdin(Stdio::null());

@@ -21,7 +21,9 @@ pub(super) fn convert(text: &str) -> Option<Result<Draft, String>> {
     let documents = match cpi::text::parse_yaml(text) {
         Ok(documents) => documents,
         Err(error) => {
-            let is_field = |line: &str| line.split_once(':').is_some_and(|(key, _)| key == "type" || SKYPILOT_FIELDS.contains(&key));
+            let is_field = |line: &str| {
+                line.split_once(':').is_some_and(|(key, _)| key == "type" || SKYPILOT_FIELDS.contains(&key))
+            };
             return text.lines().any(is_field).then(|| Err(error.to_string()));
         }
     };
@@ -34,7 +36,9 @@ pub(super) fn convert(text: &str) -> Option<Result<Draft, String>> {
         (false, false) => return None,
     };
     if documents.roots.len() > 1 {
-        return Some(Err("this file has several tasks: import each from its own file, and order them with `after`".to_owned()));
+        return Some(Err(
+            "this file has several tasks: import each from its own file, and order them with `after`".to_owned()
+        ));
     }
     let mut draft = Draft::default();
     documents.warnings.iter().for_each(|warning| draft.remark(warning));
@@ -60,7 +64,10 @@ pub(super) fn cores(object: &mut Object<'_>, key: &str) -> Result<Option<CpuAmou
     let Some(node) = object.take(key) else { return Ok(None) };
     // dstack may put an architecture first, or in a map.
     let count = node.get("count").unwrap_or(node).text().and_then(|text| text.rsplit(':').next());
-    count.and_then(|count| least(count).parse().ok()).map(Some).ok_or_else(|| object.invalid(node, key, "a number of cores"))
+    count
+        .and_then(|count| least(count).parse().ok())
+        .map(Some)
+        .ok_or_else(|| object.invalid(node, key, "a number of cores"))
 }
 
 /// Both tools read a bare number, and GB, as GiB.
@@ -114,10 +121,15 @@ pub(super) fn mount(draft: &mut Draft, line: u64, target: &str, source: &str) {
     }
     let path = target.trim_start_matches("~/").trim_start_matches("./").trim_matches('/');
     if target.starts_with('/') {
-        draft.note(line, target, &format!("now at $HOME/{path}, in the run's folder; change the commands that name it"));
+        draft.note(
+            line,
+            target,
+            &format!("now at $HOME/{path}, in the run's folder; change the commands that name it"),
+        );
     }
     let is_prefix = source.strip_prefix("s3://").is_some_and(|key| {
-        !key.ends_with('/') && key.split_once('/').is_none_or(|(_, key)| std::path::Path::new(key).extension().is_none())
+        !key.ends_with('/')
+            && key.split_once('/').is_none_or(|(_, key)| std::path::Path::new(key).extension().is_none())
     });
     let from = format!("{source}{}", if is_prefix { "/" } else { "" });
     draft.inputs.push(format!("{{ path: {}, from: {} }}", scalar(path), scalar(&from)));
@@ -141,7 +153,8 @@ pub(super) fn set_port(draft: &mut Draft, port: Option<&str>) {
     match port.map(str::to_owned).or(variable) {
         Some(port) => {
             draft.service.push(("port", port.parse::<u16>().map_or_else(|_| scalar(&port), |port| port.to_string())));
-            draft.remark("replicas on one machine may share its ports: better remove service.port, and listen on $PORT");
+            draft
+                .remark("replicas on one machine may share its ports: better remove service.port, and listen on $PORT");
         }
         None => draft.remark("no port is given: the program must listen on $PORT"),
     }

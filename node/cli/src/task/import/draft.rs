@@ -144,7 +144,8 @@ impl Draft {
             self.chips.as_ref().map(|(name, chips)| (*name, chips.clone())),
         ];
         let variant = |chips: &String| {
-            let amounts: Vec<String> = resources[..3].iter().flatten().map(|(name, value)| format!("{name}: {value}, ")).collect();
+            let amounts: Vec<String> =
+                resources[..3].iter().flatten().map(|(name, value)| format!("{name}: {value}, ")).collect();
             format!("\n  - {{ name: {0}, resources: {{ {1}gpus: {0} }} }}", scalar(chips), amounts.concat())
         };
         let variants: String = self.other_chips.iter().map(variant).collect();

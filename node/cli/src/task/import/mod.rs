@@ -94,7 +94,8 @@ fn convert_with(text: &str, name: &str, file_name: Option<&str>, arguments: &[St
         kubernetes::convert(&text)?
     } else {
         return Err("neither an sbatch script (no #! or #SBATCH line), a Kubernetes Job (no apiVersion), \
-            nor a file of SkyPilot (no run) or dstack (no type)".to_owned());
+            nor a file of SkyPilot (no run) or dstack (no type)"
+            .to_owned());
     };
     let name = if draft.name.is_empty() { name } else { &draft.name };
     draft.name = name.chars().filter(|c| !c.is_control()).take(64).collect();

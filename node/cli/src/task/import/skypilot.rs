@@ -36,7 +36,9 @@ pub(super) fn convert(mut task: Object<'_>, draft: &mut Draft) -> Result<(), Str
     draft.name = task.text("name")?.unwrap_or_default().to_owned();
     draft.ranks = task.number("num_nodes")?.map_or(1, |(count, _)| count);
     match task.take("workdir") {
-        Some(node) if node.text().is_none() => draft.note(node.at.line, "workdir", "dropped: clone it, and name the folder"),
+        Some(node) if node.text().is_none() => {
+            draft.note(node.at.line, "workdir", "dropped: clone it, and name the folder")
+        }
         node => draft.workdir = node.and_then(Node::text).map(str::to_owned),
     }
     for entry in task.take("envs").map(Node::entries).unwrap_or_default() {
@@ -95,7 +97,8 @@ fn convert_resources(resources: &mut Object<'_>, draft: &mut Draft) -> Result<()
     draft.memory = cloud::size(resources, "memory")?;
     draft.storage = cloud::size(resources, "disk_size")?;
     let mut line = resources.line;
-    let mut requests = resources.take("accelerators").inspect(|node| line = node.at.line).map(accelerators).unwrap_or_default();
+    let mut requests =
+        resources.take("accelerators").inspect(|node| line = node.at.line).map(accelerators).unwrap_or_default();
     let mut spot = vec![resources.take("use_spot").is_some_and(is_true)];
     for key in ["any_of", "ordered"] {
         for (index, node) in resources.list(key)?.iter().enumerate() {
@@ -121,7 +124,9 @@ fn convert_service(mut service: Object<'_>, ports: Option<&Node>, draft: &mut Dr
     if service.peek("readiness_probe").is_some_and(|probe| matches!(probe.content, Content::Map(_))) {
         let mut probe = service.object("readiness_probe")?;
         ready = probe.text("path")?;
-        draft.service.extend(probe.number("initial_delay_seconds")?.map(|(seconds, _)| ("start_timeout", format!("{seconds}s"))));
+        draft.service.extend(
+            probe.number("initial_delay_seconds")?.map(|(seconds, _)| ("start_timeout", format!("{seconds}s"))),
+        );
         probe.finish_with(draft, DROPPED);
     }
     draft.service.push(("ready", scalar(ready.or(service.text("readiness_probe")?).unwrap_or("/"))));

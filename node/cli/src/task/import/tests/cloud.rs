@@ -48,7 +48,10 @@ resources: { ports: 8080, use_spot: true }
 run: serve
 ";
     let ((task, notes), spec) = (import(text), service(text));
-    assert_eq!((task.name.as_str(), notes), ("my-model", vec!["4 service.replica_policy.target_qps_per_replica".to_owned()]));
+    assert_eq!(
+        (task.name.as_str(), notes),
+        ("my-model", vec!["4 service.replica_policy.target_qps_per_replica".to_owned()])
+    );
     assert_eq!((spec.ready.as_str(), spec.port, spec.start_timeout_s), ("/v1/models", Some(8080), 1800));
     assert_eq!((spec.min_replicas, spec.max_replicas, spec.guaranteed), (0, 3, 1));
 }
@@ -76,7 +79,8 @@ resources: { gpu: \"24GB..:2\", disk: 100GB.. }
 
 #[test]
 fn a_dev_environment_ends_by_itself_and_a_fleet_is_refused() {
-    let (task, notes) = import("type: dev-environment\nide: vscode\nresources: { gpu: { name: [A100], memory: 80GB } }");
+    let (task, notes) =
+        import("type: dev-environment\nide: vscode\nresources: { gpu: { name: [A100], memory: 80GB } }");
     assert_eq!((task.max_runtime.ms, notes), (8 * 3_600_000, vec!["2 ide".to_owned()]));
     assert_eq!(json!(task.resources.chips), json!({ "model": "A100-80GB", "count": 1 }));
     assert!(convert("type: fleet\nnodes: 2", "file").unwrap_err().contains("\"fleet\" is not a task"));

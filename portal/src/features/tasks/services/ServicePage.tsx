@@ -1,0 +1,192 @@
+/** One service: its replicas and traffic, and a box to try its model. */
+
+import { useQuery } from '@tanstack/react-query';
+import { Alert, Form, InputNumber } from 'antd';
+import type { ReactNode } from 'react';
+import { Link, useNavigate, useParams } from 'react-router';
+import { body, http, POLL, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { Rows } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
+import { MISSING, money } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Facts, Page, Panel, Stat } from '@/ui/Page';
+import { Loaded, Notice } from '@/ui/states';
+import { Time } from '@/ui/Time';
+import { useQueryParams } from '@/ui/url';
+import { serviceStates, target, withDetail, words, type Service } from './service';
+import { Traffic } from './Traffic';
+import { TryModel } from './TryModel';
+
+const REPLICAS_MAX = 256;
+
+const t = texts({
+  scale: ['Scale', '调整副本数'],
+  scaleEffect: [
+    'The load decides within this range, until the next update.',
+    '在下次更新之前，副本数将根据负载在此范围内调整。',
+  ],
+  min: ['Fewest replicas', '最少副本数'],
+  max: ['Most replicas', '最多副本数'],
+  range: [
+    (min: number, max: number) => `${min} to ${max} allowed`,
+    (min: number, max: number) => `允许 ${min} 至 ${max} 个`,
+  ],
+  rollback: ['Roll back', '回滚'],
+  rollbackEffect: [
+    (version: number) => `Its replicas are replaced, a few at a time, by those of version ${version}.`,
+    (version: number) => `副本将分批替换为版本 ${version}。`,
+  ],
+  down: ['Take down', '下线'],
+  downEffect: [
+    'Its replicas finish their requests and stop. The service and its keys are then removed.',
+    '副本处理完现有请求后停止，随后删除该服务及其密钥。',
+  ],
+  queued: ['Requests waiting', '排队中的请求'],
+  address: ['Address', '访问地址'],
+  replica: ['Replica', '副本'],
+  spot: ['spot', '抢占式'],
+  price: ['Per hour', '每小时费用'],
+  started: ['Started', '启动时间'],
+  failedTask: ['Last failed replica', '最近失败的副本'],
+  noReplicas: ['It has no replicas', '当前没有副本'],
+});
+
+const replicaStates = enumeration({
+  waiting: ['Waiting', '等待中'],
+  starting: ['Starting', '启动中', 'accent'],
+  ready: ['Ready', '就绪', 'success'],
+  unready: ['Not ready', '未就绪', 'warning'],
+  draining: ['Draining', '排空中'],
+  stopping: ['Stopping', '停止中'],
+});
+
+function listOf({ project }: Service): string {
+  return `/tasks/services?project=${encodeURIComponent(project)}`;
+}
+
+function Actions({ service }: { service: Service }): ReactNode {
+  const { can } = useAccess();
+  const navigate = useNavigate();
+  const { name, project, spec, previous_version: version } = service;
+  if (service.state === 'stopping') return null;
+  return (
+    <>
+      {can('submit', project) && (
+        <DialogButton<Schema['ScaleService'], unknown>
+          label={t.scale}
+          title={`${t.scale} ${name}`}
+          description={t.scaleEffect}
+          initialValues={{ min_replicas: spec.min_replicas, max_replicas: spec.max_replicas }}
+          onSubmit={(range) => http.POST('/v1/services/{service}/scale', { ...target(service), body: range })}
+        >
+          <Form.Item name="min_replicas" label={t.min} rules={required()}>
+            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
+          </Form.Item>
+          <Form.Item name="max_replicas" label={t.max} rules={required()}>
+            <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
+          </Form.Item>
+        </DialogButton>
+      )}
+      {can('submit', project) && version != null && (
+        <DialogButton
+          label={t.rollback}
+          title={`${t.rollback} ${name}`}
+          description={t.rollbackEffect(version)}
+          onSubmit={() => http.POST('/v1/services/{service}/rollback', { ...target(service), body: { version } })}
+        />
+      )}
+      {can('cancel', project) && (
+        <DialogButton
+          danger
+          label={t.down}
+          title={`${t.down} ${name}`}
+          description={t.downEffect}
+          onSubmit={() => http.DELETE('/v1/services/{service}', target(service)).then(() => navigate(listOf(service)))}
+        />
+      )}
+    </>
+  );
+}
+
+function Replicas({ replicas }: { replicas: Schema['ServiceReplica'][] }): ReactNode {
+  return (
+    <Panel title={words.replicas} flush>
+      <Rows
+        label={words.replicas}
+        rows={replicas}
+        rowKey={({ number }) => number}
+        empty={<Notice title={t.noReplicas} />}
+        columns={[
+          {
+            title: t.replica,
+            cell: ({ number, task }) => (task ? <Link to={`/tasks/${task}`}>{number}</Link> : number),
+          },
+          { title: common.state, wrap: true, cell: (one) => withDetail(replicaStates.status(one.state), one.detail) },
+          { title: words.version, align: 'right', cell: ({ version }) => version },
+          {
+            title: common.region,
+            cell: ({ region, pool, spot }) => (region ? `${region} / ${pool}${spot ? ` (${t.spot})` : ''}` : MISSING),
+          },
+          { title: words.inFlight, align: 'right', cell: ({ in_flight }) => in_flight },
+          { title: t.price, align: 'right', cell: (one) => money(one.price_hour_micro, one.currency) },
+          { title: t.started, secondary: true, cell: ({ started_at }) => <Time value={started_at} /> },
+        ]}
+      />
+    </Panel>
+  );
+}
+
+function Details({ service }: { service: Service }): ReactNode {
+  const { can } = useAccess();
+  const { name, project, spec, state, detail, failed_task: failed } = service;
+  return (
+    <Page
+      title={name}
+      badge={serviceStates.status(state)}
+      back={{ to: listOf(service), label: words.services }}
+      actions={<Actions service={service} />}
+    >
+      {detail && (
+        <Alert showIcon type={state === 'failed' ? 'error' : 'info'} title={<span lang="en">{detail}</span>} />
+      )}
+      <div className="stats">
+        <Stat
+          label={words.ready}
+          value={`${service.ready} / ${service.wanted}`}
+          note={t.range(spec.min_replicas, spec.max_replicas)}
+        />
+        <Stat label={words.inFlight} value={service.in_flight} />
+        <Stat label={t.queued} value={service.queued} />
+      </div>
+      <Panel>
+        <Facts
+          items={[
+            [words.model, spec.model],
+            [t.address, spec.model ? `${location.origin}/openai/v1` : service.url],
+            [words.version, service.version],
+            [common.project, project],
+            [t.failedTask, failed && <Link to={`/tasks/${failed}`}>{failed.slice(-8)}</Link>],
+          ]}
+        />
+      </Panel>
+      {spec.model && can('submit', project) && <TryModel project={project} service={name} />}
+      <Replicas replicas={service.replicas} />
+      <Traffic service={service} />
+    </Page>
+  );
+}
+
+export default function ServicePage(): ReactNode {
+  const { name = '' } = useParams();
+  const [{ project = 'default' }] = useQueryParams();
+  const service = useQuery({
+    queryKey: ['service', project, name],
+    queryFn: () => body(http.GET('/v1/services/{service}', target({ project, name }))),
+    ...POLL,
+  });
+  return <Loaded query={service}>{(data) => <Details service={data} />}</Loaded>;
+}
