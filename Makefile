@@ -43,7 +43,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
-	backends-down bench-exec trial-exec upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
+	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
 	test-build test-rust test-simulator test-soak test-browser
 
 help: ## this list
@@ -139,6 +139,18 @@ bench-transfers: release ## the benchmarks of large files; needs root, sshd and 
 
 bench-exec: release ## the benchmarks of exec and scp; needs root and sshd
 	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure
+
+GATEWAY_TOOLS = $(CARGO_TARGET_DIR)/gateway-tools
+gateway-tools:
+	python3 -m venv $(GATEWAY_TOOLS) && $(GATEWAY_TOOLS)/bin/pip install --quiet openai==3.76.1 sglang-router==0.3.2
+
+bench-gateway: release gateway-tools ## the benchmarks of /openai/v1; MOONCAKE=FILE adds the router on that trace
+	ulimit -n 16384 && PYTHON=$(GATEWAY_TOOLS)/bin/python NGINX_PROGRAM=$$(scripts/nginx.sh) \
+		$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture --test-threads=1 gateway::measure
+	$(if $(MOONCAKE),MOONCAKE=$(abspath $(MOONCAKE)) $(CARGO) test --release --lib --package workspace-features --package node-gateway -- --ignored --nocapture mooncake)
+
+trial-gateway: build gateway-tools ## the official openai client against /openai/v1
+	PYTHON=$(GATEWAY_TOOLS)/bin/python $(CARGO) test --workspace --test e2e -- --ignored gateway::the_official_client
 
 trial-exec: build ## real mpirun across workers, and a real JupyterLab cell; needs Open MPI, and downloads JupyterLab
 	$(CARGO) test --workspace --test e2e -- --ignored entering::real
