@@ -1,6 +1,6 @@
 //! The connections to one replica, and whether it can be reached.
 
-use adapter_contract::attach::{RunStream, Target};
+use adapter_contract::attach::RunStream;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
 use cpi::ids::{MemberId, TaskId};
@@ -80,13 +80,13 @@ impl Link {
         if let Some(connection) = self.take_idle() {
             return Ok(connection);
         }
-        let opened = self.streams.open_at_once(self.task, Target::Port { port: self.port }, USER).await;
+        let opened = self.streams.open_port(self.task, self.port, USER, false).await;
         Connection::over(opened.map_err(|error| error.message)?).await
     }
 
     /// A new connection that the replica has accepted.
     pub async fn accepted_connection(&self) -> Result<Connection, String> {
-        let opened = self.streams.open(self.task, 0, Target::Port { port: self.port }, USER).await;
+        let opened = self.streams.open_port(self.task, self.port, USER, true).await;
         Connection::over(opened.map_err(|error| error.message)?).await
     }
 

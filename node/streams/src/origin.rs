@@ -56,34 +56,42 @@ impl Streams {
 
     /// Opens a stream into one rank of a task's current run, in one round trip. The caller has checked that `user` may.
     pub async fn open(&self, task: TaskId, rank: u32, target: Target, user: &str) -> Result<RunStream, AttachError> {
+        // A terminal stays on the mesh's connection, which is open already and then carries no copy.
+        let is_direct = self.allows_direct && matches!(target, Target::Ssh | Target::Port { .. } | Target::File { .. });
         let (member, run) = self.run_of(task)?;
-        let request = Request { run, rank, target, user: user.to_owned() };
+        self.open_at(member, Request { run, rank, target, user: user.to_owned() }, is_direct, true).await
+    }
+
+    /// Opens a stream to a port of rank 0 over the mesh's connection, so that it never waits for a blocked TCP port.
+    /// Unless it `waits` for the run, that takes no round trip, and another region's refusal is the error of the first read.
+    pub async fn open_port(&self, task: TaskId, port: u16, user: &str, waits: bool) -> Result<RunStream, AttachError> {
+        let (member, run) = self.run_of(task)?;
+        let request = Request { run, rank: 0, target: Target::Port { port }, user: user.to_owned() };
+        self.open_at(member, request, false, waits).await
+    }
+
+    async fn open_at(
+        &self,
+        member: MemberId,
+        request: Request,
+        is_direct: bool,
+        waits: bool,
+    ) -> Result<RunStream, AttachError> {
         if member == self.mesh.me() {
             return self.provider.clone().open(member, request).await;
         }
-        // A terminal stays on the mesh's connection, which is open already and then carries no copy.
-        let is_direct =
-            self.allows_direct && matches!(request.target, Target::Ssh | Target::Port { .. } | Target::File { .. });
         let carriers = Arc::clone(lock(&self.carriers).entry((member, is_direct)).or_default());
-        let accounts = self.provider.accounts().clone();
+        let (accounts, run) = (self.provider.accounts().clone(), request.run);
         accounts.note_requested(run, AHEAD_BYTES);
-        let stream = carriers.open(&request, self.dial(member, is_direct)).await?;
+        // Boxed, because a dial is rare and its future is large.
+        let dial = async { Box::pin(self.dial(member, is_direct)).await };
+        let stream =
+            if waits { carriers.open(&request, dial).await? } else { carriers.open_at_once(&request, dial).await? };
         let received: Report = Box::new(move |bytes| {
             accounts.note_requested(run, bytes);
             Ok(())
         });
         Ok(Box::new(Watched::new(stream, std::future::pending().boxed(), received)))
-    }
-
-    /// Like [`Self::open`] for rank 0, without the round trip: another region's refusal is the error of the first read.
-    pub async fn open_at_once(&self, task: TaskId, target: Target, user: &str) -> Result<RunStream, AttachError> {
-        let (member, run) = self.run_of(task)?;
-        let request = Request { run, rank: 0, target, user: user.to_owned() };
-        if member == self.mesh.me() {
-            return self.provider.clone().open(member, request).await;
-        }
-        let carriers = Arc::clone(lock(&self.carriers).entry(member).or_default());
-        carriers.open_at_once(&request, self.dial(member)).await
     }
 
     /// The region of a task's current run.

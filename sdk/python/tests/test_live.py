@@ -225,5 +225,9 @@ def test_a_service_is_started_from_a_file_and_taken_down(client, tmp_path):
     assert [(one.name, one.state) for one in client.services] == [("web", "ready")]
     with pytest.raises(ApiError, match="no earlier version"):
         client.services.rollback("web")
+    assert client.services.create_key("web", "app", tokens_per_day=5).startswith("cws_")
+    assert [(key.name, key.limits) for key in client.services.list_keys("web")] == [("app", {"tokens_per_day": 5})]
+    client.services.revoke_key("web", "app")
+    assert client.services.list_keys("web") == [] and client.services.usage("web") == []
     assert client.services.scale("web", 0).state == "idle"
     assert client.services.down("web").state == "stopping"

@@ -10,6 +10,7 @@ mod documents;
 mod entering;
 mod files;
 mod gangs;
+mod gateway;
 mod hosts;
 mod hub;
 mod lasting_volumes;

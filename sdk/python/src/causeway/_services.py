@@ -11,7 +11,7 @@ from urllib.parse import quote
 from ._http import Connection
 from ._inputs import Inputs
 from .errors import ServiceFailed, WaitTimeout
-from .models import Json, Service
+from .models import Json, Service, ServiceKey, ServiceUsage
 
 POLL_SECONDS = 0.5
 
@@ -24,13 +24,15 @@ class Services:
         self._read = read
 
     def __iter__(self) -> Iterator[Service]:
-        params: Json = {}
+        return map(Service.parse, self._items("/v1/services"))
+
+    def _items(self, path: str, **params: Any) -> Iterator[Json]:
         while True:
-            page = self._connection.call("GET", "/v1/services", params=params)
-            yield from map(Service.parse, page["items"])
+            page = self._connection.call("GET", path, params=params)
+            yield from page["items"]
             if not page.get("next_page_token"):
                 return
-            params = {"page_token": page["next_page_token"]}
+            params["page_token"] = page["next_page_token"]
 
     @property
     def base_url(self) -> str:
@@ -79,6 +81,36 @@ class Services:
     def down(self, name: str) -> Service:
         """Lets the replicas finish their requests, and removes the service with its keys. Returns at once."""
         return Service.parse(self._connection.call("DELETE", _path(name)))
+
+    def create_key(
+        self,
+        name: str,
+        key: str,
+        *,
+        requests_per_minute: int | None = None,
+        tokens_per_minute: int | None = None,
+        tokens_per_day: int | None = None,
+    ) -> str:
+        """Creates a key that can call only this service, and returns its secret, which cannot be read again."""
+        limits = {
+            "requests_per_minute": requests_per_minute,
+            "tokens_per_minute": tokens_per_minute,
+            "tokens_per_day": tokens_per_day,
+        }
+        return str(self._connection.call("POST", _path(name) + "/keys", json={"name": key, "limits": limits})["secret"])
+
+    def list_keys(self, name: str) -> list[ServiceKey]:
+        """Returns a service's keys, without their secrets."""
+        return [ServiceKey.parse(raw) for raw in self._items(_path(name) + "/keys")]
+
+    def revoke_key(self, name: str, key: str) -> None:
+        """Revokes a key, and ends its open streams."""
+        with self._connection.open("DELETE", f"{_path(name)}/keys/{quote(key, safe='')}"):
+            pass
+
+    def usage(self, name: str, *, days: int = 31) -> list[ServiceUsage]:
+        """Returns what each key and user has used, by UTC day."""
+        return [ServiceUsage.parse(raw) for raw in self._items(_path(name) + "/usage", days=days, limit=1000)]
 
 
 def _path(name: str) -> str:

@@ -335,6 +335,37 @@ class Service:
 
 
 @dataclass(frozen=True)
+class ServiceKey:
+    """A key of a service. `limits` has those that apply, such as `tokens_per_day`."""
+
+    name: str
+    limits: dict[str, int]
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["name"], {name: limit for name, limit in raw["limits"].items() if limit}, raw)
+
+
+@dataclass(frozen=True)
+class ServiceUsage:
+    """What a key, or `user:NAME`, used of a service on one UTC day."""
+
+    day: str
+    caller: str
+    requests: int
+    prompt_tokens: int
+    completion_tokens: int
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        counts = (raw["counts"][name] for name in ("requests", "prompt_tokens", "completion_tokens"))
+        requests, prompt, completion = counts
+        return cls(raw["day"], raw["caller"], requests, prompt, completion, raw)
+
+
+@dataclass(frozen=True)
 class Volume:
     """A lasting volume. `price_hour_micro` is in millionths of `currency`, for its whole size."""
 
