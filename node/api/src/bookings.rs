@@ -83,6 +83,8 @@ pub struct BookingView {
     pub state: BookingState,
     /// Why a request is refused, or has not reached the provider.
     pub problem: Option<String>,
+    /// Whether the provider has yet to respond to an order, extension or cancellation.
+    pub unconfirmed: bool,
     /// Its servers, time and price.
     pub terms: BookingOfferView,
 }

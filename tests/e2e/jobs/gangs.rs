@@ -65,8 +65,15 @@ async fn checkpoints_and_outputs_have_the_files_of_every_rank() {
     (task["ranks"], task["resources"]["storage"], task["max_runtime"]) = (json!(2), json!("20 MiB"), json!("10m"));
     (task["outputs"], task["checkpoint"]) = (json!([{ "path": "out/" }, { "path": "last" }]), json!("state"));
     task["retry"] = json!({ "max_attempts": 3, "on_exit": [75] });
+    // It waits for a worker that is out of service.
+    ok(&ring, "worker drain b");
+    expect(&ring, "a:ready:0 b:drained:0", 1).await;
     let task = submit(&ring.client(0).unwrap(), &task, "sharded").await.unwrap();
     let id = task["id"].as_str().unwrap();
+    until(WAIT_TIMEOUT, || async { ok(&ring, &format!("task status {id}")).contains("no_capacity_now") })
+        .await
+        .unwrap();
+    ok(&ring, "worker uncordon b");
     // The first run ends after a periodic checkpoint, and the second before one.
     let is_saved = || cli(&ring, &format!("task checkpoint {id} --output first")).output().unwrap().status.success();
     until(WAIT_TIMEOUT, || async { is_saved() }).await.unwrap();

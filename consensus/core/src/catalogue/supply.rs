@@ -102,6 +102,8 @@ pub(crate) struct ClassEntry {
     pub name: SmolStr,
     pub chip: Option<ChipModel>,
     pub per_server: Quantity,
+    /// All its servers, including those that are drained or offline.
+    pub servers: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,7 +33,7 @@ fn supply(pools: usize) -> Supply {
         price: PriceList::default(),
         carbon_g_per_kwh: None,
         identifiers: vec![(StableKey((number as u128).to_be_bytes()), "x".repeat(150))],
-        classes: vec![ClassEntry { name: "c".into(), chip: None, per_server: SERVER }],
+        classes: vec![ClassEntry { name: "c".into(), chip: None, per_server: SERVER, servers: 1 }],
         details: PoolDetails::default(),
         terms: PoolTerms { requires_chips: number == 1, ..PoolTerms::default() },
     };

@@ -96,6 +96,7 @@ fn entry(provider: &Provider, pool: u16, spec: &PoolSpec) -> PoolEntry {
         name: class.name.as_str().into(),
         chip: class.chip.clone(),
         per_server: class.per_server,
+        servers: class.servers,
     });
     PoolEntry {
         name: spec.name.as_str().into(),

@@ -161,6 +161,15 @@ impl Region {
         self.terms_of(&pool.name)
     }
 
+    /// Whether a class has at least `count` servers, including those that are drained or offline for now.
+    pub(super) fn has_servers(&self, pool: &PoolDigest, class: &ClassDigest, count: u32) -> bool {
+        let is_listed = |listed: &Listed| {
+            let entry = listed.positions.get(pool.name.as_str()).and_then(|at| listed.catalogue.pools.get(*at));
+            entry.is_some_and(|entry| entry.classes.iter().any(|it| it.name == class.name && it.servers >= count))
+        };
+        class.servers >= count || self.listed.as_deref().is_some_and(is_listed)
+    }
+
     fn terms_of(&self, pool: &str) -> Option<&PoolTerms> {
         let listed = self.listed.as_ref().filter(|listed| listed.has_terms)?;
         Some(&listed.catalogue.pools.get(*listed.positions.get(pool)?)?.terms)

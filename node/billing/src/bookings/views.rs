@@ -58,10 +58,11 @@ impl Bookings {
             };
         }
         (view.name, view.project) = (Some(row.name.clone()), Some(row.project.clone()));
+        view.unconfirmed = row.pending.is_some();
         view.problem = match (&row.pending, &row.problem) {
             (Some(_), Some(why)) => {
                 let request = if row.is_cancelled { "cancellation" } else { "order" };
-                Some(format!("the {request} has not reached the provider, and is repeated: {why}"))
+                Some(format!("the {request} has not reached {}, and is repeated: {why}", view.terms.region))
             }
             (_, problem) => problem.clone(),
         };

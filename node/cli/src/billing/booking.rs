@@ -7,7 +7,7 @@ use crate::{CliError, Context, Exit, ListArgs, confirm};
 use clap::{Args, Subcommand};
 use consensus_billing::money::{Currency, parse_micro};
 use jiff::Timestamp;
-use node_api::bookings::{BookingExtension, BookingOfferView, BookingOffers, BookingState, BookingView, NewBooking};
+use node_api::bookings::{BookingExtension, BookingOfferView, BookingOffers, BookingView, NewBooking};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -172,6 +172,9 @@ impl Wanted {
         if chips.is_some_and(|count| !matches!(count.parse::<u32>(), Ok(1..))) {
             return Err(CliError::usage("--gpus: expected MODEL:COUNT with a whole count, such as H800:64"));
         }
+        if !(60..=366 * 86_400).contains(&self.length.as_secs()) {
+            return Err(CliError::usage("--for: expected a length from a minute to a year, such as 12h or 14d"));
+        }
         let query = vec![
             ("chip_model", model.map(str::to_owned)),
             ("chips", chips.map(str::to_owned)),
@@ -183,6 +186,11 @@ impl Wanted {
         let offers = client.get_as::<BookingOffers>("/v1/booking-offers", query).await?;
         if !offers.unreachable.is_empty() {
             output.say(format!("no response from {}", offers.unreachable.join(", ")));
+        } else if offers.items.is_empty() {
+            output.say(
+                "no bookable server class is that large, or sold for that long (90 days by default); \
+                see `causeway pool list`",
+            );
         }
         Ok(offers.items.iter().filter(|it| self.pool.as_ref().is_none_or(|pool| *pool == it.pool)).cloned().collect())
     }
@@ -211,7 +219,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
         BookingCommand::Create { name, wanted, max_price, yes } => {
             let offers = wanted.offers(&client, output).await?;
             let offer = offers.iter().find(|offer| max_price.is_none_or(|most| offer.price_hour_micro <= most));
-            let none = "no region sells such servers for that long within the price; see `causeway booking offers`";
+            let none = "no region that responded sells such servers for that long within the price; see `causeway booking offers`";
             let offer = offer.ok_or_else(|| failed(none.to_owned()))?;
             // Without a question, only the time that was asked for is bought.
             if offer.delayed && (yes || wanted.from.is_some()) {
@@ -251,5 +259,5 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
         }
     };
     show(output, &view)?;
-    Ok(if view.state == BookingState::Requested { Exit::Unavailable } else { Exit::Ok })
+    Ok(if view.unconfirmed { Exit::Unavailable } else { Exit::Ok })
 }

@@ -215,7 +215,7 @@ fn learned_text(region: &LearnedView) -> String {
 
 /// Formats a waiting task's queue position and expected start.
 fn queue_text(queue: &QueueView) -> String {
-    let mut text = format!("Queue: {} tasks of its project go first", queue.before);
+    let mut text = format!("Queue: {} tasks of its project are older or have a higher priority", queue.before);
     if let Some(region) = &queue.region {
         let [min, max, position] = [queue.start_in_s_min, queue.start_in_s_max, queue.position.map(u64::from)]
             .map(|number| number.map(|number| number.to_string()).unwrap_or_default());

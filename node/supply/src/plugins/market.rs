@@ -108,8 +108,9 @@ impl Plugins {
         let old = self.market.spot_terms(pool);
         let changed = |change: ChangeSpot| {
             let discount = change.discount_permille.or(old.map(|old| old.discount_permille));
-            let discount =
-                discount.ok_or_else(|| FieldError::new("discount_permille", "the pool has no spot discount yet"))?;
+            let discount = discount.ok_or_else(|| {
+                FieldError::new("discount_permille", "the pool has no spot discount yet; give one with --spot-discount")
+            })?;
             let notice_ms = change.notice_ms.or(old.map(|old| old.notice_ms)).unwrap_or(SpotTerms::DEFAULT_NOTICE_MS);
             let min_runtime_ms = change.min_runtime_ms.or(old.map(|old| old.min_runtime_ms)).unwrap_or(0);
             SpotTerms::new(discount, notice_ms, min_runtime_ms).map_err(|why| FieldError::new("spot", why.to_string()))

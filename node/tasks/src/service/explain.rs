@@ -109,7 +109,10 @@ fn summary(task: &TaskView, decisions: &[Decision], members: &KnownMembers) -> S
                 Some(why) => {
                     format!("It is waiting: {why} The last attempt had {asked} candidates and {refused} refusals.")
                 }
-                None => "It is queued: this node is placing other tasks first.".to_owned(),
+                None => match task.reason.as_ref().filter(|reason| !reason.detail.is_empty()) {
+                    Some(reason) => format!("It is queued: {}.", reason.detail.trim_end_matches('.')),
+                    None => "It is queued: this node is placing other tasks first.".to_owned(),
+                },
             }
         }
         "placing" => "Regions are being asked for offers.".to_owned(),

@@ -391,6 +391,9 @@ pub(super) fn ranked(
     let request = ranking_request(directory, config, me, task, now, verbose);
     let mut ranking = rank_with(&request, task.features, directory.iter());
     add_carbon_price(&request, &mut ranking, task.flexibility.as_deref());
+    if task.booking().is_some() {
+        ranking.candidates.iter_mut().for_each(|it| (it.price_hour_micro, it.total_micro) = (0, 0));
+    }
     let payer = task.payer(&projects.all[task.charge.project]);
     if payer.is_limited() && task.booking().is_none() {
         keep_payable((directory, &task.need, task.features), &mut ranking, |currency, price| {

@@ -75,7 +75,7 @@ pub(super) fn places(region: &Region, task: &Task, dictionary: &Dictionary) -> V
                     && region.missing_features(pool, class, task.features) == JobFeatures::NONE
                     && !way.lacks_gangs(class.gangs())
                     && !need.lacks_stop(class.stops_on_lapse())
-                    && (way.ranks == 1 || class.servers >= way.ranks)
+                    && (way.ranks == 1 || region.has_servers(pool, class, way.ranks))
                     && quantity
                         .is_some_and(|need| class.per_server.fits(&need) && !region.keeps_off(pool, class, &need))
             });

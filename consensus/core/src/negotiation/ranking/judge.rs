@@ -326,7 +326,7 @@ pub(crate) fn fit(
             format!("one empty server of {place}/{}/{} has {has}: lower `resources.{field}`", pool.name, class.name)
         }));
     }
-    if way.ranks > 1 && class.servers < way.ranks {
+    if way.ranks > 1 && !region.has_servers(pool, class, way.ranks) {
         return Err(refuse(request, Clause::Shape, ReasonCode::ShapeTooLarge, || {
             format!("{place}/{}/{} has {} servers for {} ranks", pool.name, class.name, class.servers, way.ranks)
         }));
@@ -364,6 +364,12 @@ pub(crate) fn fit(
                 );
             }
             format!("{place}/{} is cordoned", pool.name)
+        }));
+    }
+    if way.ranks > 1 && class.servers < way.ranks {
+        return Err(refuse(request, Clause::Capacity, ReasonCode::NoCapacityNow, || {
+            let (name, servers) = (&class.name, class.servers);
+            format!("{place}/{}/{name} has {servers} servers in service for {} ranks", pool.name, way.ranks)
         }));
     }
     let room = match known {

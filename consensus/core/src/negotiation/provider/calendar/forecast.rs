@@ -38,13 +38,17 @@ impl Provider {
                 ahead.filter(|(other, _)| !self.calendar.calls.contains_key(&other.task)).collect();
             (self.likely_start(now, &claim, way, &ahead).unwrap_or(Monotonic(u64::MAX)), ahead.len() as u32)
         };
-        let (start, position) = ways.iter().map(estimate).min()?;
+        let ((start, position), way) = ways.iter().map(|way| (estimate(way), way)).min_by_key(|(it, _)| *it)?;
+        // A prediction that has nearly run out says little, so the interval reaches halfway to the runs' limits.
+        let tenants = self.calendar.tenants.get(&way.place)?;
+        let latest = self.earliest(now, way, tenants, |server| !self.is_shut(way.place, server, &claim));
+        let halfway_ms = latest.map_or(0, |(at, _)| at.since_ms(now) / 2);
         let likely_ms = start.since_ms(now);
         let firm = self.calendar.reservations.iter().find(|it| it.is_firm && it.holder.task == claim.task);
         let high_ms = match firm {
             Some(firm) => firm.start.since_ms(now).max(1),
             None if start.0 == u64::MAX => 0,
-            None => likely_ms.saturating_add(likely_ms / 2).max(1),
+            None => likely_ms.saturating_add(likely_ms / 2).max(halfway_ms).max(1),
         };
         Some(Counter::Later { position, low_ms: likely_ms.min(high_ms) / 2, high_ms })
     }
