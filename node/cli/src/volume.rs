@@ -85,7 +85,7 @@ pub enum VolumeCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Lists a project's volumes. Their use may be ten minutes old; `get` shows the current one.
+    /// Lists a project's volumes.
     List {
         /// List the volumes that this region keeps instead, for any project or region.
         #[arg(long)]

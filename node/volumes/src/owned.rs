@@ -32,6 +32,9 @@ const VOLUMES: Table<Key, Owned> = Table::versioned::<1>(tables::VOLUMES);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(2);
 /// The interval between calls about a volume with an unfinished change, and about any other, in ms.
 const SYNC_EVERY_MS: (u64, u64) = (10_000, 600_000);
+/// A list asks again about a volume after this many ms, and waits this long for the responses.
+const LISTED_AGE_MS_MAX: u64 = 10_000;
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const SYNCS_AT_ONCE: usize = 8;
 /// A hard budget or a prepaid balance must cover this many hours of a new or larger volume.
 const COVERED_HOURS: u64 = 24;
@@ -159,6 +162,31 @@ impl Volumes {
     /// A project's volumes by name, as they were last confirmed.
     pub fn list(&self, project: &str) -> Result<Vec<VolumeView>, ApiError> {
         Ok(self.of_project(project)?.iter().map(|(key, owned)| self.view(key, owned)).collect())
+    }
+
+    /// Asks the regions of a project's volumes for their use, unless that is recent. Does not wait for a slow region.
+    pub(crate) async fn refresh(&self, project: &str) -> Result<(), Reason> {
+        let is_old =
+            |owned: &Owned| owned.asked_at.is_none() && now().0.abs_diff(owned.synced_at.0) > LISTED_AGE_MS_MAX;
+        let old: Vec<Key> =
+            self.of_project(project)?.into_iter().filter(|(_, it)| is_old(it)).map(|(key, _)| key).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let this = self.clone();
+        let sync = move |key: Key| {
+            let this = this.clone();
+            async move {
+                if let Ok((mut owned, _turn)) = this.lock(&key).await
+                    && is_old(&owned)
+                {
+                    let _ = this.sync(&key, &mut owned).await;
+                }
+            }
+        };
+        let syncs = futures::stream::iter(old).for_each_concurrent(SYNCS_AT_ONCE, sync);
+        let _ = tokio::time::timeout(LIST_TIMEOUT, background::spawn_finite("volume_refresh", syncs)).await;
+        Ok(())
     }
 
     /// Returns a volume, after asking its region for its current state.

@@ -56,6 +56,7 @@ async fn list(
 ) -> Result<Json<Page<VolumeView>>, ApiError> {
     let project = creator.owner(&state, Permission::View)?.project;
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("volumes\n{project}"))?;
+    volumes.refresh(project).await?;
     Ok(Json(page.cut(volumes.list(project)?, |volume| volume.name.clone())))
 }
 
