@@ -2,9 +2,12 @@
 //! into the negotiation code itself; the others are injected at the simulator's boundary.
 
 use consensus_core::negotiation::{Flaw, NegotiationConfig};
+use netsim::World;
 use netsim::bug::Bug;
 use netsim::catalogue::{self, Act, Scenario, What};
 use netsim::story::{live, live_under};
+use netsim::testing::{place, pool, task};
+use netsim::wan::Wan;
 use std::collections::BTreeSet;
 
 /// Runs the scenarios with an injected bug, and panics unless one of them violates the invariant.
@@ -107,14 +110,27 @@ fn one_owner_can_fail() {
 
 #[test]
 fn queues_bounded_can_fail() {
-    let mut scenario = catalogue::find("disk_stalls_under_load").expect("it is in the catalogue");
-    let burst = scenario.acts.iter_mut().find(|act| act.value == 150).expect("it has a burst");
-    burst.value = 6_000;
-    scenario.span_s = 25;
-    let with: Vec<String> = live(&scenario, 1, Some(Bug::NoShedding), false).violations;
+    const BURST: u64 = 6_000;
+    let stalled_burst = |bug: Option<Bug>| {
+        let regions = (0..3).map(|i| (place(i), vec![pool("cpu", 2, 0)])).collect();
+        let mut world = World::new(1, Wan::uniform(3, 20), NegotiationConfig::default(), regions);
+        (world.bug, world.nodes[0].sync_us) = (bug, Some(3_000_000));
+        for n in 1..=BURST {
+            world.submit(0, n, &task());
+        }
+        world
+    };
+    let with = stalled_burst(Some(Bug::NoShedding)).invariants.violations().to_vec();
     assert!(with.iter().any(|what| what.starts_with("queues_bounded")), "{with:?}");
-    let without = live(&scenario, 1, None, false).violations;
-    assert_eq!(without, Vec::<String>::new());
+    // The queues also stay bounded while the backlog drains, and every submission gets a response.
+    let mut world = stalled_burst(None);
+    world.nodes[0].sync_us = None;
+    while world.answers.len() < BURST as usize && world.now_ms < 60_000 {
+        world.run_until(world.now_ms + 100);
+    }
+    let refused = world.answers.values().filter(|answer| answer.is_err()).count();
+    assert!(world.answers.len() == BURST as usize && (1..2_000).contains(&refused), "{refused} were refused");
+    assert_eq!(world.invariants.violations(), &[] as &[String]);
 }
 
 #[test]
