@@ -57,6 +57,29 @@ test('a volume is priced, created, grown and removed', async ({ page }) => {
   await expect(page.getByText('This project has no volumes')).toBeVisible();
 });
 
+test('a workspace is created, stopped, changed and removed', async ({ page }) => {
+  await openAs(page, 'admin', '/tasks/workspaces');
+  const dialog = page.getByRole('dialog');
+  const row = page.getByRole('row', { name: /notebook/ });
+  await page.getByRole('button', { name: 'Create workspace' }).click();
+  await dialog.getByLabel('Name').fill('notebook');
+  await dialog.getByLabel('Size of the home').fill('0.1');
+  await dialog.getByLabel('Memory').fill('256 MiB');
+  await dialog.getByRole('button', { name: 'Create workspace' }).click();
+  await expect(row.getByRole('link', { name: 'Terminal' })).toHaveAttribute('href', /tab=terminal/);
+  await expectAccessible(page);
+  await row.getByRole('button', { name: 'Stop' }).click();
+  await dialog.getByRole('button', { name: 'Stop' }).click();
+  await expect(row).toContainText('Stopped');
+  await row.getByRole('button', { name: 'Edit' }).click();
+  await dialog.getByLabel('Accelerators').fill('H800:2');
+  await dialog.getByRole('button', { name: 'Save' }).click();
+  await expect(row).toContainText('H800:2');
+  await row.getByRole('button', { name: 'Remove' }).click();
+  await dialog.getByRole('button', { name: 'Remove' }).click();
+  await expect(page.getByText('This project has no workspaces')).toBeVisible();
+});
+
 test('a running task shows what it uses', async ({ page }) => {
   const id = await submit('measured', 'sleep 600');
   await openAs(page, 'admin', `/tasks/${id}`);

@@ -49,3 +49,18 @@ def test_commands_and_ports_of_a_running_task():
             texts = [b"", b"a", b"b" * 3_000_000]
             assert list(ThreadPoolExecutor().map(exchange, texts)) == [b"hello " + text.upper() for text in texts]
         client.cancel(task)
+
+
+def test_a_workspace_keeps_its_home_and_changes_between_starts():
+    with Client() as client:
+        assert client.workspaces.create("desk", 0.05, cpu=1, memory="256 MiB", timeout=60).state == "running"
+        client.exec("desk", "echo kept > notes")
+        with pytest.raises(ApiError, match="has not stopped"):
+            client.workspaces.update("desk", cpu=2)
+        assert client.workspaces.stop("desk").state == "stopped"
+        assert client.workspaces.update("desk", cpu=None, env={"SEED": "7"}).spec["memory"] == "256 MiB"
+        client.workspaces.start("desk", timeout=60)
+        assert client.exec("desk", "echo $(cat notes) $SEED").stdout == b"kept 7\n"
+        assert [workspace.name for workspace in client.workspaces] == ["desk"]
+        client.workspaces.delete("desk")
+        assert not list(client.workspaces)

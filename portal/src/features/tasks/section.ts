@@ -30,6 +30,12 @@ export const tasks: Section = {
       component: lazy(() => import('./services/ServicePage')),
     },
     {
+      path: '/tasks/workspaces',
+      label: ['Workspaces', '工作空间'],
+      allowed: (access) => access.canAnywhere('view'),
+      component: lazy(() => import('./workspaces/Workspaces')),
+    },
+    {
       path: '/tasks/volumes',
       label: ['Volumes', '存储卷'],
       allowed: (access) => access.canAnywhere('view'),

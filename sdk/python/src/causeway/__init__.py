@@ -24,6 +24,7 @@ from .models import (
     Usage,
     UsagePoint,
     Volume,
+    Workspace,
 )
 
 __all__ = [
@@ -56,4 +57,5 @@ __all__ = [
     "UsagePoint",
     "Volume",
     "WaitTimeout",
+    "Workspace",
 ]

@@ -25,6 +25,7 @@ from ._outputs import save
 from ._services import Services
 from ._streams import Forward, execute
 from ._volumes import Volumes
+from ._workspaces import Workspaces
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
 from .models import (
     Artifact,
@@ -67,6 +68,7 @@ class Client(DatasetCalls):
     ) -> None:
         self._connection = Connection(address, token, project, ca_file)
         self.volumes = Volumes(self._connection)
+        self.workspaces = Workspaces(self._connection)
         self.services = Services(self._connection, _source)
         self._submitted: dict[str, float] = {}
 

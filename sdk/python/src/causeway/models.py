@@ -366,6 +366,23 @@ class ServiceUsage:
 
 
 @dataclass(frozen=True)
+class Workspace:
+    """A workspace. `task` is the id of its current or last task, and `detail` why it waits or has stopped."""
+
+    name: str
+    state: str
+    region: str
+    spec: Json
+    task: str | None
+    detail: str | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["name"], raw["state"], raw["region"], raw["spec"], raw.get("task"), raw.get("detail"), raw)
+
+
+@dataclass(frozen=True)
 class Volume:
     """A lasting volume. `price_hour_micro` is in millionths of `currency`, for its whole size."""
 

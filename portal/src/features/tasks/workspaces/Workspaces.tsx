@@ -1,0 +1,271 @@
+/** A project's workspaces. */
+
+import { useQuery } from '@tanstack/react-query';
+import { Checkbox, Form, Input, InputNumber, Select } from 'antd';
+import type { ReactNode } from 'react';
+import { Link } from 'react-router';
+import { body, http, POLL, type Schema } from '@/api/client';
+import { useAccess } from '@/api/session';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DataTable } from '@/ui/DataTable';
+import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
+import { duration } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Page, Panel } from '@/ui/Page';
+import { actionsColumn, IN_ROW } from '@/ui/rowActions';
+import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Time } from '@/ui/Time';
+import { usePaging, useQueryParams } from '@/ui/url';
+import { useProjects, useRegions } from '../choices';
+import { taskPath } from '../task';
+
+const GIB = 2 ** 30;
+const NAME = /^[a-z][a-z0-9-]{0,26}$/;
+const IDLE_S = 3600;
+
+const t = texts({
+  title: ['Workspaces', '工作空间'],
+  about: [
+    'Tasks for interactive work. The home folder is kept between starts.',
+    '用于交互式工作的任务，主目录在多次启动之间保留。',
+  ],
+  create: ['Create workspace', '创建工作空间'],
+  createEffect: [
+    'It starts at once. Its home volume is charged until the workspace is removed.',
+    '创建后立即启动。主目录存储卷持续计费，直至删除工作空间。',
+  ],
+  nameRule: [
+    'Use up to 27 of a-z, 0-9 and -, and begin with a letter.',
+    '最多 27 个小写字母、数字或连字符，以字母开头。',
+  ],
+  size: ['Size of the home', '主目录容量'],
+  chosen: ['Chosen for you', '自动选择'],
+  gpus: ['Accelerators', '加速卡'],
+  cpu: ['Cores', '核数'],
+  memory: ['Memory', '内存'],
+  image: ['Image', '镜像'],
+  idle: ['Stop when idle for', '空闲多久后停止'],
+  minutes: ['min', '分钟'],
+  never: ['0 for never', '0 表示永不停止'],
+  terminal: ['Terminal', '终端'],
+  start: ['Start', '启动'],
+  startEffect: ['Its resources are charged until it stops.', '资源持续计费，直至停止。'],
+  withoutChips: ['Without accelerators', '不使用加速卡'],
+  keep: ['Keep running', '保持运行'],
+  keepEffect: ['The idle time begins again.', '空闲时间重新计算。'],
+  stop: ['Stop', '停止'],
+  stopEffect: ['Its programs end. Only the home folder is kept.', '其中的程序将结束，仅保留主目录。'],
+  removeEffect: ['The files in its home are deleted, and cannot be restored.', '主目录中的文件将被删除，且无法恢复。'],
+  stopsIn: [(time: string) => `Idle: stops in ${time}`, (time: string) => `空闲中，将在 ${time} 后停止`],
+  none: ['This project has no workspaces', '该项目没有工作空间'],
+  use: [
+    'Enter one here, with causeway ssh NAME, or in JupyterLab with causeway workspace open NAME.',
+    '可在此处进入，也可使用 causeway ssh 名称，或通过 causeway workspace open 名称 打开 JupyterLab。',
+  ],
+});
+
+const states = enumeration({
+  starting: ['Starting', '启动中', 'accent'],
+  running: ['Running', '运行中', 'success'],
+  stopping: ['Stopping', '停止中'],
+  stopped: ['Stopped', '已停止'],
+});
+
+type Workspace = Schema['WorkspaceView'];
+type Spec = Workspace['spec'];
+
+const TEXT_FIELDS = [
+  ['gpus', 'H800:1'],
+  ['cpu', '4'],
+  ['memory', '16 GiB'],
+  ['image', 'python:3.12'],
+] as const;
+
+type Resources = Partial<Record<(typeof TEXT_FIELDS)[number][0], string | null>> & { idle: number };
+type Draft = Resources & { name: string; gib: number; region?: string };
+
+/** `spec` with the values of a form. An empty field restores its default. */
+function changed(spec: Partial<Spec>, values: Resources): Spec {
+  const given = TEXT_FIELDS.filter(([name]) => name in values).map(([name]) => [name, values[name]?.trim() || null]);
+  return { ...spec, ...Object.fromEntries(given), idle_after_s: Math.round(values.idle * 60) } as Spec;
+}
+
+/** Only the idle time of a workspace that has not stopped can change. */
+function ResourceFields({ stopped }: { stopped: boolean }): ReactNode {
+  return (
+    <>
+      {stopped &&
+        TEXT_FIELDS.map(([name, example]) => (
+          <Form.Item key={name} name={name} label={t[name]}>
+            <Input autoComplete="off" spellCheck={false} placeholder={example} />
+          </Form.Item>
+        ))}
+      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
+        <InputNumber min={0} suffix={t.minutes} />
+      </Form.Item>
+    </>
+  );
+}
+
+function DraftFields(): ReactNode {
+  return (
+    <>
+      <Form.Item name="name" label={common.name} rules={[{ required: true, pattern: NAME, message: t.nameRule }]}>
+        <Input autoComplete="off" spellCheck={false} />
+      </Form.Item>
+      <Form.Item name="gib" label={t.size} rules={required()}>
+        <InputNumber min={0.001} suffix="GiB" />
+      </Form.Item>
+      <Form.Item name="region" label={common.region}>
+        <Select allowClear showSearch placeholder={t.chosen} options={useRegions().map((value) => ({ value }))} />
+      </Form.Item>
+      <ResourceFields stopped />
+    </>
+  );
+}
+
+function Actions({ workspace }: { workspace: Workspace }): ReactNode {
+  const { can } = useAccess();
+  const { name, project, state, spec, task, stops_in_s, without_chips } = workspace;
+  const target = { headers: { 'X-Project': project }, params: { path: { workspace: name } } };
+  const start = (without_chips: boolean): Promise<unknown> =>
+    http.POST('/v1/workspaces/{workspace}/start', { ...target, body: { without_chips } });
+  const named = (label: string) => ({ label, title: `${label} ${name}`, button: IN_ROW }) as const;
+  const [stopped, maySubmit] = [state === 'stopped', can('submit', project)];
+  return (
+    <>
+      {maySubmit && state === 'running' && task && <Link to={taskPath(task, 'tab=terminal')}>{t.terminal}</Link>}
+      {maySubmit && stops_in_s != null && (
+        <DialogButton {...named(t.keep)} description={t.keepEffect} onSubmit={() => start(without_chips)} />
+      )}
+      {maySubmit && stopped && (
+        <DialogButton<{ light?: boolean }, unknown>
+          {...named(t.start)}
+          description={t.startEffect}
+          onSubmit={({ light }) => start(light ?? false)}
+        >
+          {spec.gpus && (
+            <Form.Item name="light" valuePropName="checked">
+              <Checkbox>{t.withoutChips}</Checkbox>
+            </Form.Item>
+          )}
+        </DialogButton>
+      )}
+      {maySubmit && (
+        <DialogButton<Resources, unknown>
+          {...named(common.edit)}
+          confirm={common.save}
+          initialValues={{ ...spec, idle: (spec.idle_after_s ?? IDLE_S) / 60 }}
+          onSubmit={(values) => http.PUT('/v1/workspaces/{workspace}/spec', { ...target, body: changed(spec, values) })}
+        >
+          <ResourceFields stopped={stopped} />
+        </DialogButton>
+      )}
+      {can('cancel', project) && (state === 'starting' || state === 'running') && (
+        <DialogButton
+          danger
+          {...named(t.stop)}
+          description={t.stopEffect}
+          onSubmit={() => http.POST('/v1/workspaces/{workspace}/stop', target)}
+        />
+      )}
+      {can('cancel', project) && stopped && (
+        <DialogButton
+          danger
+          {...named(common.remove)}
+          description={t.removeEffect}
+          onSubmit={() => http.DELETE('/v1/workspaces/{workspace}', target)}
+        />
+      )}
+    </>
+  );
+}
+
+function State({ workspace: { state, detail, stops_in_s } }: { workspace: Workspace }): ReactNode {
+  const note = stops_in_s == null ? detail : t.stopsIn(duration(stops_in_s * 1000));
+  return (
+    <>
+      {states.status(state)}
+      {note && <div className="muted">{note}</div>}
+    </>
+  );
+}
+
+function chips({ spec, state, without_chips }: Workspace): string {
+  return spec.gpus && without_chips && state !== 'stopped' ? t.withoutChips : (spec.gpus ?? common.none);
+}
+
+function WorkspaceList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+  const { can } = useAccess();
+  const [, change] = useQueryParams();
+  const paging = usePaging();
+  const headers = { 'X-Project': project };
+  const workspaces = useQuery({
+    queryKey: ['workspaces', project, paging.query],
+    queryFn: () => body(http.GET('/v1/workspaces', { headers, params: { query: paging.query } })),
+    ...POLL,
+  });
+  const create = (draft: Draft): Promise<unknown> => {
+    const { name, gib, region } = draft;
+    const created = { name, region, size_bytes: Math.round(gib * GIB), spec: changed({}, draft) };
+    return http.POST('/v1/workspaces', { headers, body: created });
+  };
+  return (
+    <Panel flush>
+      <div className="toolbar">
+        <Select
+          showSearch
+          aria-label={common.project}
+          popupMatchSelectWidth={false}
+          value={project}
+          options={projects.map((value) => ({ value }))}
+          onChange={(value) => change({ project: value })}
+        />
+        <span className="spacer" />
+        {can('submit', project) && (
+          <DialogButton<Draft, unknown>
+            label={t.create}
+            title={t.create}
+            description={t.createEffect}
+            initialValues={{ gib: 20, idle: IDLE_S / 60 }}
+            onSubmit={create}
+          >
+            <DraftFields />
+          </DialogButton>
+        )}
+      </div>
+      <DataTable<Workspace>
+        label={t.title}
+        query={workspaces}
+        paging={paging}
+        rowKey={({ name }) => name}
+        empty={<Notice title={t.none}>{t.use}</Notice>}
+        columns={[
+          { title: common.name, cell: ({ name, task }) => (task ? <Link to={taskPath(task)}>{name}</Link> : name) },
+          { title: common.state, cell: (workspace) => <State workspace={workspace} /> },
+          { title: common.region, cell: ({ region }) => region },
+          { title: t.gpus, cell: chips },
+          { title: common.user, secondary: true, cell: ({ created_by }) => created_by },
+          { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
+          actionsColumn((workspace) => <Actions workspace={workspace} />),
+        ]}
+      />
+    </Panel>
+  );
+}
+
+export default function Workspaces(): ReactNode {
+  const [params] = useQueryParams();
+  return (
+    <Page title={t.title} description={t.about}>
+      <Loaded query={useProjects('view')}>
+        {(projects) => {
+          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
+          return project ? <WorkspaceList projects={projects} project={project} /> : <NoPermission />;
+        }}
+      </Loaded>
+    </Page>
+  );
+}
