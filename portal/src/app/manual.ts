@@ -34,6 +34,7 @@ const TOPICS: Record<string, string> = {
   '/tasks/datasets': 'datasets',
   '/tasks/new': 'write-a-task',
   '/tasks/storage': 'storage',
+  '/tasks/workspaces': 'workspaces',
   '/tasks/volumes': 'lasting-volumes',
   '/tasks/workspaces': 'workspaces',
 };

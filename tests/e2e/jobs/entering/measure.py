@@ -12,7 +12,7 @@ import threading
 import time
 
 RTT = int(sys.argv[1]) / 1000
-MIB = 256
+MIB = int(os.environ.get("MIB", "256"))
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
 
 
