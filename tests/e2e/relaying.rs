@@ -38,7 +38,6 @@ fn enter_a_run(network: &Network, origin: usize, provider: &str) {
         r#"set -ex; cd '{folder}'; export XDG_CONFIG_HOME=$PWD XDG_STATE_HOME=$PWD
         causeway() {{ timeout 100 '{}' --data-dir r{origin} "$@"; }}
         causeway run --name entered --no-workdir --detach --max-runtime 5m --in {provider} -- sleep 300
-        for _ in $(seq 300); do causeway exec entered -- true && break; sleep 0.2; done
         mkfifo unread; exec 3<> unread
         causeway exec entered -- cat /dev/zero > unread 2> /dev/null 3<&- &
         head -c 1 <&3 > /dev/null

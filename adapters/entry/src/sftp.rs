@@ -221,8 +221,14 @@ impl russh_sftp::server::Handler for Sftp {
     async fn readdir(&mut self, id: u32, handle: String) -> Reply<Name> {
         let Some(Opened::Folder(entries)) = self.handles.get_mut(&handle) else { return Err(StatusCode::Failure) };
         let named = |entry: fs::DirEntry| {
-            let attributes = attributes(&entry.metadata().ok()?);
-            Some(Named::new(entry.file_name().to_string_lossy().into_owned(), attributes))
+            let metadata = entry.metadata().ok()?;
+            let mut named = Named::new(entry.file_name().to_string_lossy().into_owned(), attributes(&metadata));
+            // The library's line for `ls -l` knows neither kind of link.
+            named.longname = named.longname.replacen(" 0 ", &format!(" {} ", metadata.nlink()), 1);
+            if metadata.is_symlink() {
+                named.longname.replace_range(..1, "l");
+            }
+            Some(named)
         };
         let files: Vec<Named> = entries.filter_map(Result::ok).filter_map(named).take(NAMES_MAX).collect();
         if files.is_empty() { Err(StatusCode::Eof) } else { Ok(Name { id, files }) }

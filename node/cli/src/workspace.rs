@@ -6,7 +6,9 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
 use clap::{Args, Subcommand};
+use consensus_billing::money::decimal;
 use cpi::units::ByteSize;
+use node_api::volumes::VolumeView;
 use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
 use reqwest::Method;
 use serde::Deserialize;
@@ -208,7 +210,8 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
             let mut new = NewWorkspace::default();
             (new.name, new.size_bytes, new.region, new.pool) = (name, size, keeper, pool);
             spec.apply(&mut new.spec)?;
-            let created = client.post_as("/v1/workspaces", &new).await?;
+            let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
+            announce_volume(context, &client, &created.volume).await;
             show_started(context, &client, created, detach).await?;
         }
         WorkspaceCommand::Update(arguments) => {
@@ -264,12 +267,27 @@ async fn wait(
     Ok(workspace)
 }
 
+/// Shows the size and price of a new home. The workspace exists, so a failure is not an error.
+async fn announce_volume(context: &Context, client: &Client, name: &str) {
+    let Ok(volume) = client.get_as::<VolumeView>(&format!("/v1/volumes/{}", encode(name)), Vec::new()).await else {
+        return;
+    };
+    let price = match i128::from(volume.price_hour_micro) * 24 {
+        0 => "free".to_owned(),
+        day_micro => format!("{} {} a day until the workspace is deleted", decimal(day_micro), volume.currency),
+    };
+    context.output.say(format!("home: {} in {}, {price}", ByteSize(volume.size_bytes), volume.region));
+}
+
 async fn show_started(
     context: &Context,
     client: &Client,
     workspace: Reply<WorkspaceView>,
     detach: bool,
 ) -> Result<(), CliError> {
+    if let Some(task) = workspace.task.as_deref() {
+        crate::task::purchase::announce(client, &context.output, task).await;
+    }
     let workspace = if detach { workspace } else { wait(context, client, workspace, WorkspaceState::Starting).await? };
     context.output.one(&workspace.json, COLUMNS, "name")?;
     let name = &workspace.name;
@@ -277,7 +295,8 @@ async fn show_started(
         let why = workspace.detail.as_deref().unwrap_or("it was stopped");
         return Err(CliError::TaskFailed(format!("workspace {name} did not start, and its volume is kept: {why}")));
     }
-    context.output.say(format!("enter it with `causeway ssh {name}`, or `causeway workspace open {name}`"));
+    let when = if workspace.state == WorkspaceState::Starting { "once it runs, " } else { "" };
+    context.output.say(format!("{when}enter it with `causeway ssh {name}`, or `causeway workspace open {name}`"));
     Ok(())
 }
 

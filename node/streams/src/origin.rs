@@ -10,7 +10,7 @@ use adapter_stream::Carriers;
 use cpi::ids::{MemberId, TaskId};
 use futures::FutureExt as _;
 use node_membership::known::KnownMembers;
-use node_mesh::{CallError, MeshHandle};
+use node_mesh::{CallError, MeshError, MeshHandle};
 use node_tasks::negotiation::TaskReadModel;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -147,6 +147,9 @@ impl Streams {
             Err(CallError::Unsupported { .. }) => {
                 Err(Refusal::Unsupported
                     .because(format!("the node of {region} is starting, or is a release without exec")))
+            }
+            Err(CallError::Mesh(MeshError::Unreachable { .. })) => {
+                Err(Refusal::Unavailable.because(format!("the task runs in {region}, whose node cannot be reached")))
             }
             Err(error) => Err(Refusal::Unavailable.because(format!("the task runs in {region}: {error}"))),
         }

@@ -28,11 +28,14 @@ pub struct ExecArgs {
     /// Give the command a terminal, even if this program has none.
     #[arg(short = 't', long)]
     tty: bool,
+    /// Has no effect: input is always passed on.
+    #[arg(short = 'i', long = "interactive", hide = true)]
+    _interactive: bool,
     /// Give it none, even if this program has one.
     #[arg(short = 'T', long, conflicts_with = "tty")]
     no_tty: bool,
     /// The program and its arguments. Default: a shell.
-    #[arg(last = true, value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
@@ -56,7 +59,7 @@ fn size() -> (u16, u16) {
 }
 
 pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, CliError> {
-    let socket = Socket::open(&context.client()?, &arguments.task, arguments.rank, "exec").await?;
+    let socket = Socket::open_when_started(context, &arguments.task, arguments.rank, "exec").await?;
     let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal() && !arguments.no_tty;
     let mut start = Start::default();
     start.command = arguments.command;

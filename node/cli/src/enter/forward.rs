@@ -53,7 +53,7 @@ pub(crate) async fn listen(port: u16) -> Result<TcpListener, CliError> {
 pub(super) async fn run(arguments: ForwardArgs, context: &Context) -> Result<Exit, CliError> {
     let (client, task, rank) = (context.client()?, arguments.task.as_str(), arguments.rank);
     // Fails now if the task cannot be entered. The ports may open later.
-    drop(Socket::open(&client, task, rank, "exec").await?);
+    drop(Socket::open_when_started(context, task, rank, "exec").await?);
     let mut forwards = Vec::new();
     for &(local, port) in &arguments.ports {
         let forward = Forward { client: &client, task, rank, port, listener: listen(local).await? };

@@ -1,15 +1,19 @@
 //! The WebSocket of a stream into a run.
 
+use crate::Context;
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
 use bytes::BytesMut;
 use futures::{SinkExt as _, StreamExt as _};
+use node_api::workspaces::{WorkspaceState, WorkspaceView};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 const READ_BYTES: usize = 64 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An open stream.
 pub(crate) struct Socket(WebSocketStream<reqwest::Upgraded>);
@@ -30,7 +34,43 @@ pub(super) fn standard(stream: impl std::os::fd::AsFd) -> std::io::Result<tokio:
     Ok(tokio::fs::File::from_std(stream.as_fd().try_clone_to_owned()?.into()))
 }
 
+/// The error for `name`, if that is a workspace which has stopped.
+async fn stopped_workspace(client: &Client, name: &str) -> Option<CliError> {
+    let path = format!("/v1/workspaces/{}", encode(name));
+    let workspace = client.get_as::<WorkspaceView>(&path, Vec::new()).await.ok()?;
+    let why = workspace.detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default();
+    let message = format!("workspace {name} has stopped{why}: run `causeway workspace start {name}`");
+    (workspace.state == WorkspaceState::Stopped).then_some(CliError::Failed { message, exit: Exit::Conflict })
+}
+
 impl Socket {
+    /// Like [`Self::open`], and waits for a task that has not started yet.
+    pub async fn open_when_started(context: &Context, task: &str, rank: u32, target: &str) -> Result<Self, CliError> {
+        let (client, began, path) = (context.client()?, Instant::now(), format!("/v1/tasks/{}", encode(task)));
+        let (mut is_announced, mut was_running) = (false, false);
+        loop {
+            let error = match Self::open(&client, task, rank, target).await {
+                Err(error) if matches!(error.exit(), Exit::Conflict | Exit::NotFound) => error,
+                opened => return opened,
+            };
+            let view = client.get(&path, Vec::new()).await.unwrap_or_default();
+            match view["state"].as_str() {
+                Some(state @ ("pending" | "placing" | "staging")) if error.exit() == Exit::Conflict => {
+                    if let Some(limit) = context.limit().filter(|limit| began.elapsed() > *limit) {
+                        return Err(CliError::TimedOut { what: format!("waiting for task {task} to start"), limit });
+                    }
+                    if !std::mem::replace(&mut is_announced, true) {
+                        context.output.say(format!("waiting for task {task} to start; it is {state}"));
+                    }
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                // It may have started since the refusal.
+                Some("running") if !was_running => was_running = true,
+                _ => return Err(stopped_workspace(&client, task).await.unwrap_or(error)),
+            }
+        }
+    }
+
     /// `target` is `exec`, `ssh` or a port.
     pub async fn open(client: &Client, task: &str, rank: u32, target: &str) -> Result<Self, CliError> {
         let query = vec![("target", Some(target.to_owned())), ("rank", Some(rank.to_string()))];

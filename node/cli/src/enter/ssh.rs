@@ -32,7 +32,7 @@ pub struct SshArgs {
     #[arg(long, conflicts_with = "arguments")]
     stdio: bool,
     /// Options of ssh, and a command.
-    #[arg(last = true, value_name = "ARGUMENT")]
+    #[arg(trailing_var_arg = true, value_name = "ARGUMENT")]
     arguments: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn run(arguments: SshArgs, context: &Context) -> Result<Exit, C
     let (task, rank) = parse_host(&arguments.task);
     let rank = rank.unwrap_or(arguments.rank);
     if arguments.stdio {
-        let socket = Socket::open(&context.client()?, task, rank, "ssh").await?;
+        let socket = Socket::open_when_started(context, task, rank, "ssh").await?;
         socket.relay(standard(std::io::stdin())?, standard(std::io::stdout())?, Until::OutputEnds).await?;
         return Ok(Exit::Ok);
     }

@@ -14,7 +14,7 @@ pub mod import;
 pub(crate) mod logs;
 mod overview;
 pub(crate) mod places;
-mod purchase;
+pub(crate) mod purchase;
 mod report;
 mod retry;
 pub mod shortcuts;

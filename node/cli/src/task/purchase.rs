@@ -9,7 +9,7 @@ use node_api::spot::{StartView, StartsView};
 use node_api::tasks::purchase::PurchaseView;
 
 /// Shows the purchase of a new task. The task is accepted, so a failure, as at an older node, is not an error.
-pub(super) async fn announce(client: &Client, output: &Output, id: &str) {
+pub(crate) async fn announce(client: &Client, output: &Output, id: &str) {
     let (path, query) = (format!("/v1/tasks/{id}/purchase"), vec![("quote", Some("true".to_owned()))]);
     if !output.quiet
         && let Ok(purchase) = client.get_as::<PurchaseView>(&path, query).await

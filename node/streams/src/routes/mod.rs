@@ -54,6 +54,9 @@ async fn enter(
             Refusal::Unsupported => problem(Code::Refused).reason(ReasonCode::BackendUnsupported),
             Refusal::Denied => problem(Code::Denied).hint("`causeway task status` shows where the task runs."),
             Refusal::NotRunning => problem(Code::Conflict).hint("`causeway task status` shows the task's state."),
+            Refusal::NotFound if rank > 0 => {
+                problem(Code::NotFound).hint("`causeway task status` shows the task's ranks, which count from 0.")
+            }
             Refusal::NotFound => problem(Code::NotFound).hint("Look around with `causeway exec TASK`."),
             _ => problem(Code::Unavailable),
         }

@@ -126,7 +126,10 @@ async fn send(mut from_run: ReadHalf<RunStream>, to_client: &mut SplitSink<WebSo
                 Message::Binary(buffer.freeze())
             }
             Some(Err(_)) => {
-                return (close_code::ERROR, "the connection to the run was lost, or closed by its provider");
+                return (
+                    close_code::ERROR,
+                    "the run has ended, a node has stopped, or the provider has closed the stream; connect again to see which",
+                );
             }
             None => Message::Ping(Bytes::new()),
         };

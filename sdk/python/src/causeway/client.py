@@ -147,12 +147,13 @@ class Client(DatasetCalls):
         task: Task | str,
         command: str | Sequence[str],
         *,
-        input: bytes = b"",
+        input: bytes | str = b"",
         rank: int = 0,
         timeout: float | None = None,
     ) -> subprocess.CompletedProcess[bytes]:
         """Runs a command, or a shell script, inside a running task. Returns its exit code and all its output."""
-        return execute(self._connection, _path(task), command, input, rank, timeout)
+        data = input.encode() if isinstance(input, str) else input
+        return execute(self._connection, _path(task), command, data, rank, timeout)
 
     def forward(self, task: Task | str, port: int, *, local_port: int = 0, rank: int = 0) -> Forward:
         """Makes a port of a running task reachable at `127.0.0.1:result.port`, until the result is closed."""

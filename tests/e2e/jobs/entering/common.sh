@@ -43,7 +43,7 @@ start() {
 server = h.ThreadingHTTPServer(("127.0.0.1", 0), h.SimpleHTTPRequestHandler)
 pathlib.Path("port").write_text(str(server.server_port)); server.serve_forever()'
   causeway run --name "$name" --no-workdir --detach --max-runtime 5m "$@" -- python3 -c "$server"
-  eventually causeway exec "$name" -- test -s port
+  causeway exec "$name" -- sh -c 'until test -s port; do sleep 0.1; done'
 }
 
 # hold TASK: opens a session in the background, whose process id is then in `held`.

@@ -17,6 +17,7 @@ fails 3 'no rank 1' causeway exec job --rank 1 -- true
 head -c 9000000 /dev/urandom > data
 causeway exec job -- tee data < data | cmp - data
 prints '24 80' causeway exec job --tty -- sh -c 'stty size < /dev/tty'
+prints /dev/pts/ causeway exec -it job sh -c tty
 fails 1 'not a tty' causeway exec job -- tty
 # A command that reads none of its input still delivers its output.
 prints early causeway exec job -- echo early < /dev/zero

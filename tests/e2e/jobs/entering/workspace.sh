@@ -7,13 +7,13 @@ causeway exec busy -- sh -c 'nohup sh -c "while :; do :; done" > /dev/null 2>&1 
 # An open terminal is no activity, and gets the warning.
 sleep 600 | causeway exec idle --tty > terminal 2>&1 &
 
-create lab --gpus H800:1
+fails 0 'home: 64 MiB in r0, free' create lab --gpus H800:1
 fails 5 'already exists' create lab
 prints 1 causeway exec lab -- sh -c 'echo kept > notes; echo $CAUSEWAY_CHIPS'
 fails 1 'pip install' causeway workspace open lab
 causeway workspace stop lab
 # Connecting does not start it again.
-fails 255 'has ended' causeway ssh lab -- -F /dev/null true
+fails 255 'workspace start lab' causeway ssh lab -- -F /dev/null true
 fails 5 'not running' causeway workspace open lab
 state lab stopped
 causeway workspace start lab --no-gpus
@@ -31,6 +31,7 @@ fails 3 lab-home causeway volume get lab-home
 eventually state idle stopped
 grep -q 'workspace idle is idle, and stops in 4s' terminal
 prints 'it was idle' causeway workspace list
+fails 5 'has stopped (it was idle)' causeway exec idle -- true
 state busy running
 causeway workspace delete busy --yes
 causeway workspace delete idle --yes
