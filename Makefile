@@ -14,7 +14,7 @@ SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
 LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
-	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh packaging/postinst packaging/prerm \
+	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
 LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py examples scripts/api tests/chat
@@ -43,7 +43,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
-	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples portal test-portal api-check clean \
+	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-rust test-simulator test-soak test-browser
 
 help: ## this list
@@ -221,6 +221,9 @@ wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (op
 examples: build ## run examples/ on three local regions (needs root and conda; slow). EXAMPLES=sweep selects one
 	@scripts/setup.sh test
 	examples/run.sh $(EXAMPLES)
+
+example-serve: build ## serve a real model with llama.cpp in two local regions, and kill one (needs conda)
+	examples/serve/run.sh
 
 sdk: build ## run the commands of docs/write-an-adapter.md, in Rust and in Python
 	$(CARGO) test --workspace --test e2e -- --include-ignored sdk::

@@ -111,6 +111,7 @@ sbatch() {
 
 [ $# -gt 0 ] || set -- sweep container sbatch finetune
 for example; do
+  [ "$example" != serve ] || { echo "run $here/serve/run.sh" >&2; exit 2; }
   [ -d "$here/$example" ] || { echo "there is no example $example" >&2; exit 2; }
 done
 cp -r "$here" "$work/examples"

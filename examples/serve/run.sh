@@ -43,7 +43,7 @@ trap finish EXIT
 
 start_region() { # NAME SETUP_OPTION...
   local name=$1; shift
-  causeway setup --name "$name" --city "$name" --address 127.0.0.1 --port $port --http-port $((port + 1)) \
+  causeway setup --name "$name" --city "$name" --address 127.0.0.1 --port "$port" --http-port $((port + 1)) \
     --config "$work/$name.toml" --data-dir "$work/$name" -q "$@"
   port=$((port + 2))
   CAUSEWAY_ADAPTERS__LOCAL__READABLE="[\"$llama\", \"$llama/bin\"]" causeway node --config "$work/$name.toml" >"$work/$name.log" 2>&1 &

@@ -61,6 +61,13 @@ impl Access {
             )
             .hint(format!("Delete them first; see `causeway volume list --project {name}`.")));
         }
+        if self.has_services(name) {
+            return Err(ApiError::new(
+                Code::Conflict,
+                format!("project {name} has services, which keep starting replicas"),
+            )
+            .hint(format!("Take them down first; see `causeway service list --project {name}`.")));
+        }
         if self.has_datasets(name) {
             return Err(ApiError::new(Code::Conflict, format!("project {name} has datasets, which never expire"))
                 .hint(format!("Delete them first; see `causeway data list --project {name}`.")));

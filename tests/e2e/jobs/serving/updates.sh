@@ -36,6 +36,10 @@ up one 'replicas: 0..2, scale_down_after: 2s'
 eventually open_tasks 0
 prints 'from one' ask
 
+causeway project create team
+sed 's/replicas: 0..2/replicas: 0/' smol.yaml | causeway --project team service up -
+fails 5 'has services' causeway project remove team --yes
+
 causeway service scale smol 2 --wait
 prints smol causeway service list
 causeway service down smol --yes --wait
