@@ -37,6 +37,11 @@ impl Victims {
     }
 }
 
+/// The unsaved running time that is worth as much as a server without guaranteed runs, in ms.
+const WHOLE_SERVER_MS: u128 = 300_000;
+/// A tenth of a class's servers, and at least so many, stay without guaranteed runs for as long as possible.
+const WHOLE_SERVERS_MIN: usize = 4;
+
 /// What preempting costs; lower is better.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Harm {
@@ -55,8 +60,8 @@ struct Tenant {
 
 /// A server on which a task fits without some of its tenants.
 struct Vacancy {
-    /// Servers without guaranteed runs come after the others, so that small tasks do not end up on every server.
-    order: (u64, bool, bool, u128),
+    harm: Harm,
+    has_only_spot: bool,
     seat: Seat,
     victims: Vec<Attempt>,
 }
@@ -137,7 +142,8 @@ impl Provider {
             let harms = here.iter().map(|tenant| harm(&tenant.attempt));
             let (wait_ms, work) = harms.fold((0_u64, 0_u128), |sum, it| (sum.0.max(it.wait_ms), sum.1 + it.work));
             Some(Vacancy {
-                order: (wait_ms, work > 0, has_only_spot, work),
+                harm: Harm { wait_ms, work },
+                has_only_spot,
                 seat: Seat { server, chips: outlook.chips_for(each)? },
                 victims: here.iter().map(|tenant| tenant.attempt).collect(),
             })
@@ -146,7 +152,14 @@ impl Provider {
             1 => tenants.keys().copied().filter_map(vacancy).collect(),
             _ => (0..spec.servers).filter_map(vacancy).collect(),
         };
-        found.sort_by_key(|vacancy| vacancy.order);
+        // Small tasks must not end up on every server. One without guaranteed runs is taken only to save much work, and
+        // the last of them only if nothing else fits.
+        let last = (spec.servers as usize / 10).max(WHOLE_SERVERS_MIN);
+        let are_few = found.iter().filter(|vacancy| vacancy.has_only_spot).count() <= last;
+        found.sort_by_key(|Vacancy { harm, has_only_spot, .. }| {
+            let penalty = if *has_only_spot { WHOLE_SERVER_MS * cost(each).max(1) } else { 0 };
+            (harm.wait_ms, harm.work > 0, *has_only_spot && are_few, harm.work + penalty)
+        });
         let chosen = self.first_together((pool, class), ranks, found, |vacancy| vacancy.seat.server)?;
         let (Vacancy { seat: Seat { server, chips }, .. }, others) = chosen.split_first()?;
         victims.for_room.extend(chosen.iter().flat_map(|vacancy| &vacancy.victims));

@@ -92,14 +92,16 @@ impl Provider {
 
     /// Why a task cannot run on its booking now whatever is free, if it cannot.
     pub(super) fn booking_obstacle(&self, claim: &Claim, ranks: u32) -> Option<String> {
-        let booking = self.calendar.bookings.get(&claim.span.booking?).filter(|booking| !is_closing(booking, claim));
-        let Some(booking) = booking else {
-            return Some(
-                "the task's booking is over, or ends before a run could start and stop; the task continues \
-                on an extension, or on a new booking of the same name"
-                    .to_owned(),
-            );
+        let Some(booking) = self.calendar.bookings.get(&claim.span.booking?) else {
+            return Some("the task's booking is over; it continues on a new booking of the same name".to_owned());
         };
+        if is_closing(booking, claim) {
+            let needed = elapsed_in_words(claim.span.lead_ms.saturating_add(claim.span.stop_ms));
+            return Some(format!(
+                "the task's booking ends within the {needed} that a run needs to start and stop; extend it, or lower \
+                `grace_period`"
+            ));
+        }
         let wait_ms = booking.from().0.saturating_sub(claim.now.wall.0);
         if booking.servers.len() < ranks as usize {
             return Some(format!("the task's booking has {} servers for {ranks} ranks", booking.servers.len()));
