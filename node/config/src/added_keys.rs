@@ -19,7 +19,7 @@ pub struct AddedKeys {
     /// `[models]`.
     pub models: crate::ModelsSection,
     /// `[gateway]`.
-    pub gateway: crate::GatewaySection,
+    pub gateway: crate::ServiceGatewaySection,
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.

@@ -20,7 +20,7 @@ queue_timeout_s = 600                  # how long they wait, 1 to 86400; then th
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
-pub struct GatewaySection {
+pub struct ServiceGatewaySection {
     /// The address for services without a model; empty for none.
     pub listen: String,
     /// How clients reach that listener; empty for its address.
@@ -33,7 +33,7 @@ pub struct GatewaySection {
     pub queue_timeout_s: u64,
 }
 
-impl Default for GatewaySection {
+impl Default for ServiceGatewaySection {
     fn default() -> Self {
         Self {
             listen: String::new(),
@@ -55,9 +55,9 @@ pub(crate) fn set(table: &mut Option<Value>, key: &str, text: &str) -> bool {
 }
 
 /// Stores the table in `section`, or returns its problem.
-pub(crate) fn apply(table: Option<Value>, section: &mut GatewaySection) -> Option<ConfigProblem> {
+pub(crate) fn apply(table: Option<Value>, section: &mut ServiceGatewaySection) -> Option<ConfigProblem> {
     let problem = |key: String, message: String| ConfigProblem { place: String::new(), key, message, hint: None };
-    *section = match table?.try_into::<GatewaySection>() {
+    *section = match table?.try_into::<ServiceGatewaySection>() {
         Ok(parsed) => parsed,
         Err(error) => return Some(problem(KEY.to_owned(), error.to_string().trim().replace('\n', " "))),
     };
@@ -74,8 +74,8 @@ pub(crate) fn apply(table: Option<Value>, section: &mut GatewaySection) -> Optio
 }
 
 /// The section as text to append to a configuration file. Empty if it has the defaults.
-pub(crate) fn to_toml(section: &GatewaySection) -> String {
-    if *section == GatewaySection::default() {
+pub(crate) fn to_toml(section: &ServiceGatewaySection) -> String {
+    if *section == ServiceGatewaySection::default() {
         return String::new();
     }
     format!("\n[{KEY}]\n{}", Table::try_from(section).expect("the section has only plain fields"))

@@ -47,7 +47,7 @@ pub use added_keys::AddedKeys;
 pub use audit::AuditSection;
 pub use billing::BillingSection;
 pub use error::{ConfigError, ConfigProblem};
-pub use gateway::GatewaySection;
+pub use gateway::ServiceGatewaySection;
 pub use guard::{AlertsSection, ProxySection, RateLimitsSection};
 pub use identifiers::IdentifiersSection;
 pub use load::{ConfigInput, ConfigLoader, LoadedConfig};

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use http::{Request, header};
 use http_body_util::Full;
 use node_api::problem::ApiError;
-use node_config::GatewaySection;
+use node_config::ServiceGatewaySection;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
 use node_telemetry::background;
@@ -71,7 +71,7 @@ pub struct Load {
 pub struct Gateway(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
-    pub config: GatewaySection,
+    pub config: ServiceGatewaySection,
     pub keys: Keys,
     pub accounts: Accounts,
     pub metrics: GatewayMetrics,
@@ -87,7 +87,7 @@ pub(crate) struct Inner {
 impl Gateway {
     /// Reads the keys, and starts the background tasks.
     pub fn open(
-        config: GatewaySection,
+        config: ServiceGatewaySection,
         records: Records,
         streams: Streams,
         mesh: MeshHandle,

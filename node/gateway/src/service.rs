@@ -8,7 +8,7 @@ use crate::traffic::History;
 use adapter_contract::sync::lock;
 use cpi::ids::TaskId;
 use http::StatusCode;
-use node_config::GatewaySection;
+use node_config::ServiceGatewaySection;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -178,7 +178,7 @@ impl Service {
         self: &Arc<Self>,
         prompt: &Prompt,
         is_retry: bool,
-        config: &GatewaySection,
+        config: &ServiceGatewaySection,
         demand: &Notify,
     ) -> Result<Lease, Rejection> {
         let lease = |(link, unread_bytes): (Arc<Link>, u64)| Lease { service: Arc::clone(self), link, unread_bytes };
