@@ -113,6 +113,7 @@ pub(super) fn volcano(spec: &mut Object<'_>, draft: &mut Draft) -> Result<(), St
         variables.extend([
             ("MASTER_ADDR", ADDRESS.to_owned()),
             ("MASTER_PORT", quote(option("--port=").unwrap_or("23456"))),
+            ("PET_MASTER_PORT", quote(option("--port=").unwrap_or("23456"))),
         ]);
     }
     if let Some(svc) = plugins.take("svc") {
