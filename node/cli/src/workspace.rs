@@ -20,6 +20,9 @@ const COLUMNS: &[Column] = &[
     column("REGION", "region", Kind::Text),
     column("GPUS", "spec.gpus", Kind::Text),
     wide("WITHOUT CHIPS", "without_chips", Kind::Text),
+    wide("CPU", "spec.cpu", Kind::Text),
+    wide("MEMORY", "spec.memory", Kind::Text),
+    wide("IDLE AFTER S", "spec.idle_after_s", Kind::Text),
     wide("IMAGE", "spec.image", Kind::Text),
     wide("VOLUME", "volume", Kind::Text),
     wide("TASK", "task", Kind::Text),
@@ -194,7 +197,13 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 fn idle_seconds(text: &str) -> Result<u64, String> {
-    if text == "never" { Ok(0) } else { Ok(duration(text)?.as_secs().max(1)) }
+    match text {
+        "never" => Ok(0),
+        _ if text.parse::<f64>().is_ok() => {
+            Err("expected a time with a unit, such as 30m or 2h, or `never`".to_owned())
+        }
+        _ => Ok(duration(text)?.as_secs().max(1)),
+    }
 }
 
 fn path(name: &str, verb: &str) -> String {
@@ -212,7 +221,17 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
             spec.apply(&mut new.spec)?;
             let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
             announce_volume(context, &client, &created.volume).await;
-            show_started(context, &client, created, detach).await?;
+            match show_started(context, &client, created, detach).await {
+                // Its home is still empty, and would be charged.
+                Err(CliError::TaskFailed(why)) => {
+                    let left = match delete(&client, &new.name).await {
+                        Ok(()) => "Nothing is kept".to_owned(),
+                        Err(_) => format!("Its home is charged until you run `causeway workspace delete {}`", new.name),
+                    };
+                    return Err(CliError::TaskFailed(format!("{why}\n{left}.")));
+                }
+                shown => shown?,
+            }
         }
         WorkspaceCommand::Update(arguments) => {
             let UpdateArgs { name, spec: changes } = *arguments;
@@ -293,7 +312,7 @@ async fn show_started(
     let name = &workspace.name;
     if !matches!(workspace.state, WorkspaceState::Starting | WorkspaceState::Running) {
         let why = workspace.detail.as_deref().unwrap_or("it was stopped");
-        return Err(CliError::TaskFailed(format!("workspace {name} did not start, and its volume is kept: {why}")));
+        return Err(CliError::TaskFailed(format!("workspace {name} did not start: {why}")));
     }
     let when = if workspace.state == WorkspaceState::Starting { "once it runs, " } else { "" };
     context.output.say(format!("{when}enter it with `causeway ssh {name}`, or `causeway workspace open {name}`"));
@@ -301,6 +320,7 @@ async fn show_started(
 }
 
 async fn stop(context: &Context, client: &Client, name: &str) -> Result<Reply<WorkspaceView>, CliError> {
+    context.output.say(format!("stopping workspace {name}"));
     let stopping = client.call_as(Method::POST, &path(name, "/stop"), Extra::default()).await?;
     wait(context, client, stopping, WorkspaceState::Stopping).await
 }
@@ -327,6 +347,7 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
         return Err(CliError::Failed { message, exit: Exit::Conflict });
     };
     let listener = listen(port).await?;
+    context.output.say("starting JupyterLab");
     let (code, printed) = crate::enter::capture(client, task, &["sh", "-c", JUPYTER]).await?;
     let server: JupyterServer = serde_json::from_str(&printed).map_err(|_| {
         let message = match code {

@@ -63,6 +63,8 @@ enum SyncError {
     Unanswered(Reason),
 }
 
+type DeletionGuard = Box<dyn Fn(&str, &str) -> Result<(), ApiError> + Send + Sync>;
+
 /// The service. Clones share it.
 #[derive(Clone)]
 pub struct Volumes {
@@ -71,6 +73,7 @@ pub struct Volumes {
     turns: Arc<Turns>,
     /// Held from the check of a name or a quota until the volume that passed it is stored.
     admitting: Arc<Mutex<()>>,
+    pub(crate) deletion_guard: Arc<std::sync::OnceLock<DeletionGuard>>,
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> ApiError {
@@ -100,7 +103,13 @@ impl Volumes {
         parts.mesh.serve(MANAGE, Arc::clone(&hosting), |hosting, from, request| async move {
             Ok(hosting.respond(from, request).await)
         });
-        let volumes = Self { parts, hosting, turns: Arc::new(Turns::new()), admitting: Arc::default() };
+        let volumes = Self {
+            parts,
+            hosting,
+            turns: Arc::new(Turns::new()),
+            admitting: Arc::default(),
+            deletion_guard: Arc::default(),
+        };
         let (service, mut ticks) = (volumes.clone(), Ticks::delayed(MAINTAIN_EVERY, stop));
         let maintain = async move {
             let mut is_first = true;
@@ -327,6 +336,11 @@ impl Volumes {
         }
         self.sync(&key, &mut owned).await.map_err(SyncError::into_api)?;
         Ok(self.view(&key, &owned))
+    }
+
+    /// Lets `guard` refuse a user's deletion of a volume, given its project and name. Only the first call counts.
+    pub fn guard_deletions(&self, guard: impl Fn(&str, &str) -> Result<(), ApiError> + Send + Sync + 'static) {
+        let _ = self.deletion_guard.set(Box::new(guard));
     }
 
     /// Deletes a volume and its files, unless a run uses it.

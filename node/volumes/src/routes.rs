@@ -118,7 +118,9 @@ async fn delete(
     creator: Creator,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    volumes.delete(creator.owner(&state, Permission::Cancel)?.project, &name).await?;
+    let project = creator.owner(&state, Permission::Cancel)?.project;
+    volumes.deletion_guard.get().map_or(Ok(()), |guard| guard(project, &name))?;
+    volumes.delete(project, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

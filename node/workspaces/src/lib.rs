@@ -8,6 +8,7 @@
 //! Placement, billing and entering treat the task like any other. A workspace exists only at its origin.
 
 mod idle;
+mod names;
 pub mod routes;
 mod service;
 mod task;

@@ -1,7 +1,7 @@
 //! `/v1/workspaces`: the workspaces of the project that `X-Project` names.
 
 use crate::Workspaces;
-use crate::service::Key;
+use crate::service::{Key, state_of};
 use crate::task::{document, fields, volume_of};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -9,7 +9,7 @@ use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::volumes::NewVolume;
-use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceView};
+use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -68,6 +68,14 @@ async fn create(
     if workspaces.row(&key).is_ok() {
         let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
         return Err(error.hint(format!("Run `causeway workspace start {}`, or choose another name.", new.name)));
+    }
+    if let Ok(id) = state.services().tasks()?.resolve(&new.name, creator.caller.rights(), Some(owner.project)).await
+        && let Ok(other) = workspaces.tasks.get(id)
+        && other.name == new.name
+        && state_of(Some(&other)) != WorkspaceState::Stopped
+    {
+        let detail = format!("task {} has the name {} and has not ended", other.short_id, new.name);
+        return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
     }
     let volume = place_volume(&state, &owner, &new).await?;
     workspaces.create(&owner, &key, volume, new.spec).await?;

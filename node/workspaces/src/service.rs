@@ -1,6 +1,7 @@
 //! The stored workspaces, and their starts and stops.
 
 use crate::idle::Monitor;
+use crate::names::Names;
 use crate::task::volume_of;
 use adapter_contract::sync::lock;
 use consensus_store::Records;
@@ -88,6 +89,9 @@ impl Workspaces {
         streams: Streams,
         stop: &CancellationToken,
     ) -> Self {
+        let names = Arc::new(Names(records.clone()));
+        tasks.resolve_with(names.clone());
+        volumes.guard_deletions(move |project, volume| names.check_deletion(project, volume));
         let this = Self { records, tasks, streams, volumes, monitors: Arc::default(), changing: Arc::default() };
         background::every("workspaces", ROUND_EVERY, stop, this.clone(), Self::round);
         this

@@ -112,7 +112,7 @@ impl Socket {
                     Some(Ok(Message::Close(Some(close)))) => return Err(lost(close.reason)),
                     Some(Ok(Message::Close(None))) | None => return Err(lost("the node has disconnected")),
                     Some(Ok(_)) => {}
-                    Some(Err(error)) => return Err(lost(error)),
+                    Some(Err(error)) => return Err(lost(format!("the connection to the node broke ({error})"))),
                 }
             }
             let _ = output.shutdown().await;

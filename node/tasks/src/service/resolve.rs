@@ -11,6 +11,11 @@ use std::sync::{Arc, PoisonError};
 pub trait Resolver: Send + Sync {
     /// Changes a valid document of `project`, or refuses it. A retried task's document has been resolved before.
     async fn resolve(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError>;
+
+    /// Refuses a task of `project` whose name is reserved. Unlike `resolve`, it is called for every document.
+    fn check_name(&self, _project: &str, _task: &TaskDocument) -> Result<(), ApiError> {
+        Ok(())
+    }
 }
 
 impl TaskService {
@@ -21,10 +26,11 @@ impl TaskService {
 
     /// Replaces the names of volumes and models in a task of `project` by what they stand for now.
     pub async fn resolve_names(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
+        let resolvers = self.resolvers.read().unwrap_or_else(PoisonError::into_inner).clone();
+        resolvers.iter().try_for_each(|resolver| resolver.check_name(project, task))?;
         if task.job.lasting_volumes.is_empty() && task.job.models.is_empty() {
             return Ok(());
         }
-        let resolvers = self.resolvers.read().unwrap_or_else(PoisonError::into_inner).clone();
         for resolver in resolvers {
             resolver.resolve(project, task).await?;
         }

@@ -9,6 +9,14 @@ sleep 600 | causeway exec idle --tty > terminal 2>&1 &
 
 fails 0 'home: 64 MiB in r0, free' create lab --gpus H800:1
 fails 5 'already exists' create lab
+# A name leads to one thing, and a home goes only with its workspace.
+fails 5 'name of a workspace' causeway run --name lab --no-workdir --detach -- true
+causeway run --name taken --no-workdir --detach --memory 64M -- sleep 300
+fails 5 'has not ended' create taken
+causeway cancel taken --yes
+fails 5 'home of workspace lab' causeway volume delete lab-home --yes
+fails 7 'Nothing is kept' create huge --cpu 64
+fails 3 huge-home causeway volume get huge-home
 prints 1 causeway exec lab -- sh -c 'echo kept > notes; echo $CAUSEWAY_CHIPS'
 fails 1 'pip install' causeway workspace open lab
 causeway workspace stop lab
