@@ -2,6 +2,8 @@
 
 mod screen;
 
+pub(crate) use screen::chip_name;
+
 use crate::exit::CliError;
 use crate::terminal;
 use clap::ValueEnum;

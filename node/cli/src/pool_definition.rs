@@ -63,6 +63,7 @@ pub enum DefinitionCommand {
         list: ListArgs,
     },
     /// Shows the definition of one of this region's pools, and the source of each value.
+    #[command(alias = "show")]
     Describe {
         /// The pool.
         pool: String,

@@ -18,9 +18,14 @@ pub(super) fn width() -> Option<u16> {
     Table::new().width().filter(|width| *width > 0 && !cfg!(test))
 }
 
+/// A chip's name in the dictionary, or else its code.
+pub(crate) fn chip_name(code: &str) -> String {
+    Dictionary::latest().chips.get(code).map_or_else(|| code.to_owned(), |chip| chip.code.name.clone())
+}
+
 fn familiar(column: &Column, text: String) -> String {
     let name = match (column.title, column.path) {
-        ("CHIP", _) | (_, "cpu_model") => Dictionary::latest().chips.get(&text).map(|chip| chip.code.name.clone()),
+        ("CHIP", _) | (_, "cpu_model") => Some(chip_name(&text)),
         ("CITY", _) => Dictionary::latest().cities.get(&text).map(|city| city.code.name.clone()),
         (_, "pool.class" | "pool.access_mode") => match text.as_str() {
             "GC" => Some("general"),

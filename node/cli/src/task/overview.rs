@@ -6,7 +6,7 @@ use super::follow::is_ended;
 use crate::Reply;
 use crate::billing::add_cost;
 use crate::exit::CliError;
-use crate::output::{Column, Format, Kind, Output, bytes, column, items, text_at, thousandths};
+use crate::output::{Column, Format, Kind, Output, bytes, chip_name, column, items, text_at, thousandths};
 use cpi::task::script_of;
 use cpi::units::DurationText;
 use jiff::Timestamp;
@@ -29,8 +29,8 @@ const LEADING: &[Column] = &[
     column("PRICE", "price", Kind::Text),
     column("COST", "cost.summary", Kind::Text),
 ];
-/// Rows about the protocol, which `-o wide` shows.
-const PROTOCOL: [&str; 3] = ["FENCE", "DURABILITY", "DECIDED IN"];
+/// Rows about the protocol and methods, which `-o wide` shows.
+const PROTOCOL: [&str; 4] = ["FENCE", "DURABILITY", "DECIDED IN", "CO2E BY"];
 
 /// Whether waiting shows a status line instead of every event.
 pub(super) fn is_brief(output: &Output) -> bool {
@@ -137,7 +137,8 @@ pub(super) fn print(output: &Output, task: &Reply<TaskView>) -> Result<(), CliEr
 fn resources_text(purchase: &Value) -> Option<String> {
     let amount = |field: &str| purchase[field].as_u64();
     let chips = amount("chip_milli").filter(|milli| *milli > 0).map(thousandths);
-    let chips = chips.map(|count| format!("{count} x {}, ", purchase["chip_model"].as_str().unwrap_or("chip")));
+    let chips =
+        chips.map(|count| format!("{count} x {}, ", chip_name(purchase["chip_model"].as_str().unwrap_or("chip"))));
     let ranks = amount("ranks").filter(|ranks| *ranks > 1).map(|ranks| format!("{ranks} ranks, each with "));
     let (ranks, chips, cpu) = (ranks.unwrap_or_default(), chips.unwrap_or_default(), thousandths(amount("cpu_milli")?));
     let (memory, storage) = (bytes(amount("memory_bytes")?), bytes(amount("storage_bytes")?));

@@ -2,7 +2,7 @@
 
 use super::show::price;
 use crate::client::Client;
-use crate::output::Output;
+use crate::output::{Output, chip_name};
 use cpi::task::job::Amount;
 use cpi::units::{ByteSize, DurationText};
 use node_api::spot::{StartView, StartsView};
@@ -14,14 +14,14 @@ pub(crate) async fn announce(client: &Client, output: &Output, id: &str) {
     if !output.quiet
         && let Ok(purchase) = client.get_as::<PurchaseView>(&path, query).await
     {
-        output.say(text(&purchase));
+        output.say(text(&purchase, output.draws()));
     }
 }
 
 /// Shows the purchase in the response to a plan, if it has one.
 pub(super) fn show_planned(output: &Output, plan: &serde_json::Value) {
     if let Ok(purchase) = serde_json::from_value(plan["purchase"].clone()) {
-        output.say(text(&purchase));
+        output.say(text(&purchase, output.draws()));
     }
     if let Some(text) = serde_json::from_value(plan["starts"].clone()).ok().as_ref().and_then(starts_text) {
         output.say(text);
@@ -51,12 +51,13 @@ fn counted(milli: u64, noun: &str) -> String {
     format!("{} {noun}{}", milli as f64 / 1000.0, if milli == 1000 { "" } else { "s" })
 }
 
-fn text(purchase: &PurchaseView) -> String {
+fn text(purchase: &PurchaseView, at_terminal: bool) -> String {
     if let Some(refusal) = &purchase.refusal {
         return format!("warning: no region can accept this task: {} ({})", refusal.sentence, refusal.detail);
     }
     let chips = match (&purchase.chip_model, purchase.chip_milli) {
         (_, 0) => String::new(),
+        (Some(model), milli) if at_terminal => format!("{} x {}, ", milli as f64 / 1000.0, chip_name(model)),
         (Some(model), milli) => format!("{} x {model}, ", milli as f64 / 1000.0),
         (None, milli) => counted(milli, "chip") + ", ",
     };

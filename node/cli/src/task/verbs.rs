@@ -25,7 +25,7 @@ pub enum TaskVerb {
 impl Subcommand for TaskVerb {
     fn augment_subcommands(command: Command) -> Command {
         TaskCommand::augment_subcommands(command)
-            .mut_subcommand("retry", |_| RetryArgs::augment_args(Command::new("retry")))
+            .mut_subcommand("retry", |_| RetryArgs::augment_args(Command::new("retry").alias("rerun")))
             .mut_subcommand("checkpoint", |_| CheckpointArgs::augment_args(Command::new("checkpoint")))
             .subcommand(TopArgs::augment_args(Command::new("top")))
     }

@@ -18,6 +18,10 @@ const t = texts({
   title: ['Why here, why not there', '为何在此运行，而非别处'],
   notPlaced: ['Why it is not placed', '为何尚未调度'],
   none: ['No region has been asked', '尚未向任何区域询价'],
+  noneWhy: [
+    'Regions are asked once the task is within its quota and budget, and may start.',
+    '任务满足配额、预算和启动条件后，才会向各区域询价。',
+  ],
   attempt: ['Attempt', '调度尝试'],
   decided: [
     (at: string, took: string) => `${at}, decided in ${took}`,
@@ -78,7 +82,7 @@ function Queue({ queue }: { queue: Schema['QueueView'] }): ReactNode {
 
 function Attempt({ explanation, index }: { explanation: Explanation; index: number }): ReactNode {
   const attempt = explanation.attempts[index];
-  if (!attempt) return <Notice title={t.none} />;
+  if (!attempt) return <Notice title={t.none}>{t.noneWhy}</Notice>;
   const candidates = attempt.candidates.map((candidate) => ({
     ...candidate,
     notes: [candidate.rtt_ms > 0 && t.roundTrip(duration(candidate.rtt_ms))],
