@@ -166,6 +166,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
+		get: operations["artifacts_list"];
 		put: operations["artifacts_continue_upload"];
 		post: operations["artifacts_begin_upload"];
 	};
@@ -1383,6 +1384,47 @@ export interface paths {
 		};
 		post: operations["prepaid_top_up"];
 	};
+	"/v1/project-invitations": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["projects_list_invitations"];
+		post: operations["projects_invite"];
+	};
+	"/v1/project-invitations/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["projects_revoke_invitation"];
+	};
+	"/v1/project-invitations:accept": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["projects_accept_invitation"];
+	};
+	"/v1/project-invitations:inspect": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["projects_inspect_invitation"];
+	};
+	"/v1/project-invitations:register": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["projects_register"];
+	};
 	"/v1/projects": {
 		parameters: {
 			query?: never;
@@ -1633,6 +1675,81 @@ export interface paths {
 		};
 		put: operations["secrets_set"];
 		delete: operations["secrets_delete"];
+	};
+	"/v1/services": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_list"];
+	};
+	"/v1/services/{service}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_get"];
+		put: operations["services_put"];
+		delete: operations["services_down"];
+	};
+	"/v1/services/{service}/keys": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_list_keys"];
+		post: operations["services_create_key"];
+	};
+	"/v1/services/{service}/keys/{service_key}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["services_revoke_key"];
+	};
+	"/v1/services/{service}/rollback": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["services_rollback"];
+	};
+	"/v1/services/{service}/scale": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["services_scale"];
+	};
+	"/v1/services/{service}/traffic": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_traffic"];
+	};
+	"/v1/services/{service}/usage": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_usage"];
+	};
+	"/v1/services:parse": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["services_parse"];
 	};
 	"/v1/sessions": {
 		parameters: {
@@ -2169,6 +2286,14 @@ export interface paths {
 		get: operations["workspaces_get"];
 		delete: operations["workspaces_delete"];
 	};
+	"/v1/workspaces/{workspace}/spec": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["workspaces_update"];
+	};
 	"/v1/workspaces/{workspace}/start": {
 		parameters: {
 			query?: never;
@@ -2492,6 +2617,7 @@ export interface components {
 			project?: string | null;
 			state: components["schemas"]["BookingState"];
 			terms: components["schemas"]["BookingOfferView"];
+			unconfirmed: boolean;
 		};
 		Budget: {
 			amount_minor: number;
@@ -2788,6 +2914,10 @@ export interface components {
 			zone: string;
 		};
 		CpuAmount: number | string;
+		CreatedServiceKey: {
+			key: components["schemas"]["ServiceKeyView"];
+			secret: string;
+		};
 		CreditCitation: {
 			fence?: string | null;
 			id: string;
@@ -2894,6 +3024,11 @@ export interface components {
 			settings: components["schemas"]["DatasetCacheSettings"];
 			used_bytes: number;
 		};
+		DatasetChargeView: {
+			currency: string;
+			price_hour_micro: number;
+			region: string;
+		};
 		DatasetCopyView: {
 			detail?: string | null;
 			done_bytes: number;
@@ -2902,6 +3037,7 @@ export interface components {
 		};
 		DatasetView: {
 			cached_in: string[];
+			charges?: components["schemas"]["DatasetChargeView"][];
 			classifications: string[];
 			copying: components["schemas"]["DatasetCopyView"][];
 			created_at: string;
@@ -3293,6 +3429,12 @@ export interface components {
 			pool: string;
 			ttl_s?: number | null;
 		};
+		InvitedUser: {
+			code: string;
+			cookie?: boolean;
+			password: string;
+			user: string;
+		};
 		InvoiceDetail: {
 			discounts_known: boolean;
 			items: components["schemas"]["InvoiceItem"][];
@@ -3339,8 +3481,18 @@ export interface components {
 			region?: string | null;
 			state: string;
 		};
+		IssuedProjectInvitation: {
+			code: string;
+			details: components["schemas"]["ProjectInvitation"];
+			url: string;
+		};
 		IssuedToken: components["schemas"]["TokenView"] & {
 			token: string;
+		};
+		KeyLimits: {
+			requests_per_minute?: number | null;
+			tokens_per_day?: number | null;
+			tokens_per_minute?: number | null;
 		};
 		KeysView: {
 			peer_id: string;
@@ -3667,10 +3819,20 @@ export interface components {
 			name: string;
 			reuse?: boolean;
 		};
+		NewProjectInvitation: {
+			note?: string | null;
+			project: string;
+			role?: string | null;
+			ttl_s?: number | null;
+		};
 		NewRole: {
 			description?: string;
 			name: string;
 			permissions: components["schemas"]["Permission"][];
+		};
+		NewServiceKey: {
+			limits?: components["schemas"]["KeyLimits"];
+			name: string;
 		};
 		NewSession: {
 			cookie?: boolean;
@@ -3993,6 +4155,7 @@ export interface components {
 				project?: string | null;
 				state: components["schemas"]["BookingState"];
 				terms: components["schemas"]["BookingOfferView"];
+				unconfirmed: boolean;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4123,6 +4286,7 @@ export interface components {
 		Page_DatasetView: {
 			items: {
 				cached_in: string[];
+				charges?: components["schemas"]["DatasetChargeView"][];
 				classifications: string[];
 				copying: components["schemas"]["DatasetCopyView"][];
 				created_at: string;
@@ -4595,6 +4759,19 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_ProjectInvitation: {
+			items: {
+				creates_account: boolean;
+				expires_at: string;
+				id: string;
+				invited_by: string;
+				note: string;
+				project: string;
+				role: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ProjectView: {
 			items: {
 				created_at: string;
@@ -4724,6 +4901,47 @@ export interface components {
 				schedulable: boolean;
 				topology: string[];
 				total: components["schemas"]["QuantityView"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ServiceKeyView: {
+			items: {
+				created_at: string;
+				created_by: string;
+				limits: components["schemas"]["KeyLimits"];
+				name: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ServiceUsage: {
+			items: {
+				caller: string;
+				counts: components["schemas"]["UsageCounts"];
+				day: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ServiceView: {
+			items: {
+				created_at: string;
+				detail?: string | null;
+				failed_task?: string | null;
+				in_flight: number;
+				name: string;
+				previous_version?: number | null;
+				project: string;
+				queued: number;
+				ready: number;
+				replicas: components["schemas"]["ServiceReplica"][];
+				spec: components["schemas"]["ServiceSpec"];
+				state: components["schemas"]["ServiceState"];
+				url?: string | null;
+				version: number;
+				versions: components["schemas"]["ServiceVersion"][];
+				wanted: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4979,6 +5197,11 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_WorkerView: {
+			items: components["schemas"]["WorkerView"][];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_WorkspaceView: {
 			items: {
 				created_at: string;
@@ -4996,6 +5219,10 @@ export interface components {
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
+		};
+		ParsedService: {
+			document: Record<string, never>;
+			service: Record<string, never>;
 		};
 		PartitionView: {
 			chip_milli: number;
@@ -5440,6 +5667,18 @@ export interface components {
 			trace_id: string;
 			type: string;
 		};
+		ProjectInvitation: {
+			creates_account: boolean;
+			expires_at: string;
+			id: string;
+			invited_by: string;
+			note: string;
+			project: string;
+			role: string;
+		};
+		ProjectInvitationCode: {
+			code: string;
+		};
 		ProjectView: {
 			created_at: string;
 			description: string;
@@ -5666,6 +5905,7 @@ export interface components {
 		RepeatedOrValid: components["schemas"]["TaskView"] | {
 			valid: boolean;
 		};
+		ReplicaState: "waiting" | "starting" | "ready" | "unready" | "draining" | "stopping";
 		RescoredCandidate: {
 			region: string;
 			score_after?: number | null;
@@ -5782,6 +6022,9 @@ export interface components {
 			name: string;
 			permissions: components["schemas"]["Permission"][];
 		};
+		RollbackService: {
+			version?: number | null;
+		};
 		RotateKeysRequest: {
 			force?: boolean;
 			signing_key: string;
@@ -5815,6 +6058,10 @@ export interface components {
 			region: string;
 			run: number;
 			signal?: number | null;
+		};
+		ScaleService: {
+			max_replicas: number;
+			min_replicas: number;
 		};
 		SchedulingPolicy: {
 			accept_countries: string[];
@@ -5914,6 +6161,70 @@ export interface components {
 			topology: string[];
 			total: components["schemas"]["QuantityView"];
 		};
+		ServiceKeyView: {
+			created_at: string;
+			created_by: string;
+			limits: components["schemas"]["KeyLimits"];
+			name: string;
+		};
+		ServiceReplica: {
+			currency?: string | null;
+			detail?: string | null;
+			in_flight: number;
+			number: number;
+			pool?: string | null;
+			price_hour_micro?: number | null;
+			region?: string | null;
+			spot: boolean;
+			started_at?: string | null;
+			state: components["schemas"]["ReplicaState"];
+			task?: string | null;
+			version: number;
+		};
+		ServiceSpec: {
+			concurrency: number;
+			drain_timeout_s: number;
+			guaranteed: number;
+			max_replicas: number;
+			min_replicas: number;
+			model?: string | null;
+			port?: number | null;
+			ready: string;
+			scale_down_after_s: number;
+			start_timeout_s: number;
+			surge?: number | null;
+		};
+		ServiceState: "starting" | "scaling" | "updating" | "ready" | "idle" | "failed" | "stopping";
+		ServiceUsage: {
+			caller: string;
+			counts: components["schemas"]["UsageCounts"];
+			day: string;
+		};
+		ServiceVersion: {
+			broken?: string | null;
+			created_at: string;
+			created_by: string;
+			number: number;
+			served: boolean;
+		};
+		ServiceView: {
+			created_at: string;
+			detail?: string | null;
+			failed_task?: string | null;
+			in_flight: number;
+			name: string;
+			previous_version?: number | null;
+			project: string;
+			queued: number;
+			ready: number;
+			replicas: components["schemas"]["ServiceReplica"][];
+			spec: components["schemas"]["ServiceSpec"];
+			state: components["schemas"]["ServiceState"];
+			url?: string | null;
+			version: number;
+			versions: components["schemas"]["ServiceVersion"][];
+			wanted: number;
+		};
 		Session: {
 			csrf_token?: string | null;
 			expires_at: string;
@@ -5927,6 +6238,10 @@ export interface components {
 		SetSchedulingPolicy: {
 			policy: components["schemas"]["SchedulingPolicy"];
 			revision: number;
+		};
+		SetWorkerNetwork: {
+			domain?: string | null;
+			rank_address?: string | null;
 		};
 		SignedStepView: {
 			charging?: components["schemas"]["ChargingTermsView"] | null;
@@ -6359,6 +6674,21 @@ export interface components {
 			project?: string | null;
 			reference: string;
 		};
+		Traffic: {
+			points: components["schemas"]["TrafficPoint"][];
+			step_s: number;
+		};
+		TrafficPoint: {
+			completion_tokens: number;
+			failed: number;
+			first_byte_ms?: number | null;
+			peak: number;
+			prompt_tokens: number;
+			refused: number;
+			replicas: number;
+			requests: number;
+			time: string;
+		};
 		TransferView: {
 			bytes_per_second: number;
 			done_bytes: number;
@@ -6371,6 +6701,15 @@ export interface components {
 			is_stored: boolean;
 			missing: components["schemas"]["ChunkRange"][];
 			next_chunk: number;
+		};
+		UsageCounts: {
+			abandoned?: number;
+			completion_tokens?: number;
+			estimated?: number;
+			failed?: number;
+			prompt_tokens?: number;
+			refused?: number;
+			requests?: number;
 		};
 		UsagePoint: {
 			at: string;
@@ -7514,6 +7853,35 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	artifacts_list: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				digest: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/octet-stream": string;
+				};
 			};
 			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
@@ -13654,6 +14022,195 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	projects_list_invitations: {
+		parameters: {
+			query?: {
+				project?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ProjectInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	projects_invite: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewProjectInvitation"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["IssuedProjectInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	projects_revoke_invitation: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	projects_accept_invitation: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ProjectInvitationCode"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProjectInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	projects_inspect_invitation: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ProjectInvitationCode"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProjectInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			507: components["responses"]["E507"];
+		};
+	};
+	projects_register: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["InvitedUser"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Session"];
+				};
+			};
+			400: components["responses"]["E400"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			507: components["responses"]["E507"];
+		};
+	};
 	projects_list: {
 		parameters: {
 			query?: {
@@ -14958,6 +15515,396 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	services_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_put: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": Record<string, never>;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	services_down: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_list_keys: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ServiceKeyView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_create_key: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewServiceKey"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["CreatedServiceKey"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	services_revoke_key: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+				service_key: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_rollback: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RollbackService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	services_scale: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ScaleService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	services_traffic: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Traffic"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_usage: {
+		parameters: {
+			query?: {
+				days?: number;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ServiceUsage"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	services_parse: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DocumentText"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ParsedService"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	sessions_create: {
@@ -17251,7 +18198,7 @@ export interface operations {
 		};
 		requestBody: {
 			content: {
-				"application/json": components["schemas"]["WorkerNetwork"];
+				"application/json": components["schemas"]["SetWorkerNetwork"];
 			};
 		};
 		responses: {
@@ -17466,6 +18413,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	workspaces_update: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["WorkspaceSpec"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	workspaces_start: {
