@@ -87,7 +87,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     runs/src/events.rs:1 runs/src/executor.rs:7 runs/src/housekeeping.rs:6 runs/src/resupply.rs:1
     scheduling/src/service.rs:1 supply/src/adapters/conformance.rs:1 supply/src/adapters/mod.rs:1
     supply/src/hosts/driver.rs:1
-    gateway/src/link.rs:1 gateway/src/routes/listener.rs:1 mesh/src/direct.rs:1 supply/src/workers/gang.rs:1
+    gateway/src/link.rs:1 gateway/src/routes/listener.rs:1 mesh/src/direct.rs:1 supply/src/workers/gang/mod.rs:1
     supply/src/additions/mod.rs:1 supply/src/operations/driver.rs:2 supply/src/operations/webhook.rs:1
     supply/src/workers/backend.rs:1 supply/src/workers/monitor.rs:1 tasks/src/checkpoints/custodian.rs:1
     tasks/src/negotiation/copies.rs:1 tasks/src/negotiation/performing.rs:1 tasks/src/quotas/mod.rs:1

@@ -36,7 +36,6 @@ const TOPICS: Record<string, string> = {
   '/tasks/storage': 'storage',
   '/tasks/workspaces': 'workspaces',
   '/tasks/volumes': 'lasting-volumes',
-  '/tasks/workspaces': 'workspaces',
 };
 
 /** The address of `docs/NAME.md`. */

@@ -1,3 +1,5 @@
+//! Tests of the router, and its replay of a trace.
+
 use super::*;
 use serde::Deserialize;
 
