@@ -38,9 +38,10 @@ fn enter_a_run(network: &Network, origin: usize, provider: &str) {
         r#"set -ex; cd '{folder}'; export XDG_CONFIG_HOME=$PWD XDG_STATE_HOME=$PWD
         causeway() {{ timeout 100 '{}' --data-dir r{origin} "$@"; }}
         causeway run --name entered --no-workdir --detach --max-runtime 5m --in {provider} -- sleep 300
-        mkfifo unread; exec 3<> unread
-        causeway exec entered -- cat /dev/zero > unread 2> /dev/null 3<&- &
-        head -c 1 <&3 > /dev/null
+        causeway exec entered -- true
+        trap 'touch finished' EXIT
+        causeway exec entered -- cat /dev/zero | {{ head -c 1 > began; until test -e finished; do sleep 0.2; done; }} &
+        until test -e began; do sleep 0.2; done
         head -c 3000000 /dev/urandom > data
         causeway exec entered -- cat < data | cmp - data
         causeway ssh entered -- -F /dev/null cat < data | cmp - data

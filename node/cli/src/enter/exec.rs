@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use clap::Args;
 use crossterm::terminal;
 use futures::{SinkExt as _, StreamExt as _};
-use std::io::{self, IsTerminal as _, Write as _};
-use tokio::io::{AsyncReadExt as _, DuplexStream, ReadHalf, WriteHalf};
+use std::io::{self, IsTerminal as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::codec::{Encoder as _, FramedRead, FramedWrite};
 
@@ -90,16 +90,17 @@ pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, 
 /// Returns the exit code.
 async fn print_output(from_run: ReadHalf<DuplexStream>) -> Result<u8, CliError> {
     let mut frames = FramedRead::new(from_run, FrameCodec::default());
+    // A blocking write to a full pipe would keep signals from being handled.
+    let (mut stdout, mut stderr) = (standard(io::stdout())?, standard(io::stderr())?);
     while let Some(frame) = frames.next().await {
-        match frame? {
-            Frame::Stdout(bytes) => {
-                io::stdout().write_all(&bytes)?;
-                io::stdout().flush()?;
-            }
-            Frame::Stderr(bytes) => io::stderr().write_all(&bytes)?,
+        let (output, bytes) = match frame? {
+            Frame::Stdout(bytes) => (&mut stdout, bytes),
+            Frame::Stderr(bytes) => (&mut stderr, bytes),
             Frame::Exit(code) => return Ok(code),
-            _ => {}
-        }
+            _ => continue,
+        };
+        output.write_all(&bytes).await?;
+        output.flush().await?;
     }
     Err(lost("the run has ended"))
 }
