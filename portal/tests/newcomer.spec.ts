@@ -1,5 +1,5 @@
-import { expect, expectAccessible, fillDialog, MARKUP, openAs, PASSWORD, test } from './fixtures';
-import { call } from './ring';
+import { expect, expectAccessible, fillDialog, MARKUP, openAs, test } from './fixtures';
+import { call, PASSWORD } from './ring';
 
 test('the manual needs no login, follows links to headings, and shows HTML as text', async ({ page }) => {
   await page.goto('/');
