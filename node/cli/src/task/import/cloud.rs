@@ -42,7 +42,15 @@ pub(super) fn convert(text: &str) -> Option<Result<Draft, String>> {
     }
     let mut draft = Draft::default();
     documents.warnings.iter().for_each(|warning| draft.remark(warning));
+    if let Some(range) = root.get("resources").and_then(find_range) {
+        draft.remark(&format!("a range such as {range} became its least value, which is also the run's limit"));
+    }
     Some(Object::new(root, "").and_then(|root| converter(root, &mut draft)).map(|()| draft))
+}
+
+fn find_range(node: &Node) -> Option<&str> {
+    let own = node.text().filter(|text| text.len() <= 40 && (text.contains("..") || text.ends_with('+')));
+    own.or_else(|| node.entries().iter().find_map(|entry| find_range(&entry.value)))
 }
 
 /// The items of a list, or the value itself.
@@ -101,9 +109,11 @@ pub(super) fn choose_chips(draft: &mut Draft, line: u64, requests: &[String]) {
     draft.other_chips = known.into_iter().skip(1).cloned().collect();
 }
 
-/// A variable without a value comes from the user's shell, and is usually a credential.
+/// A variable without a value comes from the user's shell, and is usually a credential. Other regions store `env`.
 pub(super) fn variable(draft: &mut Draft, line: u64, name: &str, value: Option<&str>) {
-    match value.filter(|value| !value.contains("${{")) {
+    let is_credential =
+        ["_TOKEN", "_API_KEY", "_ACCESS_KEY", "_SECRET", "PASSWORD"].iter().any(|end| name.ends_with(end));
+    match value.filter(|value| !is_credential && !value.contains("${{")) {
         Some(value) => draft.set_env(name, value),
         None if draft.secrets.iter().any(|secret| secret == name) => {}
         None => {

@@ -17,7 +17,7 @@ resources:
   memory: 32+
   infra: aws
   use_spot: true
-envs: { SIZE: 3.10 }
+envs: { SIZE: 3.10, HF_TOKEN: hunter2 }
 secrets: { TOKEN: hunter2 }
 file_mounts: { /data: s3://corpus/2026, ~/x: gs://other }
 setup: |
@@ -27,7 +27,7 @@ run: |
   echo $SKYPILOT_NODE_RANK/$SKYPILOT_NUM_NODES $SKYPILOT_NODE_IPS $SIZE; [ $PWD != / ]
 ";
     let (task, notes) = import(text);
-    assert_eq!(notes, ["3 Abacus:1", "5 resources.infra", "8 TOKEN", "9 /data", "9 ~/x"]);
+    assert_eq!(notes, ["3 Abacus:1", "5 resources.infra", "7 HF_TOKEN", "8 TOKEN", "9 /data", "9 ~/x"]);
     let shown = json!(task);
     assert_eq!((task.ranks, task.resources.memory.0, &shown["capacity"]), (2, 32 << 30, &json!("spot")));
     assert_eq!(shown["variants"][0]["resources"]["chips"], json!({ "model": "H100", "count": 4 }));
