@@ -56,6 +56,8 @@ fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
         .rev()
         .filter(|version| version.number >= view.version)
         .find_map(|version| Some(format!("version {} was given up: {}", version.number, version.broken.as_ref()?)));
+    // A rollback or an update clears the last failure: the user has seen it.
+    let broken = broken.filter(|_| state.last_failure.is_some());
     if !matches!(view.state, ServiceState::Starting | ServiceState::Scaling | ServiceState::Updating) {
         return broken;
     }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 /// A version that is not proven is given up after this many failures, unless one of its replicas works.
 const FAILURES_MAX: u32 = 3;
-/// The delay before a new replica doubles with each failure, up to this.
+/// The delay before a new replica doubles each time that as many have failed as are wanted, up to this.
 const BACKOFF_MAX_MS: u64 = 600_000;
 /// Failures are forgotten once a replica is ready and none has failed for this long.
 const FORGET_AFTER_MS: u64 = 1_800_000;
@@ -172,7 +172,8 @@ impl Controller {
     }
 
     fn launch(&mut self, now: u64) {
-        let backoff_ms = (1_000_u64 << self.state.failures.saturating_sub(1).min(20)).min(BACKOFF_MAX_MS);
+        let rounds = self.state.failures.saturating_sub(1) / self.state.wanted.max(1);
+        let backoff_ms = (1_000_u64 << rounds.min(20)).min(BACKOFF_MAX_MS);
         let is_early = self.state.last_failure.as_ref().is_some_and(|failure| now < failure.at_ms + backoff_ms);
         if is_early || self.version().broken.is_some() || self.is_suspect(now) {
             return;

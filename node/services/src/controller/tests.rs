@@ -216,6 +216,15 @@ fn a_proven_version_outlasts_a_long_outage() {
 }
 
 #[test]
+fn replicas_that_fail_together_are_replaced_without_a_long_delay() {
+    let mut world = World::serving(spec(12, 12));
+    world.run(5 * MINUTE);
+    world.tasks.values_mut().for_each(|task| task.phase = Phase::Ended { failure: Some("power cut".to_owned()) });
+    world.run(30);
+    assert_eq!(world.state(), ServiceState::Ready);
+}
+
+#[test]
 fn load_scales_up_unless_it_is_a_burst_and_then_down_to_zero() {
     let mut world = World::serving(spec(0, 4));
     world.load = 100;
