@@ -62,6 +62,10 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     assert_eq!(ok(&ring, "data put words words -o name"), "words@1\n");
     let first = run(&ring, &reader("first", "words", READ, &["r1"])).await;
     assert!(first.starts_with("one "), "{first}");
+    // A hold that a crash leaves would end only after hours.
+    let provider = ring.client(1).unwrap();
+    let is_released = || async { provider.get("/v1/dataset-cache", vec![]).await.unwrap()["items"][0]["runs"] == 0 };
+    until(WAIT_TIMEOUT, is_released).await.unwrap();
     ring.kill_and_restart(1).await.unwrap();
     assert_eq!(run(&ring, &reader("second", "words", READ, &["r1"])).await, first);
     assert_eq!(show(&ring, "words")["cached_in"], json!(["r1"]));

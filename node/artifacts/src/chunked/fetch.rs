@@ -173,6 +173,7 @@ impl ArtifactFetcher {
             plain: assembly.plain.clone(),
             received: AtomicU64::new(0),
             helped: AtomicU64::new(0),
+            opening_ms: AtomicU64::new(0),
             failure: Mutex::default(),
         });
         let count =
@@ -270,7 +271,7 @@ async fn fill_window(
         let Some(chunk) = plan.list.get(index) else { break };
         tokio::task::coop::consume_budget().await;
         if plan.is_missing(&chunk) {
-            let has_room = written.wait_for(|written| queued - *written < streams.limits.window_bytes()).await.is_ok();
+            let has_room = written.wait_for(|written| queued - *written < streams.window_bytes()).await.is_ok();
             if !has_room || arrivals.send(streams.queue.add(offset, chunk)).is_err() {
                 break;
             }

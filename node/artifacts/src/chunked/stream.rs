@@ -24,6 +24,9 @@ const LATENCY_TARGET: Duration = Duration::from_secs(1);
 const SHARED_LIFETIME: Duration = Duration::from_secs(10);
 /// A direct one is, because the sender checks the permission when a stream opens.
 const DIRECT_LIFETIME: Duration = Duration::from_secs(600);
+/// The window on the shortest link, and its growth with [`Streams::opening_ms`].
+const NEAR_WINDOW_BYTES: u64 = 24 << 20;
+const WINDOW_BYTES_PER_MS: u64 = 512 << 10;
 /// A stream without work is closed after this long.
 const IDLE: Duration = Duration::from_secs(5);
 
@@ -43,6 +46,8 @@ pub(super) struct Streams {
     pub received: AtomicU64,
     /// Bytes of the chunks that other members than `first` have delivered.
     pub helped: AtomicU64,
+    /// The longest time that opening a stream has taken, in ms. That is a few round trips.
+    pub opening_ms: AtomicU64,
     /// The last failure of a stream to `first`.
     pub failure: Mutex<Option<io::Error>>,
 }
@@ -69,6 +74,12 @@ impl From<tokio::time::error::Elapsed> for Interruption {
 }
 
 impl Streams {
+    /// The bytes that may be requested and not yet written. On a short link, more would only wait for the disk in memory.
+    pub fn window_bytes(&self) -> u64 {
+        let needed = self.opening_ms.load(Ordering::Relaxed).saturating_mul(WINDOW_BYTES_PER_MS);
+        self.limits.window_bytes().min(needed.max(NEAR_WINDOW_BYTES))
+    }
+
     /// Fetches chunks from `member` until it is of no more use. The first member is retried without limit.
     pub async fn run(&self, member: MemberId) -> FetchError {
         let mut failures = 0_u32;
@@ -101,6 +112,7 @@ impl Streams {
     ) -> Result<(), Interruption> {
         let (task, digest) = (self.task, self.digest);
         let header = Chunked::Ranges { task, digest }.to_header();
+        let opened_at = Instant::now();
         let (mut stream, is_direct) = self.opener.open_parallel(member, header, self.limits.section.direct).await?;
         match timeout(STALL, Answer::read(&mut stream)).await?? {
             Answer::Here { size_bytes } if size_bytes == self.size_bytes => {}
@@ -108,6 +120,7 @@ impl Streams {
             Answer::Missing => return Err(Interruption::Refused(FetchError::Missing { member, digest })),
             Answer::Denied => return Err(Interruption::Refused(FetchError::Denied { member, digest })),
         }
+        self.opening_ms.fetch_max(opened_at.elapsed().as_millis() as u64, Ordering::Relaxed);
         let close_at = Instant::now() + if is_direct { DIRECT_LIFETIME } else { SHARED_LIFETIME };
         let mut depth = DEPTH_MIN;
         loop {
