@@ -68,7 +68,10 @@ async fn checkpoints_and_outputs_have_the_files_of_every_rank() {
     // It waits for a worker that is out of service.
     ok(&ring, "worker drain b");
     expect(&ring, "a:ready:0 b:drained:0", 1).await;
-    let task = submit(&ring.client(0).unwrap(), &task, "sharded").await.unwrap();
+    let client = ring.client(0).unwrap();
+    let is_short = |plan: Value| plan["reason"].to_string().contains("1 servers in service");
+    until(WAIT_TIMEOUT, || async { client.post("/v1/plans", task.clone()).await.is_ok_and(is_short) }).await.unwrap();
+    let task = submit(&client, &task, "sharded").await.unwrap();
     let id = task["id"].as_str().unwrap();
     until(WAIT_TIMEOUT, || async { ok(&ring, &format!("task status {id}")).contains("no_capacity_now") })
         .await

@@ -156,7 +156,9 @@ impl Driver<'_> {
                 }
                 Err(error) => {
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to poll a run's checkpoint");
-                    if run.ended.is_cancelled() || error.reason.code == ReasonCode::DiskFull {
+                    if error.reason.code == ReasonCode::OutputMissing && !error.retryable {
+                        self.note(format!("no checkpoint was saved at the end: {}", error.reason.detail)).await;
+                    } else if run.ended.is_cancelled() || error.reason.code == ReasonCode::DiskFull {
                         self.note(format!("failed to read the run's last checkpoint: {error}")).await;
                     }
                     return;
