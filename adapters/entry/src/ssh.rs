@@ -18,8 +18,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 const SFTP: &str = "sftp";
-/// russh renews a window only when half of it is used, so it must be larger than the carrier's not to limit a copy.
-const WINDOW_BYTES: u32 = 8 << 20;
 /// The names under which a client may ask for the run's ports.
 const LOOPBACK: [&str; 4] = ["localhost", "127.0.0.1", "::1", "0.0.0.0"];
 
@@ -34,7 +32,6 @@ pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream, login: Option
     // Every client tries without credentials first.
     config.auth_rejection_time_initial = Some(std::time::Duration::ZERO);
     config.inactivity_timeout = None;
-    config.window_size = WINDOW_BYTES;
     let connection = Connection { entry, key, logged_in, channels: JoinSet::new() };
     if let Ok(session) = russh::server::run_stream(Arc::new(config), stream, connection).await {
         let _ = session.await;
