@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from common import ENGINE, URL, chat, eventually, new_key, node_pid, result, up
+from common import ENGINE, URL, chat, eventually, new_key, node_pid, result, shown, up
 
 NGINX = """daemon off; master_process off; pid nginx.pid; events {}
 http { access_log off; client_body_buffer_size 1m; keepalive_requests 1000000;
@@ -25,7 +25,7 @@ http { access_log off; client_body_buffer_size 1m; keepalive_requests 1000000;
 CASES = {
     "200 B": (200, {}, 100),
     "16 KiB": (16 << 10, {}, 50),
-    "16 KiB, 32 events": (16 << 10, {"stream": True}, 10),
+    "16 KiB, 32 events": (16 << 10, {"stream": True, "max_tokens": 32}, 10),
 }
 STREAMS = 5000
 
@@ -65,7 +65,7 @@ async def cpu_per_request(pid, port, path, key, case):
         connection = await asyncio.open_connection("127.0.0.1", port)
         for turn in range(count):
             text = f"{number} {'word ' * (size // 5)}{turn}"
-            await exchange(connection, request(path, key, text, events=32, pause=0.001, **fields))
+            await exchange(connection, request(path, key, text, **fields))
         connection[1].close()
 
     before = cpu_us(pid)
@@ -104,6 +104,7 @@ def compare_cpu():
         start(stack, engine, sys.executable, ENGINE)
         proxies = {
             "causeway": (node_pid(0), urlsplit(URL).port, "/openai", new_key("near", "app")),
+            "causeway, remote replica": (node_pid(0), urlsplit(URL).port, "/openai", far),
             "sglang-router": start(stack, router, sys.executable, *sglang.split()),
             "nginx": start(
                 stack, nginx, os.environ["NGINX_PROGRAM"], "-p", os.getcwd(), "-e", "stderr", "-c", "nginx.conf"
@@ -123,7 +124,7 @@ async def hold_streams(key):
             connection = await asyncio.open_connection("127.0.0.1", urlsplit(URL).port)
             held.append(connection)
             await exchange(
-                connection, request("/openai", key, "word " * 200, stream=True, events=64, hold=600), b"data:"
+                connection, request("/openai", key, "word " * 200, stream=True, max_tokens=16, hold=600), b"data:"
             )
 
     await asyncio.gather(*(client() for _ in range(50)))
@@ -164,6 +165,7 @@ far = new_key("far", "app")
 for kind, fields in {"pooled": {}, "new": {"hold": 600}}.items():
     times = [first_byte_ms(far, **fields) for _ in range(60)][10:]
     report(f"ms to the first byte at {os.environ['RTT_MS']} ms, {kind} connection", round(statistics.median(times), 1))
+report("ms of a ping on the same link", max(member.get("rtt_ms") or 0 for member in shown("member", "list")["items"]))
 report("ms until a cancellation is seen", round(cancel_ms(far)))
 if os.environ["RTT_MS"] == "0":
     compare_cpu()
