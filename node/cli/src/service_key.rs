@@ -4,7 +4,7 @@ use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
 use crate::{Context, ListArgs, Reply};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, value_parser};
 use node_api::gateway::{CreatedServiceKey, NewServiceKey};
 use reqwest::Method;
 
@@ -40,13 +40,13 @@ pub enum KeyCommand {
         /// The key's name in usage reports.
         name: String,
         /// The most requests in a minute.
-        #[arg(long, visible_alias = "rpm", value_name = "N")]
+        #[arg(long, visible_alias = "rpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
         requests_per_minute: Option<u64>,
         /// The most tokens of prompts and completions in a minute.
-        #[arg(long, visible_alias = "tpm", value_name = "N")]
+        #[arg(long, visible_alias = "tpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
         tokens_per_minute: Option<u64>,
         /// The most tokens in a UTC day.
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
         tokens_per_day: Option<u64>,
     },
     /// Lists a service's keys.

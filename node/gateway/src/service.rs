@@ -22,6 +22,8 @@ pub(crate) struct Service {
     pub name: String,
     /// `PROJECT/NAME`.
     pub id: String,
+    /// The Unix time since which this process has served it.
+    pub created_s: i64,
     pub history: Mutex<History>,
     state: Mutex<State>,
     /// Held by the first request of the queue. Tokio's mutex is fair, so the others follow in order.
@@ -99,6 +101,7 @@ impl Service {
             project: project.to_owned(),
             name: name.to_owned(),
             id: crate::service_id(project, name),
+            created_s: jiff::Timestamp::now().as_second(),
             history: Mutex::default(),
             state: Mutex::default(),
             front: tokio::sync::Mutex::default(),

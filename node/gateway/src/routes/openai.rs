@@ -92,7 +92,7 @@ impl Client {
 }
 
 fn model_view((model, service): (String, Arc<Service>)) -> Value {
-    json!({ "id": model, "object": "model", "created": 0, "owned_by": service.project })
+    json!({ "id": model, "object": "model", "created": service.created_s, "owned_by": service.project })
 }
 
 async fn respond(state: &AppState, request: Request) -> Result<Response, Rejection> {

@@ -41,7 +41,7 @@ assert result(send(key, "POST", f"{URL}/openai/v1/embeddings", '{"model": "org/m
 # A key is good for its service alone.
 assert error(chat("cws_wrong"), 401)["code"] == "invalid_api_key"
 assert error(chat(key, model="other"), 404)["code"] == "model_not_found"
-assert result(send(key, "GET", f"{URL}/v1/tasks"), 401)["code"] == "unauthenticated"
+assert "/openai/v1" in result(send(key, "GET", f"{URL}/v1/tasks"), 401)["detail"]
 assert "missing field `model`" in error(send(key, "POST", URL + CHAT, "{}"), 400)["message"]
 assert error(send(key, "POST", URL + CHAT, headers={"Content-Length": "65537"}), 413)["code"] == "request_too_large"
 assert error(chat(key, status=400), 400)["message"] == "the prompt is too long"
