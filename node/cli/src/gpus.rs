@@ -47,6 +47,8 @@ pub async fn run(GpusArgs { chips }: GpusArgs, context: &Context) -> Result<Exit
     if !rows.is_empty() {
         let chips = shlex::try_quote(chips.as_deref().unwrap_or("MODEL:1")).unwrap_or_default();
         context.output.next(format!("causeway run --gpus {chips} -- COMMAND"));
+    } else if let Some(chips) = &chips {
+        context.output.say(format!("no region has a server with {chips}; `causeway gpus` lists all chips on offer"));
     }
     Ok(Exit::Ok)
 }

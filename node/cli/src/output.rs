@@ -286,6 +286,8 @@ fn cell(item: &Value, column: &Column, format: Format, now: jiff::Timestamp) -> 
         Kind::Text => text,
         Kind::Notes => notes_at(item, column.path),
         Kind::Age => match text.parse::<jiff::Timestamp>() {
+            // What has always existed, such as the default project, has no age.
+            Ok(at) if at == jiff::Timestamp::UNIX_EPOCH => String::new(),
             Ok(at) => age(now.duration_since(at).as_secs()),
             Err(_) => text,
         },

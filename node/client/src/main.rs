@@ -1,6 +1,7 @@
-//! The client-only program, which the Python wheel installs as `causeway`. It has no node, and no operator's commands.
+//! The client-only program, which the Python wheel installs as `causeway`. It has no node, and nothing that sets one up.
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use node_cli::drain::WithDeadline;
 use node_cli::program::{self, UserVerb};
 use node_cli::{CliError, Context, Exit, Global, block_on};
 use std::process::ExitCode;
@@ -30,6 +31,15 @@ struct Cli {
 enum Command {
     #[command(flatten)]
     User(UserVerb),
+    /// Pools: list, describe.
+    #[command(subcommand)]
+    Pool(WithDeadline<node_cli::spot::PoolVerb>),
+    /// Members of the federation: list, get.
+    #[command(subcommand)]
+    Member(node_cli::member::MemberCommand),
+    /// The data dictionary and its releases.
+    #[command(subcommand)]
+    Dict(node_cli::dict::DictCommand),
     /// Generates shell completions.
     Completion {
         /// The shell to generate completions for.
@@ -43,6 +53,13 @@ enum Command {
 fn main() -> ExitCode {
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    let first = std::env::args_os().nth(1).unwrap_or_default();
+    if let Some(name) = node_cli::help::names().find(|name| first == *name)
+        && Cli::command().find_subcommand(name).is_none()
+    {
+        eprintln!("error: this is only the client; `causeway {name}` comes with Causeway's system packages");
+        return Exit::Usage.into();
+    }
     let Cli { global, command } = match program::parse::<Cli>() {
         Ok(cli) => cli,
         Err(code) => return code,
@@ -51,6 +68,9 @@ fn main() -> ExitCode {
     let context = Context::new(global);
     let result = match command {
         Command::User(verb) => verb.run(&context),
+        Command::Pool(command) => block_on(command.run(&context)),
+        Command::Member(command) => block_on(node_cli::member::run(command, &context)),
+        Command::Dict(command) => block_on(node_cli::dict::run(command, &context)),
         Command::Completion { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "causeway", &mut text);

@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `causeway run`. Values are written as in a task document.
 #[derive(Debug, Args)]
-#[command(after_help = "The current folder is sent as the run's directory. The exit code is 7 if the task fails.\n\n\
+#[command(after_help = "The current folder is sent as the run's directory. The exit code is 7 if the task fails.\n\
+    Ctrl-C leaves the task running: `causeway cancel` stops it.\n\n\
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
 pub struct CommandArgs {

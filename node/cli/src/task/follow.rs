@@ -2,7 +2,7 @@
 
 use super::failover::TaskClient;
 use super::logs::show_until_end;
-use super::overview::{Activity, is_brief, time_limit, transfer_text};
+use super::overview::{Activity, is_brief, report_contact, time_limit, transfer_text};
 use crate::client::{Client, StreamEvent};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print_stream};
@@ -204,7 +204,8 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), Cli
             match (task.is_disconnected(), transfer) {
                 (true, _) => task.line.draw("waiting for the node"),
                 (false, Some(transfer)) => task.line.draw(&format!("{text}; {transfer}")),
-                (false, None) => task.line.draw(&text),
+                // The line stays on the screen after Ctrl-C.
+                (false, None) => task.line.draw(&format!("{text} (Ctrl-C does not cancel it)")),
             }
             tokio::time::sleep(REDRAW_EVERY).await;
         }
@@ -212,6 +213,7 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), Cli
     tokio::select! {
         followed = events => followed,
         never = redraws => never,
+        never = report_contact(task, |is_unreachable| activity().is_unreachable = is_unreachable) => never,
     }
 }
 

@@ -358,12 +358,19 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
                 output.say(format!("nothing was cancelled: {}", end_text(&before)));
                 return Ok(Exit::Ok);
             }
-            confirm(&format!("cancel {id}"), yes)?;
+            let is_shown = overview::is_shown(output);
+            let named = format!("{} ({}, {})", crate::terminal::line(&before.name), before.short_id, before.state);
+            confirm(&format!("cancel {}", if is_shown { &named } else { &id }), yes)?;
             let mut task = cancel(&client, context.limit().unwrap_or(RECONNECT_TIMEOUT)).await?;
             if wait {
                 task = wait_for_end(&client, context.limit(), false).await?;
             }
-            output.refreshed().one(&task.json, STATUS, "id")?;
+            if is_shown {
+                let state = if is_ended(&task.state) { task.state.as_str() } else { "is being stopped" };
+                print(&format!("{} {state}\n", crate::terminal::line(&task.name)))?;
+            } else {
+                output.refreshed().one(&task.json, STATUS, "id")?;
+            }
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,
         TaskCommand::Checkpoint { id, output: folder } => {

@@ -17,6 +17,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONTACT_CHECK_EVERY: Duration = Duration::from_secs(5);
 const COMMAND_CHARS_MAX: usize = 200;
 /// The first rows of a status.
 const LEADING: &[Column] = &[
@@ -37,7 +38,8 @@ pub(super) fn is_brief(output: &Output) -> bool {
     output.draws() && output.format == Format::Table && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
-fn is_shown(output: &Output) -> bool {
+/// Whether a person reads the output.
+pub(super) fn is_shown(output: &Output) -> bool {
     output.format == Format::Table && output.columns.is_empty() && std::io::stdout().is_terminal()
 }
 
@@ -157,6 +159,30 @@ fn time_text(started: Timestamp, limit: Option<i64>, now: Timestamp) -> String {
     format!("{} so far{}", duration(used), left.unwrap_or_default())
 }
 
+/// Reports when the task's provider becomes unreachable and when it is back, which its events show late or not at all.
+/// Calls `on_change` with whether it is unreachable. Never returns.
+pub(super) async fn report_contact(client: &TaskClient<'_>, on_change: impl Fn(bool)) -> Result<(), CliError> {
+    let mut was_unreachable = false;
+    loop {
+        tokio::time::sleep(CONTACT_CHECK_EVERY).await;
+        let task = part(client, "").await;
+        let Some(state) = task["state"].as_str().filter(|state| !is_ended(state)) else { continue };
+        let (region, is_running) = (text_at(&task, "place.region"), state == "running");
+        let is_unreachable = is_running && task["reason"]["code"] == "peer_unreachable";
+        if std::mem::replace(&mut was_unreachable, is_unreachable) == is_unreachable {
+            continue;
+        }
+        on_change(is_unreachable);
+        if is_unreachable {
+            client.report(&format!(
+                "warning: {region} is unreachable; the task waits for it, or else runs again elsewhere"
+            ));
+        } else if is_running {
+            client.report(&format!("the task is running in {region} again"));
+        }
+    }
+}
+
 /// Reports where and how long an ended task ran, and its cost.
 pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
     let mut task = task.clone();
@@ -174,8 +200,11 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
-    client.output.say(if cost.is_empty() { text } else { format!("{text}; {label} {cost}") });
-    if is_metering(&task.json) {
+    // A pool without prices has no currency.
+    let is_free = items(&task.json["cost"]["totals"]).iter().all(|sum| sum["currency"] == "XXX");
+    let charge = if is_free { "no charge".to_owned() } else { format!("{label} {cost}") };
+    client.output.say(if cost.is_empty() { text } else { format!("{text}; {charge}") });
+    if is_metering(&task.json) && !is_free {
         client.output.say(format!(
             "the last receipt is not signed yet; `causeway status {}` will show the final cost",
             task.short_id
@@ -199,6 +228,7 @@ pub(super) struct Activity {
     detail: String,
     /// The cause of the last message, which a long wait does not repeat.
     reported: String,
+    pub is_unreachable: bool,
 }
 
 impl Activity {
@@ -239,6 +269,9 @@ impl Activity {
 
     /// The status line.
     pub fn text(&self, limit: Option<i64>, now: Timestamp) -> String {
+        if let Some(region) = self.region.as_ref().filter(|_| self.is_unreachable) {
+            return format!("waiting for {region}, which is unreachable");
+        }
         let mut text = self.state.clone();
         text.extend(self.region.as_ref().map(|region| format!(" in {region}")));
         let started = self.started.filter(|_| self.state == "running" && self.region.is_some());
@@ -265,6 +298,8 @@ mod tests {
         assert_eq!(activity.apply(&event("started", "running", None)), None);
         let line = activity.text(Some(14 * 86_400), "2026-03-03T01:00:00Z".parse().unwrap());
         assert_eq!(line, "running in dalian, 2d1h so far, 11d23h left of 14d");
+        activity.is_unreachable = true;
+        assert_eq!(activity.text(None, Timestamp::UNIX_EPOCH), "waiting for dalian, which is unreachable");
         let lost = activity.apply(&event("attempt_ended", "pending", Some(ReasonCode::RunLost))).unwrap();
         assert!(lost.starts_with("warning: the attempt in dalian ended"), "{lost}");
         let full = event("waiting", "finishing", Some(ReasonCode::DiskFull));

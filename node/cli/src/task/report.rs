@@ -28,7 +28,13 @@ pub(super) async fn show(client: &TaskClient<'_>, task: &TaskView) {
 }
 
 async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliError> {
-    Ok(list(node, &task.id, None).await?.iter().flat_map(|report| lines(report, task)).collect())
+    let reports = list(node, &task.id, None).await?;
+    let mut checkpoint = None;
+    if reports.iter().any(|report| report.left_behind.is_some()) {
+        let view = node.get(&format!("/v1/tasks/{}/document", encode(&task.id)), Vec::new()).await.unwrap_or_default();
+        checkpoint = view["document"]["checkpoint"]["path"].as_str().map(str::to_owned);
+    }
+    Ok(reports.iter().flat_map(|report| lines(report, task, checkpoint.as_deref())).collect())
 }
 
 /// The reports of one ended element, as the elements of an array run the same command.
@@ -92,7 +98,8 @@ async fn list(node: &Client, id: &str, fetch: Option<&str>) -> Result<Vec<RunRep
     Ok(node.get_as::<Page<RunReportView>>(&format!("/v1/tasks/{}/reports", encode(id)), query).await?.items.clone())
 }
 
-fn lines(report: &RunReportView, task: &TaskView) -> Vec<String> {
+/// `checkpoint` is the task's checkpoint folder.
+fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> Vec<String> {
     let (id, is_last) = (&task.short_id, report.run == task.runs);
     let note = |OutputNoteView { path, kind, detail, .. }: &OutputNoteView| match kind.as_str() {
         "entry_skipped" => format!("output {path:?} lacks an entry: {detail}"),
@@ -107,7 +114,17 @@ fn lines(report: &RunReportView, task: &TaskView) -> Vec<String> {
     let warnings = report.outputs.iter().filter(|_| is_last).map(note).chain(limits);
     let prefix = if task.runs > 1 { format!("run {}: ", report.run) } else { String::new() };
     let mut lines: Vec<String> = warnings.map(|warning| format!("warning: {prefix}{warning}")).collect();
-    if let Some(left) = &report.left_behind {
+    let Some(left) = &report.left_behind else { return lines };
+    let is_all_in = |folder: &&str| {
+        left.files == left.largest.len() as u64
+            && left.largest.iter().all(|file| file.kept && Path::new(&file.path).starts_with(folder))
+    };
+    if let Some((folder, archive)) = checkpoint.filter(is_all_in).zip(report.kept.first().filter(|one| !one.expired)) {
+        let name = &archive.path;
+        lines.push(format!(
+            "{prefix}to download the last state of {folder}: causeway task artifacts {id} {name} --output ."
+        ));
+    } else {
         lines.push(format!("{prefix}new files that are not outputs of the task ({}):", bytes(left.size_bytes)));
         lines.extend(left_behind_lines(report, left, id));
     }

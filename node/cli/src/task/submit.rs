@@ -138,12 +138,16 @@ pub(super) async fn follow_submitted(
     // The ticket is a secret, so it must not be printed with the task.
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
     if !arguments.wait {
-        output.one(&task.json, STATUS, "id")?;
+        super::overview::print(output, &task)?;
         let verb = if task.array.is_some() { "wait" } else { "logs -f" };
         output.next(format!("causeway task {verb} {id}"));
         return Ok(Exit::Ok);
     }
     output.say(format!("task {id} accepted by {}", task.origin));
+    if output.draws() {
+        let short = &task.short_id;
+        output.say(format!("after Ctrl-C it keeps running, and is charged; to stop it: causeway cancel {short}"));
+    }
     if arguments.logs && task.array.is_some() {
         output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
     }

@@ -110,7 +110,9 @@ function address({ latest, observed }: Machine): ReactNode {
   return (
     <>
       <div className="mono">{observed?.addresses.join(', ') || MISSING}</div>
-      {latest.adapter === MANUAL && observed?.handle && <Link to={`/supply/orders/${observed.handle}`}>{t.order}</Link>}
+      {latest.adapter === MANUAL && (
+        <Link to={`/supply/orders${observed?.handle ? `/${observed.handle}` : ''}`}>{t.order}</Link>
+      )}
     </>
   );
 }

@@ -28,6 +28,10 @@ const t = texts({
     (core: string, gib: string, chip: string) => `List prices per hour: ${core} a core, ${gib} a GiB, ${chip} a chip.`,
     (core: string, gib: string, chip: string) => `每小时标价：每核 ${core}，每 GiB 内存 ${gib}，每卡 ${chip}。`,
   ],
+  byServer: [
+    (price: string) => `List price per hour: its share of ${price} for a whole server.`,
+    (price: string) => `每小时标价：整机 ${price}，按所占份额计费。`,
+  ],
   ready: [(time: string) => `Ready in about ${time}.`, (time: string) => `预计 ${time}后就绪。`],
 });
 
@@ -64,11 +68,10 @@ function Amount(props: { name: string; label: string; min: number; max?: number;
 function terms({ pool, server }: Kind): string {
   const rates = pool.class_prices?.[server.name] ?? pool;
   const price = (micro: number): string => money(micro, pool.currency);
-  const prices = t.prices(
-    price(rates.cpu_core_hour_micro),
-    price(rates.memory_gib_hour_micro),
-    price(rates.chip_hour_micro),
-  );
+  const whole = pool.class_prices?.[server.name]?.server_hour_micro;
+  const prices = whole
+    ? t.byServer(price(whole))
+    : t.prices(price(rates.cpu_core_hour_micro), price(rates.memory_gib_hour_micro), price(rates.chip_hour_micro));
   return pool.ready_in_s ? `${prices} ${t.ready(duration(pool.ready_in_s * 1000))}` : prices;
 }
 
