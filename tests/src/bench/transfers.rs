@@ -4,7 +4,7 @@
 use super::files::write_random;
 use super::idle::cpu_seconds;
 use super::tails;
-use crate::ring::{Network, Ring, RingOptions, binary, items, shell_task};
+use crate::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, binary, items, shell_task, until};
 use anyhow::{Context as _, anyhow};
 use node::lab::process::{NodeProcess, Shell};
 use serde_json::{Value, json};
@@ -164,7 +164,8 @@ pub async fn latency(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
     let mut lessee = shell_task("lessee", "sleep 3600", &["r1"]);
     lessee["max_runtime"] = json!("1h");
     client.post("/v1/tasks", lessee).await.map_err(|error| anyhow!("{error}"))?;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let running = || client.get("/v1/tasks", vec![("state", Some("running".to_owned()))]);
+    until(WAIT_TIMEOUT, || async { running().await.is_ok_and(|page| !items(&page).is_empty()) }).await?;
     let decide = async || {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let began = Instant::now();
