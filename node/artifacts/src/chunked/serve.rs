@@ -153,6 +153,8 @@ impl ArtifactServer {
             let pieces = tokio::task::spawn_blocking(move || read_range(&source, offset, length)).await?;
             for piece in pieces.inspect_err(|error| self.store.note_failure(&digest, error))? {
                 limits.send.write(stream, &piece).await?;
+                // Votes and lease renewals share this thread.
+                tokio::task::yield_now().await;
             }
             timeout(REQUEST_TIMEOUT, stream.flush()).await??;
             open.bytes += length;

@@ -27,6 +27,8 @@ const DIRECT_LIFETIME: Duration = Duration::from_secs(600);
 /// The window on the shortest link, and its growth with [`Streams::opening_ms`].
 const NEAR_WINDOW_BYTES: u64 = 24 << 20;
 const WINDOW_BYTES_PER_MS: u64 = 512 << 10;
+/// Votes and lease renewals share a stream's thread, so it yields after decrypting this much.
+const YIELD_BYTES: usize = 256 << 10;
 /// A stream without work is closed after this long.
 const IDLE: Duration = Duration::from_secs(5);
 
@@ -183,6 +185,9 @@ impl Streams {
             self.progress.add(count as u64);
             self.received.fetch_add(count as u64, Ordering::Relaxed);
             pacer.take(count).await;
+            if filled / YIELD_BYTES != (filled - count) / YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
         }
         Ok(bytes)
     }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// Maximum chunks in flight per direction.
 const IN_FLIGHT_MAX: usize = 2048;
 /// Bytes read at once.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Pause after a failed accept, such as when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -57,19 +57,24 @@ async fn pipe(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, line: &Line) -> s
     let read = async move {
         let mut buffer = bytes::BytesMut::new();
         loop {
-            buffer.reserve(CHUNK_BYTES);
+            if buffer.capacity() < CHUNK_BYTES / 4 {
+                buffer.reserve(CHUNK_BYTES);
+            }
             if from.read_buf(&mut buffer).await? == 0 {
                 return Ok::<_, std::io::Error>(());
             }
             if sender.send((line.due(), buffer.split().freeze())).await.is_err() {
                 return Ok(());
             }
+            // A socket that is always ready would otherwise delay the datagrams of other routes.
+            tokio::task::yield_now().await;
         }
     };
     let write = async move {
         while let Some((due, chunk)) = in_flight.recv().await {
             tokio::time::sleep_until(due).await;
             to.write_all(&chunk).await?;
+            tokio::task::yield_now().await;
         }
         to.shutdown().await
     };
