@@ -156,6 +156,11 @@ async fn torchrun_trains_on_two_machines_without_options() {
     let pytorch = std::env::var("CAUSEWAY_PYTORCH").expect("CAUSEWAY_PYTORCH names an environment with PyTorch");
     let extra = format!("[adapters.remote]\nlisten = \"{}:7483\"", Network::address(0));
     let mut network = Network::new(&RingOptions { extra, backend: "fake", ..RingOptions::default() }).await.unwrap();
+    for at in [1, 2] {
+        // Gloo takes the first address of an interface, and that of `lo` is a loopback address.
+        let address = format!("{}/32 dev lo", Network::address(at));
+        network.run(at, &format!("ip address del {address} && ip address add {address} label lo:rank")).unwrap();
+    }
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         network.link(one, other).unwrap();
     }
