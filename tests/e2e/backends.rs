@@ -316,6 +316,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
         assert!(says.len() == 1 && says[0].contains("RUNNING"), "{}: {:?} says {says:?}", case.name, case.on);
         seen.push(says.concat());
         if case.cancelled {
+            enter(&ring, id, case.on);
             let output = causeway(&ring.nodes[0].data_dir, &["task", "cancel", id, "--yes"]).expect("the program runs");
             assert!(output.status.success(), "{output:?}");
         }
@@ -374,6 +375,19 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
     }
     println!("{} tasks: all where and as they should be", CASES.len());
     runs_outlive_their_nodes_and_plugins(&mut ring).await;
+}
+
+/// Enters a run from the first region, with `exec` on a terminal and with OpenSSH.
+fn enter(ring: &Ring, id: &str, platform: Platform) {
+    let script = "echo $CAUSEWAY_TASK; exit 42";
+    for arguments in
+        [&["exec", id, "--tty", "--", "sh", "-c", script][..], &["ssh", id, "--", "-F", "/dev/null", script]]
+    {
+        let output = causeway(&ring.nodes[0].data_dir, arguments).expect("the program runs");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(42) && printed.trim() == id, "{platform:?}: {output:?}");
+    }
+    println!("entered a run on {platform:?}");
 }
 
 async fn a_volume_lasts_on_slurm(ring: &Ring, volumes_dir: &Path) {
