@@ -30,7 +30,7 @@ const TOPICS: Record<string, string> = {
   '/supply/import': 'import',
   '/supply/orders': 'work-orders',
   '/supply/partners': 'partners',
-  '/tasks': 'run-a-task',
+  '/tasks': 'portal#running-a-task',
   '/tasks/datasets': 'datasets',
   '/tasks/new': 'write-a-task',
   '/tasks/storage': 'storage',

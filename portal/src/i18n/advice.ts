@@ -67,7 +67,10 @@ const ADVICE: Partial<Record<string, Pair>> = {
   ],
   shape_too_large: ['Request fewer resources, or split the task.', '请减少资源申请量或拆分任务。'],
   staging_full: ['Send smaller inputs, or wait.', '请减小输入文件，或继续等待。'],
-  start_failed: ['Check that the command exists and is executable.', '请确认命令存在且可执行。'],
+  start_failed: [
+    'Check that the command exists and is executable, or name an image that has it.',
+    '请确认命令存在且可执行，或指定包含该命令的镜像。',
+  ],
   time_limit: ['Raise the time limit.', '请延长运行时限。'],
   transfer_failed: ['Check that the region can reach the server.', '请确认该区域能够访问目标服务器。'],
   unsafe_path: [

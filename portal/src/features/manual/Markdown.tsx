@@ -45,7 +45,7 @@ function one(token: MarkedToken, base: string): ReactNode {
       return (
         <div className="manual-table" tabIndex={0}>
           <table>
-            <thead>
+            <thead hidden={token.header.every((cell) => !cell.text)}>
               <tr>
                 {token.header.map((cell, column) => (
                   <th key={column}>{all(cell.tokens, base)}</th>

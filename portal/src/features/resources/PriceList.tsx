@@ -61,6 +61,7 @@ export function PriceList({ offers, empty }: { offers: Offer[]; empty: ReactNode
               <strong>{name(offer)}</strong>
               <small className="muted">{offer.regions.join(', ')}</small>
               <span className="offer-start">{start(offer)}</span>
+              {offer.isOpen && <small className="muted phone-only">{`${t.free} ${milli(offer.freeMilli)}`}</small>}
             </span>
           ),
         },

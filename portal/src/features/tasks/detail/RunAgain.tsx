@@ -86,7 +86,7 @@ export function RunAgain({ task }: { task: Task }): ReactNode {
       <DialogButton
         label={isRetry ? t.retry : t.rerun}
         title={isRetry ? t.retry : t.rerun}
-        button={{ type: isRetry ? 'primary' : 'default' }}
+        button={{ type: isRetry && task.reason?.code !== 'start_failed' ? 'primary' : 'default' }}
         description={t.what}
         done={t.submitted}
         onSubmit={submit}

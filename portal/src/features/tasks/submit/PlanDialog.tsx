@@ -36,7 +36,10 @@ const t = texts({
   runAtMost: ['One run costs at most', '单次运行最高费用'],
   taskAtMost: ['With all retries, at most', '含全部重试的最高费用'],
   elementAtMost: ['Each element with all retries, at most', '每个子任务含全部重试的最高费用'],
-  runs: [(count: number) => `up to ${count} runs`, (count: number) => `最多运行 ${count} 次`],
+  runs: [
+    (count: number) => `with outages, up to ${count} runs`,
+    (count: number) => `计入故障中断，最多运行 ${count} 次`,
+  ],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
   all: ['All offers and refusals', '全部报价与拒绝原因'],
