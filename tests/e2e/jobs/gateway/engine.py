@@ -53,10 +53,10 @@ async def complete(reader, writer, request, headers):
         reply(writer, {**common, "choices": [choice], "usage": USAGE, **seen}, headers="Set-Cookie: a=b\r\n")
     else:
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
-        # Other routers pass on `max_tokens`, but no unknown field.
-        for _ in range(request.get("max_tokens", 3)):
+        # Other routers pass on `max_completion_tokens`, but no unknown field.
+        for _ in range(request.get("max_completion_tokens", 3)):
             event(writer, {**common, "choices": [{"index": 0, "delta": {"content": "la"}}]})
-            await work(reader, 0.001 if "max_tokens" in request else 0)
+            await work(reader, 0.001 if "max_completion_tokens" in request else 0)
         await work(reader, request.get("hold"))
         if request.get("drop_later"):
             raise ConnectionError

@@ -25,7 +25,7 @@ http { access_log off; client_body_buffer_size 1m; keepalive_requests 1000000;
 CASES = {
     "200 B": (200, {}, 100),
     "16 KiB": (16 << 10, {}, 50),
-    "16 KiB, 32 events": (16 << 10, {"stream": True, "max_tokens": 32}, 10),
+    "16 KiB, 32 events": (16 << 10, {"stream": True, "max_completion_tokens": 32}, 10),
 }
 STREAMS = 5000
 
@@ -47,7 +47,7 @@ async def exchange(connection, data, until=b"\r\n0\r\n\r\n"):
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     assert head.startswith(b"http/1.1 200"), head + await reader.read(500)
     length = head.partition(b"content-length: ")[2].partition(b"\r")[0]
-    await (reader.readexactly(int(length)) if length else reader.readuntil(until))
+    return await (reader.readexactly(int(length)) if length else reader.readuntil(until))
 
 
 def cpu_us(pid):
@@ -65,7 +65,8 @@ async def cpu_per_request(pid, port, path, key, case):
         connection = await asyncio.open_connection("127.0.0.1", port)
         for turn in range(count):
             text = f"{number} {'word ' * (size // 5)}{turn}"
-            await exchange(connection, request(path, key, text, **fields))
+            body = await exchange(connection, request(path, key, text, **fields))
+            assert body.count(b'"la"') == fields.get("max_completion_tokens", 0), body
         connection[1].close()
 
     before = cpu_us(pid)
@@ -124,7 +125,9 @@ async def hold_streams(key):
             connection = await asyncio.open_connection("127.0.0.1", urlsplit(URL).port)
             held.append(connection)
             await exchange(
-                connection, request("/openai", key, "word " * 200, stream=True, max_tokens=16, hold=600), b"data:"
+                connection,
+                request("/openai", key, "word " * 200, stream=True, max_completion_tokens=16, hold=600),
+                b"data:",
             )
 
     await asyncio.gather(*(client() for _ in range(50)))

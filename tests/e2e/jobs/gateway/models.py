@@ -89,7 +89,7 @@ for one in waiting:
     result(one)
 
 # Revocation ends a stream.
-stream = chat(streams, stream=True, max_tokens=100_000).getresponse()
+stream = chat(streams, stream=True, max_completion_tokens=100_000).getresponse()
 causeway("service", "key", "revoke", "m", "streams")
 assert b"the key was revoked" in stream.read()
 error(chat(streams), 401)
