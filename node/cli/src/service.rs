@@ -110,7 +110,7 @@ pub enum ServiceCommand {
     Rollback {
         /// The service's name.
         name: String,
-        /// The version. Default: the latest earlier one that has served.
+        /// The version. Default: the one that served before the current one.
         #[arg(long, value_name = "N")]
         to: Option<u32>,
         /// Wait until the replicas are ready.
@@ -149,7 +149,7 @@ pub struct UpArgs {
     /// Wait until all replicas are ready and of this version; exit code 7 if it is given up.
     #[arg(long)]
     wait: bool,
-    /// Only validate the document.
+    /// Only check the document and its local inputs.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
 }
@@ -202,11 +202,11 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     let (mut parsed, spec) = parsed.map_err(|error| CliError::usage(format!("{file}: {error}")))?;
     parsed.document.env.extend(arguments.env.variables()?);
     let mut task = check_task(file, parsed, context).await?;
+    let inputs = read_inputs(&mut task, file, arguments.links, output)?;
     if arguments.dry_run {
         output.say(format!("ok: service {:?}", task.name));
         return Ok(());
     }
-    let inputs = read_inputs(&mut task, file, arguments.links, output)?;
     let client = context.client()?;
     inputs.upload(&client, output).await?;
     let mut document = json!(task);

@@ -38,6 +38,8 @@ pub struct Route {
     pub model: Option<String>,
     /// The requests that a replica should have. It gets at most twice as many.
     pub concurrency: u32,
+    /// If set, no replica will be started, so a request is refused at once if there is none.
+    pub is_stopped: bool,
     /// The ready and the draining replicas.
     pub replicas: Vec<Replica>,
 }

@@ -43,6 +43,7 @@ struct State {
     peaks: [u32; 2],
     turns: u64,
     is_removed: bool,
+    is_stopped: bool,
 }
 
 struct Slot {
@@ -116,6 +117,7 @@ impl Service {
     pub fn set(&self, route: Route, link: impl Fn(TaskId, u16) -> Link) {
         let mut state = lock(&self.state);
         (state.model, state.active_max) = (route.model, route.concurrency.max(1).saturating_mul(HEADROOM));
+        state.is_stopped = route.is_stopped;
         state.slots.iter_mut().for_each(|slot| slot.is_listed = false);
         for replica in route.replicas {
             let is_same = |slot: &&mut Slot| (slot.link.task, slot.link.port) == (replica.task, replica.port);
@@ -192,6 +194,11 @@ impl Service {
             {
                 state.note_peak();
                 return Ok(lease(assigned));
+            }
+            if state.is_stopped && !state.slots.iter().any(|slot| slot.is_listed) {
+                let message =
+                    format!("service {0} is stopped or has failed; see `causeway service status {0}`", self.name);
+                return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "no_replica", message));
             }
             if state.queued >= config.queue_max && !is_retry {
                 let message = format!("service {} is busy, and {} requests are waiting", self.name, state.queued);

@@ -8,7 +8,7 @@ use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use node_api::services::ReplicaState;
+use node_api::services::{ReplicaState, ServiceState};
 use node_api::time::now_ms;
 use node_tasks::service::TaskError;
 use node_telemetry::metrics::Metrics;
@@ -134,7 +134,7 @@ impl Services {
         let replica = entry.controller.state().replicas.get(&number)?;
         let (template, key) = (&entry.templates[&replica.version], entry.idempotency_key(number));
         let document = match serde_json::from_str::<TaskDocument>(&template.document) {
-            Ok(document) => task::document(document, number, entry.port(number, replica), replica.is_floor),
+            Ok(document) => task::document(document, number, entry.port(number, replica), replica),
             Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
         };
         match self.tasks.submit_document(&template.principal, Some(key), document, None).await {
@@ -159,11 +159,14 @@ impl Services {
             }
         }
         let (project, name, spec) = (key.0.clone(), key.1.clone(), controller.spec());
+        let state = controller.service_state(now);
         self.gateway.set(node_gateway::Route {
             name,
             project,
             model: spec.model.clone(),
             concurrency: spec.concurrency,
+            is_stopped: controller.state().max_replicas == 0
+                || matches!(state, ServiceState::Failed | ServiceState::Stopping),
             replicas,
         });
     }
@@ -187,8 +190,14 @@ impl Services {
         let outcome = self.gateway.probe(task, port, &path, PROBE_TIMEOUT).await;
         let mut all = self.all.lock().await;
         let Some(Entry { controller, .. }) = all.get_mut(&key) else { return };
-        if controller.state().replicas.get(&number).is_some_and(|replica| replica.task == Some(task)) {
-            controller.probed(now_ms(), number, outcome);
+        if controller.state().replicas.get(&number).is_none_or(|replica| replica.task != Some(task)) {
+            return;
+        }
+        controller.probed(now_ms(), number, outcome);
+        let acknowledges = controller.acknowledges(now_ms(), number);
+        drop(all);
+        if acknowledges {
+            self.tasks.acknowledge_work(task).await;
         }
     }
 }

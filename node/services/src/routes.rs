@@ -71,7 +71,8 @@ async fn put(
     body: DocumentBody,
 ) -> Result<Json<ServiceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
-    let (task, spec) = body.parse_with(&state, parse_service)?;
+    let parsed = body.parse_with(&state, parse_service);
+    let (task, spec) = parsed.map_err(|error| error.hint("Correct the document, and repeat `causeway service up`."))?;
     if task.name != name {
         return Err(ApiError::field(FieldError::new("name", "expected the name that the request's path has")));
     }

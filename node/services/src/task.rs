@@ -1,6 +1,6 @@
 //! The task of a replica: its document, and its state as the controller sees it.
 
-use crate::controller::Phase;
+use crate::controller::{Phase, Replica};
 use cpi::reason::ReasonCode;
 use cpi::task::{Durability, TaskDocument};
 use node_api::tasks::{ReasonView, TaskView};
@@ -8,23 +8,23 @@ use node_api::tasks::{ReasonView, TaskView};
 /// Above the ports of outgoing connections.
 const FIRST_PORT: u64 = 61_000;
 const PORTS: u64 = 4_500;
-/// Has the service's name. Replicas with the same value avoid each other's regions.
-const SPREAD_VARIABLE: &str = "SERVICE_NAME";
+/// Replicas with the same value avoid each other's regions. Those of an outgoing version must not count.
+const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
 
 /// Replicas may share a machine's network, so each gets another port. If it is taken, the replacement has the next.
 pub(crate) fn port(incarnation: u64, number: u32) -> u16 {
     (FIRST_PORT + (incarnation % PORTS + u64::from(number)) % PORTS) as u16
 }
 
-pub(crate) fn document(mut task: TaskDocument, number: u32, port: u16, is_floor: bool) -> TaskDocument {
+pub(crate) fn document(mut task: TaskDocument, number: u32, port: u16, replica: &Replica) -> TaskDocument {
     let service = task.name.clone();
     task.name = format!("{service}-{number}");
     task.env.insert("PORT".to_owned(), port.to_string());
-    task.env.entry(SPREAD_VARIABLE.to_owned()).or_insert(service);
+    task.env.entry(SPREAD_VARIABLE.to_owned()).or_insert_with(|| format!("{service}:{}", replica.version));
     task.placement.spread.get_or_insert_with(|| SPREAD_VARIABLE.to_owned());
     // If the origin is lost, its runs are frozen and then killed. A custodian would keep them running, unused.
     task.durability = Some(Durability::Local);
-    if is_floor {
+    if replica.is_floor {
         task.job.capacity = None;
     }
     task

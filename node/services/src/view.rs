@@ -62,7 +62,9 @@ fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
         return broken;
     }
     let failure = state.last_failure.as_ref().filter(|_| state.failures > 0);
-    let mut unready = view.replicas.iter().rev().filter(|replica| replica.state != ReplicaState::Ready);
+    let mut unready = view.replicas.iter().rev().filter(|replica| {
+        matches!(replica.state, ReplicaState::Waiting | ReplicaState::Starting | ReplicaState::Unready)
+    });
     let waiting = unready.find_map(|replica| Some(format!("replica {}: {}", replica.number, replica.detail.as_ref()?)));
     failure.map(|failure| format!("a replica failed: {}", failure.cause)).or(waiting).or(broken)
 }

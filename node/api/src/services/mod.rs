@@ -81,7 +81,7 @@ pub struct ScaleService {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RollbackService {
-    /// Default: the latest one that has served and was created before the current one.
+    /// Default: the one that served before the current one.
     pub version: Option<u32>,
 }
 

@@ -27,6 +27,8 @@ const UNREADY_AFTER_MS: u64 = 20_000;
 const RESTART_GRACE_MS: u64 = 60_000;
 /// An unready replica is stopped after this long even without a replacement, which may need its capacity.
 const UNREADY_MAX_MS: u64 = 300_000;
+/// An interrupted replica is charged up to the last time that its work was acknowledged.
+const ACKNOWLEDGE_EVERY_MS: u64 = 30_000;
 const PROVEN_AFTER_MS: u64 = 300_000;
 /// Versions that are kept for a rollback.
 const VERSIONS_KEPT: usize = 10;
@@ -67,6 +69,7 @@ struct Health {
     passed: Option<(u64, u64)>,
     failing_since: Option<u64>,
     probe_error: Option<String>,
+    acknowledged_at: Option<u64>,
 }
 
 pub(crate) struct Controller {
@@ -119,7 +122,8 @@ impl Controller {
         if !version.has_served {
             self.scaler.want(now, 1);
         }
-        (self.state.current, self.state.failures, self.state.last_failure) = (number, 0, None);
+        self.switch_to(number);
+        self.state.last_failure = None;
         let fallback = self.previous();
         let State { versions, replicas, .. } = &mut self.state;
         let mut excess = versions.len().saturating_sub(VERSIONS_KEPT);
@@ -131,10 +135,19 @@ impl Controller {
         });
     }
 
-    /// The latest version before the current one that has served and is not broken.
+    fn switch_to(&mut self, number: u32) {
+        let turn = self.state.versions.values().map(|version| version.turn).max().unwrap_or(0) + 1;
+        if let Some(version) = self.state.versions.get_mut(&number) {
+            version.turn = turn;
+        }
+        (self.state.current, self.state.failures) = (number, 0);
+    }
+
+    /// The version that served before the current one, unless it is broken.
     pub fn previous(&self) -> Option<u32> {
-        let mut earlier = self.state.versions.range(..self.state.current).rev();
-        earlier.find(|(_, version)| version.has_served && version.broken.is_none()).map(|(number, _)| *number)
+        let others = self.state.versions.iter().filter(|(number, _)| **number != self.state.current);
+        let sound = others.filter(|(_, version)| version.has_served && version.broken.is_none());
+        sound.max_by_key(|(_, version)| version.turn).map(|(number, _)| *number)
     }
 
     pub fn scale(&mut self, min_replicas: u32, max_replicas: u32) {
@@ -209,6 +222,17 @@ impl Controller {
             version.has_served = true;
             version.is_proven |= now >= first + PROVEN_AFTER_MS;
         }
+    }
+
+    /// Whether the work of a replica that was just probed is to be acknowledged now.
+    pub fn acknowledges(&mut self, now: u64, number: u32) -> bool {
+        let Some(health) = self.health.get_mut(&number) else { return false };
+        let is_due =
+            health.passed.is_some() && health.acknowledged_at.is_none_or(|at| now >= at + ACKNOWLEDGE_EVERY_MS);
+        if is_due {
+            health.acknowledged_at = Some(now);
+        }
+        is_due
     }
 
     /// Counts a failure against the current version, unless the replica was being removed anyway.

@@ -89,7 +89,10 @@ impl Controller {
         if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting])) {
             return;
         }
-        let broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
+        let mut broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
+        if self.spec().port.is_some() && self.state.last_number > self.state.failures {
+            broken.push_str(". If another replica on its machine had `service.port`, remove that or set `surge: 0`");
+        }
         let serving = self.numbers(now, &[Ready]).into_iter().map(|number| self.state.replicas[&number].version);
         let fallback =
             serving.filter(|version| self.state.versions[version].broken.is_none()).max().or(self.previous());
@@ -97,7 +100,7 @@ impl Controller {
             version.broken.get_or_insert(broken);
         }
         if let Some(fallback) = fallback {
-            (self.state.current, self.state.failures) = (fallback, 0);
+            self.switch_to(fallback);
         }
     }
 

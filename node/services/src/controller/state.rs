@@ -28,6 +28,9 @@ pub(crate) struct Version {
     /// Its range of replicas is only the initial one.
     pub spec: ServiceSpec,
     pub max_runtime_ms: u64,
+    /// Orders the versions by when they last became the current one.
+    #[serde(default)]
+    pub turn: u64,
     /// A replica has been ready, so that a broken successor returns to this version.
     pub has_served: bool,
     /// A replica has been ready for so long that failures are blamed on the surroundings.

@@ -194,6 +194,18 @@ fn a_broken_update_is_given_up_while_the_old_version_serves() {
 }
 
 #[test]
+fn a_rollback_returns_to_the_version_that_served_last() {
+    let mut world = World::serving(spec(1, 1));
+    for _ in 0..2 {
+        world.update(spec(1, 1), Program::Good);
+        world.run(MINUTE);
+        assert_eq!(world.controller.previous(), Some(1));
+        world.controller.select(world.now, 1);
+        assert_eq!(world.run(MINUTE).0, 1);
+    }
+}
+
+#[test]
 fn a_broken_first_version_stops_and_stays_stopped() {
     let mut world = World::new(spec(0, 4), Program::Crashes);
     world.run(2 * MINUTE);

@@ -75,6 +75,7 @@ pub(super) async fn secrets_and_checkpoints(app: &mut App) -> anyhow::Result<()>
     let services = &placement.run_services;
     app.provide(services.secrets.secrets().clone());
     services.secrets.clone().serve_peers(&app.mesh);
+    services.checkpoints.serve_acknowledgements();
     Arc::new(app.provide(services.checkpoints.clone())).serve_peers(&app.mesh);
     Ok(())
 }

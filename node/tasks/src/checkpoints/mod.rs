@@ -10,6 +10,7 @@
 //! ```
 
 mod custodian;
+mod delivery;
 mod history;
 mod protocol;
 mod restore;

@@ -59,6 +59,14 @@ impl TaskService {
         }
     }
 
+    /// Agrees to pay for the current run of a task without checkpoints up to now, even if it is interrupted later.
+    pub async fn acknowledge_work(&self, id: TaskId) {
+        let Ok(checkpoints) = self.checkpoints() else { return };
+        if let Err(error) = checkpoints.acknowledge_work(id).await {
+            tracing::debug!(task_id = %id, error, "failed to acknowledge a run's work");
+        }
+    }
+
     /// Whether the task's latest event is the notice of a preemption.
     pub fn is_preempted(&self, id: TaskId) -> bool {
         let tagged =

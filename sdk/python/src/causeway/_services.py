@@ -73,7 +73,7 @@ class Services:
         return Service.parse(self._connection.call("POST", _path(name) + "/scale", json=body))
 
     def rollback(self, name: str, *, version: int | None = None) -> Service:
-        """Returns to `version`, by default the latest earlier one that has served."""
+        """Returns to `version`, by default the one that served before the current one."""
         # The request may be repeated, and must not go back twice.
         body = {"version": self.get(name).raw.get("previous_version") if version is None else version}
         return Service.parse(self._connection.call("POST", _path(name) + "/rollback", json=body))

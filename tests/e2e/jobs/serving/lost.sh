@@ -5,3 +5,9 @@ for _ in 1 2 3 4 5 6; do prints 'from one' ask; done
 eventually holds "len(ready) == 3 and ready[-1]['number'] == 4"
 causeway service down smol --yes --wait --timeout 120s
 open_tasks 0
+# The lost replica has no checkpoint, but the time in which it served is charged.
+is_charged() {
+  causeway receipt list --side buyer -o json |
+    python3 -c 'import json, sys; runs = json.load(sys.stdin)["items"]; sys.exit(len(runs) != 4 or not all(run["billed_ms"] for run in runs))'
+}
+eventually is_charged

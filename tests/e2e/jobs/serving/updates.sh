@@ -40,6 +40,8 @@ causeway project create team
 sed 's/replicas: 0..2/replicas: 0/' smol.yaml | causeway --project team service up -
 fails 5 'has services' causeway project remove team --yes
 
+causeway service scale smol 0
+fails 22 503 ask
 causeway service scale smol 2 --wait
 prints smol causeway service list
 causeway service down smol --yes --wait
