@@ -36,7 +36,13 @@ pub(crate) fn describe(reason: &ReasonView) -> String {
 
 pub(crate) fn phase(task: &TaskView, is_preempted: bool) -> Phase {
     let is_expired = task.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::TimeLimit.code());
+    let is_denial = |reason: &&ReasonView| {
+        let limits = [ReasonCode::BudgetExceeded, ReasonCode::QuotaExceeded];
+        reason.fault == "network" || limits.into_iter().any(|limit| reason.code == limit.code())
+    };
+    let denial = task.reason.as_ref().filter(is_denial);
     match task.state.as_str() {
+        "failed" | "cancelled" if denial.is_some() => Phase::Denied(denial.map(describe).unwrap_or_default()),
         "succeeded" => Phase::Ended { failure: Some("its program exited with code 0".to_owned()) },
         "failed" if !is_expired => {
             Phase::Ended { failure: Some(task.reason.as_ref().map_or_else(|| "it failed".to_owned(), describe)) }

@@ -61,7 +61,7 @@ fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
     if !matches!(view.state, ServiceState::Starting | ServiceState::Scaling | ServiceState::Updating) {
         return broken;
     }
-    let failure = state.last_failure.as_ref().filter(|_| state.failures > 0);
+    let failure = state.last_failure.as_ref().filter(|_| state.failures > 0 || state.denials > 0);
     let mut unready = view.replicas.iter().rev().filter(|replica| {
         matches!(replica.state, ReplicaState::Waiting | ReplicaState::Starting | ReplicaState::Unready)
     });

@@ -46,6 +46,8 @@ pub(crate) enum Phase {
     },
     /// Its program has exited, or it is being cancelled.
     Ending,
+    /// It was refused or ended for a cause that any version would meet, such as a spent budget.
+    Denied(String),
     /// `failure` is absent if it was cancelled or reached its time limit.
     Ended {
         failure: Option<String>,
@@ -140,7 +142,7 @@ impl Controller {
         if let Some(version) = self.state.versions.get_mut(&number) {
             version.turn = turn;
         }
-        (self.state.current, self.state.failures) = (number, 0);
+        (self.state.current, self.state.failures, self.state.denials) = (number, 0, 0);
     }
 
     /// The version that served before the current one, unless it is broken.
@@ -164,7 +166,7 @@ impl Controller {
         match (outcome, self.state.replicas.get_mut(&number)) {
             (Ok(task), Some(replica)) => replica.task = Some(task),
             (Ok(_), None) => {}
-            (Err(cause), _) => self.observe(now, number, Phase::Ended { failure: Some(cause) }, 0),
+            (Err(cause), _) => self.observe(now, number, Phase::Denied(cause), 0),
         }
     }
 
@@ -173,6 +175,11 @@ impl Controller {
         let Some(replica) = self.state.replicas.get_mut(&number) else { return };
         let health = self.health.entry(number).or_default();
         match &phase {
+            Phase::Denied(cause) => {
+                self.state.denials = self.state.denials.saturating_add(1);
+                self.state.last_failure = Some(Failure { at_ms: now, task: replica.task, cause: cause.clone() });
+                return self.observe(now, number, Phase::Ended { failure: None }, 0);
+            }
             Phase::Ended { failure } => {
                 if let Some(cause) = failure {
                     self.fail(now, number, cause.clone());

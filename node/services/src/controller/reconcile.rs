@@ -83,7 +83,7 @@ impl Controller {
     fn judge_version(&mut self, now: u64) {
         let Some(failure) = self.state.last_failure.clone() else { return };
         if now >= failure.at_ms + FORGET_AFTER_MS && self.has_current(&self.numbers(now, &[Ready])) {
-            self.state.failures = 0;
+            (self.state.failures, self.state.denials) = (0, 0);
         }
         // A replica that is still starting may show that the others failed through their pools.
         if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting])) {
@@ -175,7 +175,8 @@ impl Controller {
     }
 
     fn launch(&mut self, now: u64) {
-        let rounds = self.state.failures.saturating_sub(1) / self.state.wanted.max(1);
+        let rounds =
+            self.state.failures.saturating_add(self.state.denials).saturating_sub(1) / self.state.wanted.max(1);
         let backoff_ms = (1_000_u64 << rounds.min(20)).min(BACKOFF_MAX_MS);
         let is_early = self.state.last_failure.as_ref().is_some_and(|failure| now < failure.at_ms + backoff_ms);
         if is_early || self.version().broken.is_some() || self.is_suspect(now) {

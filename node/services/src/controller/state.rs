@@ -19,6 +19,9 @@ pub(crate) struct State {
     pub last_number: u32,
     /// Recent failures of the current version.
     pub failures: u32,
+    /// Recent replicas that were denied. They delay the next one, but are not the fault of the version.
+    #[serde(default)]
+    pub denials: u32,
     pub last_failure: Option<Failure>,
     pub is_down: bool,
 }

@@ -237,6 +237,20 @@ fn replicas_that_fail_together_are_replaced_without_a_long_delay() {
 }
 
 #[test]
+fn a_spent_budget_is_not_blamed_on_the_version() {
+    let mut controller = World::new(spec(2, 2), Program::Good).controller;
+    for now in (0..600).map(|second| second * 1_000) {
+        controller.tick(now, 0);
+        for number in controller.numbers(now, &[ReplicaState::Waiting]) {
+            controller.submitted(now, number, Err("the budget is spent".to_owned()));
+        }
+    }
+    assert!((6..30).contains(&controller.state.last_number), "{:?}", controller.state);
+    controller.tick(1_200_000, 0);
+    assert_eq!((controller.service_state(1_200_000), controller.actions().len()), (ServiceState::Starting, 2));
+}
+
+#[test]
 fn load_scales_up_unless_it_is_a_burst_and_then_down_to_zero() {
     let mut world = World::serving(spec(0, 4));
     world.load = 100;
