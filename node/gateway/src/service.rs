@@ -74,6 +74,15 @@ impl State {
         self.slots.retain(|slot| slot.is_listed || slot.estimate.active() > 0);
     }
 
+    /// Fails if no replica is left and none will come.
+    fn check_running(&self, name: &str) -> Result<(), Rejection> {
+        if self.is_removed || (self.is_stopped && !self.slots.iter().any(|slot| slot.is_listed)) {
+            let message = format!("service {name} is stopped or has failed; see `causeway service status {name}`");
+            return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "no_replica", message));
+        }
+        Ok(())
+    }
+
     /// Gives the request to the best replica that has room.
     fn assign(&mut self, prompt: &Prompt) -> Option<(Arc<Link>, u64)> {
         let takes_draining = !self.slots.iter().any(|slot| slot.is_usable() && !slot.is_draining);
@@ -195,11 +204,7 @@ impl Service {
                 state.note_peak();
                 return Ok(lease(assigned));
             }
-            if state.is_stopped && !state.slots.iter().any(|slot| slot.is_listed) {
-                let message =
-                    format!("service {0} is stopped or has failed; see `causeway service status {0}`", self.name);
-                return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "no_replica", message));
-            }
+            state.check_running(&self.name)?;
             if state.queued >= config.queue_max && !is_retry {
                 let message = format!("service {} is busy, and {} requests are waiting", self.name, state.queued);
                 return Err(Rejection::too_many("queue_full", message, QUEUE_RETRY_AFTER_S));
@@ -212,10 +217,7 @@ impl Service {
         }
         let _queued = Queued(self);
         match tokio::time::timeout(Duration::from_secs(config.queue_timeout_s), self.wait_in_queue(prompt)).await {
-            Ok(Some(assigned)) => Ok(lease(assigned)),
-            Ok(None) => {
-                Err(Rejection::new(StatusCode::NOT_FOUND, "model_not_found", format!("service {} is down", self.name)))
-            }
+            Ok(assigned) => assigned.map(lease),
             Err(_) => {
                 let (name, seconds) = (&self.name, config.queue_timeout_s);
                 let message = format!("no replica was free within {seconds} s; see `causeway service status {name}`");
@@ -225,17 +227,14 @@ impl Service {
         }
     }
 
-    /// Returns `None` if the service is removed.
-    async fn wait_in_queue(&self, prompt: &Prompt) -> Option<(Arc<Link>, u64)> {
+    async fn wait_in_queue(&self, prompt: &Prompt) -> Result<(Arc<Link>, u64), Rejection> {
         let _front = self.front.lock().await;
         loop {
             {
                 let mut state = lock(&self.state);
-                if state.is_removed {
-                    return None;
-                }
+                state.check_running(&self.name)?;
                 if let Some(assigned) = state.assign(prompt) {
-                    return Some(assigned);
+                    return Ok(assigned);
                 }
             }
             self.changed.notified().await;
