@@ -33,6 +33,7 @@ const TOPICS: Record<string, string> = {
   '/tasks': 'portal#running-a-task',
   '/tasks/datasets': 'datasets',
   '/tasks/new': 'write-a-task',
+  '/tasks/services': 'services',
   '/tasks/storage': 'storage',
   '/tasks/workspaces': 'workspaces',
   '/tasks/volumes': 'lasting-volumes',
