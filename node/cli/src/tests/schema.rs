@@ -123,7 +123,7 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<members::PolicyView>(member::POLICY, &[]);
     check::<PoolRow>(
         pool::COLUMNS,
-        &["servers", "price", "core_price", "memory_price", "storage_price", "egress_price", "condition"],
+        &["servers", "price", "core_price", "memory_price", "storage_price", "egress_price", "spot", "condition"],
     );
     check::<pools::RunView>(pool::RUNS, &[]);
     check::<node_api::pool_definitions::PoolDefinitionView>(crate::pool_definition::COLUMNS, &[]);
