@@ -11,7 +11,8 @@ up() {
 
 # ask [DELAY]: prints the model's response.
 ask() {
-  curl -fsS --noproxy '*' -m 100 "$URL/openai/v1/chat/completions" -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' \
+  curl -fsS --noproxy '*' -m 100 "$URL/openai/v1/chat/completions" -H "Authorization: Bearer $KEY" -H 'X-Project: default' \
+    -H 'Content-Type: application/json' \
     -d "{\"model\": \"smol\", \"messages\": [{\"role\": \"user\", \"content\": \"$RANDOM\"}], \"delay\": ${1:-0}}" || return
   echo
 }
