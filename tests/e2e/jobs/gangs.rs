@@ -73,9 +73,7 @@ async fn checkpoints_and_outputs_have_the_files_of_every_rank() {
     until(WAIT_TIMEOUT, || async { client.post("/v1/plans", task.clone()).await.is_ok_and(is_short) }).await.unwrap();
     let task = submit(&client, &task, "sharded").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    until(WAIT_TIMEOUT, || async { ok(&ring, &format!("task status {id}")).contains("no_capacity_now") })
-        .await
-        .unwrap();
+    until(WAIT_TIMEOUT, || async { ok(&ring, &format!("task events {id}")).contains("in service") }).await.unwrap();
     ok(&ring, "worker uncordon b");
     // The first run ends after a periodic checkpoint, and the second before one.
     let is_saved = || cli(&ring, &format!("task checkpoint {id} --output first")).output().unwrap().status.success();

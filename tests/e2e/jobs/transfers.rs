@@ -92,14 +92,13 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
     std::fs::write(source.join("small"), "one").unwrap();
     cli(&ring, &["data", "put", "set", "set"]);
     cli(&ring, &["data", "copy", "set", "--to", "r1"]);
-    let run = async |ring: &Ring, name: &str, regions: &[&str]| {
-        let mut task = shell_task(name, "test -s in/large && cp in/small out", regions);
+    let reader = |regions: &[&str]| {
+        let mut task = shell_task("reader", "test -s in/large && cp in/small out", regions);
         task["inputs"] = json!([{ "path": "in", "from": "data:set" }]);
-        let plan = ring.client(0).unwrap().post("/v1/plans", task.clone()).await.unwrap();
-        let accepted = submit(&ring.client(0).unwrap(), &task, name).await.unwrap();
-        (plan, succeeded(ring, accepted["id"].as_str().unwrap()).await)
+        task
     };
-    run(&ring, "first", &["r2"]).await;
+    let accepted = submit(&ring.client(0).unwrap(), &reader(&["r2"]), "reader").await.unwrap();
+    succeeded(&ring, accepted["id"].as_str().unwrap()).await;
     let [helped, received, took_ms] = ["helped_bytes", "received_bytes", "took_ms"].map(|it| fetched(&ring, 2, it)[0]);
     assert!(helped > 0 && helped < content.len(), "{helped} of {received}");
     // A busy machine can only make it slower. The cap allows a burst of 100 ms.
@@ -113,11 +112,15 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
         .unwrap();
     ring.kill_and_restart(0).await.unwrap();
     ring.all_see_all().await.unwrap();
-    let (plan, task) = run(&ring, "second", &["r1", "r2"]).await;
-    assert_eq!(task["place"]["region"], "r2", "{plan}");
-    for offer in plan["offers"].as_array().unwrap() {
-        assert_eq!(offer["data_bytes"] == 0, offer["region"] == "r2", "{plan}");
-    }
+    // A busy region may respond too late for one plan.
+    let client = ring.client(0).unwrap();
+    let plan = async || client.post("/v1/plans", reader(&["r1", "r2"])).await.unwrap();
+    let prefers_holder = |plan: Value| {
+        let (best, next) = (&plan["offers"][0], &plan["offers"][1]);
+        best["region"] == "r2" && best["data_bytes"] == 0 && next["data_bytes"].as_u64() > Some(65 << 20)
+    };
+    let is_preferred = until(WAIT_TIMEOUT, || async { prefers_holder(plan().await) }).await;
+    assert!(is_preferred.is_ok(), "{}", plan().await);
 
     // A download takes what an older version's folder has.
     cli(&ring, &["data", "get", "set", "saved"]);

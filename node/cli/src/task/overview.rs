@@ -174,11 +174,11 @@ pub(super) async fn report_contact(client: &TaskClient<'_>, on_change: impl Fn(b
         }
         on_change(is_unreachable);
         if is_unreachable {
-            client.report(&format!(
+            client.report(format!(
                 "warning: {region} is unreachable; the task waits for it, or else runs again elsewhere"
             ));
         } else if is_running {
-            client.report(&format!("the task is running in {region} again"));
+            client.report(format!("the task is running in {region} again"));
         }
     }
 }
