@@ -6,7 +6,25 @@ use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::contract::{RunKey, RunState};
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
+use std::time::Duration;
 use tokio::net::UnixStream;
+use tokio::time::Instant;
+
+/// A run counts as running once it has a supervisor, which binds the socket a moment later.
+const BIND_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+async fn connect(path: &str) -> std::io::Result<UnixStream> {
+    let deadline = Instant::now() + BIND_TIMEOUT;
+    loop {
+        match UnixStream::connect(path).await {
+            Err(error) if error.kind() == ErrorKind::NotFound && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            connected => return connected,
+        }
+    }
+}
 
 impl Runs {
     pub(super) async fn attach(&self, key: RunKey, target: Target) -> Result<RunStream, AttachError> {
@@ -21,7 +39,7 @@ impl Runs {
             return Err(Refusal::NotRunning.because(format!("the run {state}")));
         }
         let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::ENTRY);
-        let socket = UnixStream::connect(path).await.map_err(|error| match error.kind() {
+        let socket = connect(&path).await.map_err(|error| match error.kind() {
             ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
             ErrorKind::ConnectionRefused => {
                 Refusal::NotRunning.because("the run is ending, or its process causeway-entry was killed")
