@@ -25,6 +25,8 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node closes a connection that is idle for 15 s. A client that is busy hashing files may not have noticed that.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of one node.
 #[derive(Clone)]
@@ -78,7 +80,8 @@ pub struct StreamEvent {
 }
 
 fn connector(target: &Target, proxy: Option<reqwest::Proxy>) -> Result<reqwest::Client, CliError> {
-    let mut builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy();
+    let mut builder =
+        reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT).no_proxy();
     if let Some(proxy) = proxy {
         builder = builder.proxy(proxy);
     }
@@ -143,7 +146,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<Self, CliError> {
         let build = || {
-            let builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy();
+            let builder =
+                reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT).no_proxy();
             let builder = match certificate {
                 Some(pem) => builder.tls_backend_preconfigured(trust_only(pem.as_bytes(), Path::new(""))?),
                 None if url.starts_with("http://") => builder.tls_certs_only([]),
