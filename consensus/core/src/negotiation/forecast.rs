@@ -1,7 +1,7 @@
 //! Hourly series of prices and carbon intensity, and their forecast.
 //!
-//! The forecast for an hour is the mean of that hour of the day over 14 days, in which each earlier day counts 15 % less,
-//! plus the deviation of the last known value from its own mean, which fades by 12 % an hour.
+//! The forecast for an hour is the mean of that hour of the day over 14 days, plus the deviation of the last known value
+//! from its own mean, which fades by 7 % an hour.
 
 use super::provider::Signal;
 use crate::time::Timestamp;
@@ -103,16 +103,15 @@ fn project(known: &BTreeMap<u64, u64>, hour: u64) -> Vec<Option<u64>> {
     let (mut by_hour, mut all) = ([(0_i128, 0_i128); 24], (0_i128, 0_i128));
     for at in hour.saturating_sub(HISTORY_HOURS)..=last {
         let Some(value) = held(at) else { continue };
-        let weight = (0..(last - at) / 24).fold(1000_i128, |weight, _| weight * 85 / 100);
-        for ((sum, count), weight) in [(&mut by_hour[(at % 24) as usize], weight), (&mut all, 1)] {
-            (*sum, *count) = (*sum + i128::from(value) * weight, *count + weight);
+        for (sum, count) in [&mut by_hour[(at % 24) as usize], &mut all] {
+            (*sum, *count) = (*sum + i128::from(value), *count + 1);
         }
     }
     let mean = |(sum, count): (i128, i128)| sum.checked_div(count);
     let Some((overall, latest)) = mean(all).zip(held(last)) else { return vec![None; HORIZON_HOURS + 1] };
     let usual = |at: u64| mean(by_hour[(at % 24) as usize]).unwrap_or(overall);
     let expected = |at: u64| {
-        let deviation_milli = (last..at).fold((i128::from(latest) - usual(last)) * 1000, |rest, _| rest * 88 / 100);
+        let deviation_milli = (last..at).fold((i128::from(latest) - usual(last)) * 1000, |rest, _| rest * 93 / 100);
         u64::try_from(usual(at) + deviation_milli / 1000).unwrap_or(0)
     };
     let values = (hour..end).map(|at| if at <= last { held(at) } else { Some(expected(at)) });
@@ -133,7 +132,7 @@ mod tests {
         assert!((0..48).all(|ahead| values[ahead] == Some(usual(ahead as u64))), "{values:?}");
         known.insert(NOW, 400);
         let values = project(&known, NOW);
-        assert_eq!([values[0], values[1], values[47]], [Some(400), Some(320), Some(500)]);
+        assert_eq!([values[0], values[1], values[47]], [Some(400), Some(360), Some(509)]);
     }
 
     #[test]
