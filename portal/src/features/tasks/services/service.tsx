@@ -41,6 +41,9 @@ export function withDetail(status: ReactNode, detail?: string | null): ReactNode
 }
 
 /** The options of a call about one service. */
-export function target({ project, name }: { project: string; name: string }) {
+export function target({ project, name }: { project: string; name: string }): {
+  headers: { 'X-Project': string };
+  params: { path: { service: string } };
+} {
   return { headers: { 'X-Project': project }, params: { path: { service: name } } };
 }
