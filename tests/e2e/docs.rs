@@ -40,7 +40,6 @@ fn every_reason_has_its_page_and_every_page_its_reason() {
         assert!(page.starts_with(&format!("# {code}\n")), "{code}: heading");
         assert!(page.contains(code.sentence()), "{code}: the sentence is {:?}", code.sentence());
         assert!(page.contains(code.next_step()), "{code}: the next step is {:?}", code.next_step());
-        assert!(page.contains(&format!("| Precedence | {} |", code.precedence())), "{code}: precedence");
         assert!(index.contains(&format!("| {} | [{code}]({code}.md) |", code.precedence())), "{code}: index");
     }
 }
@@ -62,25 +61,23 @@ fn problems() -> String {
 
 /// `docs/routes.md`, generated from the OpenAPI document.
 fn routes() -> String {
-    let mut by_tag: BTreeMap<String, String> = BTreeMap::new();
+    let mut by_need: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (path, methods) in node::http::document()["paths"].as_object().expect("paths") {
         for (method, operation) in methods.as_object().expect("methods") {
-            let summary = table_cell(operation["summary"].as_str().expect("a summary"));
-            let summary = summary.split_inclusive(". ").next().unwrap_or_default().trim_end();
-            let rows = by_tag.entry(operation["tags"][0].as_str().expect("a tag").to_owned()).or_default();
             let need = match (operation["x-permission"].as_str(), operation["x-permission-scope"].as_str()) {
                 (Some(permission), _) => format!("`{permission}`"),
                 (None, scope) => scope.expect("a declared permission").replace('_', " "),
             };
-            *rows += &format!("| `{} {path}` | {need} | {summary} |\n", method.to_uppercase());
+            by_need.entry(need).or_default().push(format!("`{} {path}`", method.to_uppercase()));
         }
     }
-    let mut page =
-        "# API routes\n\nGenerated from the OpenAPI document, which every node serves at `/v1/openapi.json` with all \
-        details, parameters and schemas.\n[HTTP API](api.md) has the conventions, and [access](access.md#roles) the permissions.\n"
-            .to_owned();
-    for (tag, rows) in by_tag {
-        page += &format!("\n## {tag}\n\n| route | permission | purpose |\n|---|---|---|\n{rows}");
+    let mut page = "# API routes\n\n\
+        These are the routes that each [permission](access.md#roles) allows. The page is generated from the OpenAPI document at\n\
+        `/v1/openapi.json`, which has each route's purpose, parameters and schemas. [HTTP API](api.md) has the conventions.\n\n\
+        | permission | routes |\n|---|---|\n"
+        .to_owned();
+    for (need, routes) in by_need {
+        page += &format!("| {need} | {} |\n", routes.join(", "));
     }
     page
 }
@@ -104,19 +101,11 @@ fn commands() -> String {
         format!("| `{name}` | {} | {verbs} |\n", purpose.as_deref().unwrap_or(&about))
     }
     let root = node::cli::Cli::command();
-    let option = |option: &clap::Arg| {
-        format!(
-            "| `--{}` | {} |\n",
-            option.get_long().expect("a name"),
-            table_cell(&option.get_help().expect("help").to_string())
-        )
-    };
     format!(
         "# Command line\n\nGenerated from the code. `causeway COMMAND [VERB] --help` and the man pages give each one's purpose, \
-         options and examples;\n`causeway --help` gives the exit codes.\n\n| command | purpose | verbs |\n|---|---|---|\n{}\n\
-         ## Options of every command\n\n| option | meaning |\n|---|---|\n{}",
+         options and examples;\n`causeway --help` gives the exit codes and the options of every command.\n\n\
+         | command | purpose | verbs |\n|---|---|---|\n{}",
         root.get_subcommands().map(row).collect::<String>(),
-        root.get_arguments().map(option).collect::<String>(),
     )
 }
 
