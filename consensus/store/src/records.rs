@@ -7,6 +7,7 @@ use crate::{StoreError, options};
 use rocksdb::{DB, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// A table, identified by a one-byte key prefix. Never reuse a byte that a released version has used for another table.
@@ -95,11 +96,22 @@ impl Records {
     /// Like [`Records::write`], but calls `durable` from the sync thread instead of using a channel. `durable` must not
     /// block.
     pub fn write_then(&self, batch: RecordBatch, durable: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
+        self.write_within(Duration::ZERO, batch, durable);
+    }
+
+    /// Like [`Records::write_then`], but the batch waits up to `delay` to share the sync of a later write. Meanwhile it
+    /// survives a crash of the process, but not of the machine.
+    pub fn write_within(
+        &self,
+        delay: Duration,
+        batch: RecordBatch,
+        durable: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
         if self.inner.syncer.has_failed() {
             return durable(Err(StoreError::Stopped));
         }
         match self.inner.db.write(batch.batch) {
-            Ok(()) => self.inner.syncer.after_sync(durable),
+            Ok(()) => self.inner.syncer.after_sync_within(delay, durable),
             Err(error) => durable(Err(self.failed(&error))),
         }
     }
@@ -125,6 +137,11 @@ impl Records {
     /// Like [`Records::write_blocking`], but an empty batch costs no sync.
     pub fn commit_blocking(&self, batch: RecordBatch) -> Result<(), StoreError> {
         if batch.is_empty() { Ok(()) } else { self.write_blocking(batch) }
+    }
+
+    /// Number of syncs since the database was opened.
+    pub fn syncs(&self) -> u64 {
+        self.inner.syncer.syncs()
     }
 
     /// Reads the value of `key` in `table`.
@@ -216,6 +233,30 @@ mod tests {
         assert_eq!(keys(records.scan(TASKS, b"", Some(b"b"), 10).unwrap()), [b"a"]);
         assert_eq!(keys(records.scan_back(TASKS, b"z", 10).unwrap()), [b"b", b"a"]);
         assert_eq!(records.get(BINDS, b"a").unwrap().as_deref(), Some(&b"other"[..]));
+    }
+
+    #[test]
+    fn a_delayed_write_shares_the_next_sync_or_gets_its_own_at_its_deadline_or_at_the_close() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = Records::open(dir.path()).unwrap();
+        let (done, durable) = std::sync::mpsc::channel();
+        let write = |key: u8, delay: Duration| {
+            let (mut batch, done) = (RecordBatch::default(), done.clone());
+            batch.put(TASKS, &[key], b"");
+            records.write_within(delay, batch, move |result| done.send((key, result.is_ok())).unwrap());
+        };
+        let hour = Duration::from_secs(3600);
+        write(1, hour);
+        assert!(records.get(TASKS, &[1]).unwrap().is_some());
+        assert!(durable.recv_timeout(Duration::from_millis(50)).is_err());
+        write(2, Duration::ZERO);
+        assert_eq!([durable.recv().unwrap(), durable.recv().unwrap()], [(1, true), (2, true)]);
+        assert_eq!(records.syncs(), 1);
+        write(3, Duration::from_millis(10));
+        assert_eq!((durable.recv().unwrap(), records.syncs()), ((3, true), 2));
+        write(4, hour);
+        drop(records);
+        assert_eq!(durable.try_recv(), Ok((4, true)));
     }
 
     #[test]

@@ -1,23 +1,30 @@
-//! Group commit: one thread per database syncs the write-ahead log once for all writes that are waiting.
+//! Group commit: one thread per database syncs the write-ahead log once for all writes that are waiting. A write
+//! that is not urgent starts no sync before its deadline, so that it usually shares the sync of a later write.
 
 use crate::StoreError;
 use rocksdb::DB;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 /// Capacity of the waiter queue. If it is full, `after_sync` blocks its caller (backpressure).
 const WAITING_MAX: usize = 65_536;
 
-type Waiter = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+struct Waiter {
+    /// When its sync must start at the latest.
+    due: Instant,
+    durable: Box<dyn FnOnce(Result<(), StoreError>) + Send>,
+}
 
 /// Handle to the sync thread. Dropping it joins the thread.
 pub(super) struct Syncer {
     waiters: Option<SyncSender<Waiter>>,
     thread: Option<JoinHandle<()>>,
     failed: Arc<AtomicBool>,
+    syncs: Arc<AtomicU64>,
 }
 
 impl Syncer {
@@ -26,16 +33,26 @@ impl Syncer {
         let (waiters, inbox) = sync_channel::<Waiter>(WAITING_MAX);
         let failed = Arc::new(AtomicBool::new(false));
         let flag = failed.clone();
+        let syncs = Arc::new(AtomicU64::new(0));
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn({
-                let path = path.clone();
+                let (path, syncs) = (path.clone(), syncs.clone());
                 move || {
-                    run(|| db.flush_wal(true).map_err(|error| StoreError::rocks(&path, &error)), &path, &inbox, &flag)
+                    let sync = || {
+                        syncs.fetch_add(1, Ordering::Relaxed);
+                        db.flush_wal(true).map_err(|error| StoreError::rocks(&path, &error))
+                    };
+                    run(sync, &path, &inbox, &flag);
                 }
             })
             .map_err(|error| StoreError::folder(&path, &error))?;
-        Ok(Self { waiters: Some(waiters), thread: Some(thread), failed })
+        Ok(Self { waiters: Some(waiters), thread: Some(thread), failed, syncs })
+    }
+
+    /// Number of syncs since the start.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
     }
 
     /// Whether a sync failed; nothing may be written after that.
@@ -45,9 +62,14 @@ impl Syncer {
 
     /// Calls `waiter` once everything that was written before this call is on disk.
     pub fn after_sync(&self, waiter: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
+        self.after_sync_within(Duration::ZERO, waiter);
+    }
+
+    /// Like [`Syncer::after_sync`], but waits up to `delay` for a sync that another write needs.
+    pub fn after_sync_within(&self, delay: Duration, waiter: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let sender = self.waiters.as_ref().expect("taken by drop only");
-        if let Err(refused) = sender.send(Box::new(waiter)) {
-            (refused.0)(Err(StoreError::Stopped));
+        if let Err(refused) = sender.send(Waiter { due: Instant::now() + delay, durable: Box::new(waiter) }) {
+            (refused.0.durable)(Err(StoreError::Stopped));
         }
     }
 
@@ -77,7 +99,14 @@ fn run(
     failed: &AtomicBool,
 ) {
     while let Ok(first) = inbox.recv() {
+        let mut due = first.due;
         let mut waiting = vec![first];
+        while let Some(left) = due.checked_duration_since(Instant::now()) {
+            // A closed queue also ends the wait, so everything is synced before the database closes.
+            let Ok(next) = inbox.recv_timeout(left) else { break };
+            due = due.min(next.due);
+            waiting.push(next);
+        }
         waiting.extend(inbox.try_iter());
         let result = if failed.load(Ordering::Acquire) {
             Err(StoreError::Stopped)
@@ -89,7 +118,7 @@ fn run(
             })
         };
         for waiter in waiting {
-            waiter(result.clone());
+            (waiter.durable)(result.clone());
         }
     }
 }
@@ -106,7 +135,7 @@ mod tests {
         let mut disk = [Ok(()), Err(StoreError::DiskFull { path: path.clone() })].into_iter();
         let flag = Arc::clone(&failed);
         let thread = std::thread::spawn(move || run(|| disk.next().unwrap_or(Ok(())), &path, &inbox, &flag));
-        let syncer = Syncer { waiters: Some(waiters), thread: Some(thread), failed };
+        let syncer = Syncer { waiters: Some(waiters), thread: Some(thread), failed, syncs: Arc::default() };
         assert!(syncer.wait().is_ok() && !syncer.has_failed());
         assert!(matches!(syncer.wait(), Err(StoreError::DiskFull { .. })) && syncer.has_failed());
         assert!(matches!(syncer.wait(), Err(StoreError::Stopped)));
