@@ -308,7 +308,7 @@ fn a_booking_begins_and_ends_on_time_and_its_task_continues_on_the_next() {
     cluster.assert_starts(task_id(3), 2 * HOUR);
     cluster.assert_starts(long, 4 * HOUR);
     let why = cluster.why(1, task_id(3));
-    assert!(why.contains("booking ends within"), "{why}");
+    assert!(why.contains("booking is over"), "{why}");
     cluster.book(2, 1, 5 * HOUR + MINUTE, 9 * HOUR).unwrap();
     cluster.wait(4 * HOUR);
     let facts = &cluster.0.metrics.tasks[3];

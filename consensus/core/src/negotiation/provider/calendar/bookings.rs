@@ -98,8 +98,8 @@ impl Provider {
         if is_closing(booking, claim) {
             let needed = elapsed_in_words(claim.span.lead_ms.saturating_add(claim.span.stop_ms));
             return Some(format!(
-                "the task's booking ends within the {needed} that a run needs to start and stop; extend it, or lower \
-                `grace_period`"
+                "the task's booking is over, or has less than the {needed} left that a run needs to start and stop; \
+                the task continues if it is extended, or on a new booking of the same name"
             ));
         }
         let wait_ms = booking.from().0.saturating_sub(claim.now.wall.0);
