@@ -9,11 +9,16 @@ use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
 use crate::time::Now;
 use cpi::ids::{ContentDigest, MemberId, PlanId, TaskId};
+use std::collections::BTreeSet;
 
 /// Minimum input size that justifies the wait: about 5 s at 100 Mbit/s.
 const SEEK_BYTES_MIN: u64 = 64 << 20;
 /// Maximum number of regions asked, best first.
 const ASKED_MAX: usize = 64;
+/// A reply is worth a tenth of the transfer that it may save: 1 ms for this many bytes, at 100 Mbit/s.
+const BYTES_PER_WAITED_MS: u64 = 125_000;
+/// The longest wait for replies.
+const WAIT_MS_MAX: u64 = 10_000;
 
 impl Origin {
     /// Asks candidates which inputs they have, at most once per task. Returns true if it did; the task then waits for
@@ -21,7 +26,11 @@ impl Origin {
     pub(crate) fn seek_inputs(&mut self, now: Now, id: TaskId, out: &mut Outbox) -> bool {
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let bytes = task.wishes.inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
-        if task.sought || bytes < SEEK_BYTES_MIN {
+        if let Some(awaited) = &mut task.sought {
+            awaited.clear();
+            return false;
+        }
+        if bytes < SEEK_BYTES_MIN {
             return false;
         }
         let ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
@@ -37,30 +46,32 @@ impl Origin {
             return false;
         }
         let mut timeout_ms = self.config.ask_deadline_ms_min;
-        let mut asked = false;
+        let mut asked = BTreeSet::new();
         for member in ranking.candidates.iter().take(ASKED_MAX).map(|candidate| candidate.member) {
             let Some(region) = self.directory.get(member).filter(|_| member != self.me && !has_all(member)) else {
                 continue;
             };
             timeout_ms = timeout_ms.max(region.answers.timeout_ms(region.rtt_ms));
             out.send(member, seek(Attempt { task: id, fence: task.custody.fence }, &task.wishes));
-            asked = true;
+            asked.insert(member);
         }
-        if !asked {
+        if asked.is_empty() {
             return false;
         }
-        let mut until = now.mono.plus_ms(timeout_ms.min(self.config.ask_deadline_ms_max));
+        let worth_ms = (bytes / BYTES_PER_WAITED_MS).min(WAIT_MS_MAX);
+        let mut until = now.mono.plus_ms(timeout_ms.min(self.config.ask_deadline_ms_max).max(worth_ms));
         if let Some(deadline) = task.deadline_at {
-            until = until.min(deadline);
+            // Leave time to place the task.
+            until = until.min(now.mono.plus_ms(deadline.since_ms(now.mono) / 2));
         }
-        task.sought = true;
+        task.sought = Some(asked);
         // Stay out of `waiting`, where any digest could wake the task before the replies arrive.
         task.phase = Phase::Waiting;
         self.timers.arm(Due::Task(id), until);
         true
     }
 
-    /// Records which artifacts a region has, and updates the plan that asked, if any.
+    /// Records which artifacts a region has, and updates the plan that asked. The last reply ends a task's wait.
     pub(crate) fn has_contents(
         &mut self,
         now: Now,
@@ -78,6 +89,11 @@ impl Origin {
         }
         if let Some(plan) = self.plans.get_mut(&PlanId(about.task.0)) {
             plan.has_contents(from, region, now.mono);
+        }
+        if let Some(task) = self.tasks.get_mut(&about.task).filter(|task| matches!(task.phase, Phase::Waiting))
+            && task.sought.as_mut().is_some_and(|awaited| awaited.remove(&from) && awaited.is_empty())
+        {
+            self.timers.arm_by(Due::Task(about.task), now.mono);
         }
     }
 }

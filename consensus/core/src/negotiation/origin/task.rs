@@ -157,8 +157,8 @@ pub struct Task {
     pub failed_at: Vec<MemberId>,
     /// Runs that used no attempt, because they were evicted or interrupted.
     pub evictions: u32,
-    /// Whether regions were asked which of its inputs they have.
-    pub sought: bool,
+    /// Once regions were asked which of its inputs they have: those whose replies it waits for.
+    pub sought: Option<BTreeSet<MemberId>>,
     /// Whether its custodians changed in this incarnation. A region asked earlier knows only the previous ones.
     pub custodians_changed: bool,
     /// The current start estimate while it waits.

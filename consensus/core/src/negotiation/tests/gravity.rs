@@ -58,12 +58,36 @@ fn the_region_that_has_the_inputs_is_asked_for_them_and_wins() {
 }
 
 #[test]
+fn a_late_reply_is_awaited_and_a_missing_one_is_not() {
+    for replies in [true, false] {
+        let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], NegotiationConfig::default());
+        net.feed(0, Input::Submit(Box::new(submission(1, &with_data()))));
+        net.mail.retain(|(.., message)| !matches!(message, Message::Seek(..)));
+        net.settle();
+        net.wait(3_000);
+        net.settle();
+        assert_eq!(net.holder(0, task_id(1)), None);
+        if replies {
+            deliver_replies(&mut net, 2, task_id(1));
+        }
+        net.gossip();
+        net.wait(if replies { 1 } else { 7_000 });
+        net.settle();
+        let holder = net.holder(0, task_id(1)).expect("it is placed");
+        assert!(holder == 2 || !replies);
+    }
+}
+
+#[test]
 fn the_next_task_with_the_same_inputs_follows_the_first() {
     let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], NegotiationConfig::default());
     let mut holders = Vec::new();
     for n in 1..=6 {
         net.feed(0, Input::Submit(Box::new(submission(n, &with_data()))));
         assert_eq!(sought(&net).is_empty(), n > 1, "the origin does not wait for a region known to have the inputs");
+        if n == 1 {
+            deliver_replies(&mut net, 0, task_id(1));
+        }
         net.settle();
         net.wait(2_000);
         net.settle();
