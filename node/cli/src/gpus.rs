@@ -4,9 +4,11 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, age, column, wide};
 use crate::{Context, dict, pool};
 use clap::Args;
+use consensus_core::negotiation::{ClassPrice, default_size};
 use cpi::dictionary::Dictionary;
+use cpi::resource::{PriceList, Quantity};
 use cpi::task::ChipRequest;
-use node_api::pools::{ClassView, PoolView};
+use node_api::pools::{ClassView, PoolView, QuantityView};
 use node_api::prices::{ClassPriceView, PricedPool};
 use serde_json::{Value, json};
 
@@ -28,7 +30,7 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, Args)]
 #[command(
     after_help = "PRICE/H is the list price of the chips, one by default, with their share of a server's cores, \
-    memory and storage.\n`task plan` gives a binding offer.\n\nExamples:\n  causeway gpus\n  causeway gpus H800:8"
+    memory and storage.\n`task plan` gives a binding offer, with your discount and the highest rate until the time limit.\n\nExamples:\n  causeway gpus\n  causeway gpus H800:8"
 )]
 pub struct GpusArgs {
     /// Only servers that have these chips, written as for `run --gpus`: H800, A100:4, NPU:2 or 8.
@@ -65,22 +67,25 @@ fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequ
         return Err(CliError::usage("the number of chips must be more than 0"));
     }
     let kind = request.and_then(|request| request.kind);
-    let mut rows = Vec::new();
     // A pool without a price is not on offer.
     let priced = pools.iter().filter(|it| !it.unpriced);
-    for (priced, class) in priced.flat_map(|it| it.pool.classes.iter().map(move |class| (it, class))) {
-        let (pool, prices) = (&priced.pool, priced.price_of(&class.name));
+    let classes = priced.flat_map(|it| it.pool.classes.iter().map(move |class| (it, class)));
+    let milli_of = |class: &ClassView| request.map_or(class.per_server.chip_milli.min(1000), ChipRequest::chip_milli);
+    let suits = |class: &ClassView| {
+        class.per_server.chip_milli >= milli_of(class).max(1)
+            && (model.is_none() || models.contains(&class.chip_model.as_deref().unwrap_or_default()))
+            && kind.is_none_or(|kind| class.chip_kind.as_deref() == Some(kind.code()))
+    };
+    let classes: Vec<_> = classes.filter(|(_, class)| suits(class)).collect();
+    let mut rows = Vec::new();
+    for &(priced, class) in &classes {
+        let (pool, prices, milli) = (&priced.pool, priced.price_of(&class.name), milli_of(class));
         let (code, each) = (class.chip_model.as_deref().unwrap_or_default(), &class.per_server);
-        let milli = request.map_or(each.chip_milli.min(1000), ChipRequest::chip_milli);
-        if each.chip_milli < milli.max(1)
-            || model.is_some() && !models.contains(&code)
-            || kind.is_some_and(|kind| class.chip_kind.as_deref() != Some(kind.code()))
-        {
-            continue;
-        }
+        let peers = classes.iter().filter(|(_, other)| request.is_some() || other.chip_model == class.chip_model);
+        let size = default_size(peers.map(|(_, other)| server_of(other)), milli);
         let chip = dictionary.chips.get(code);
         let (name, memory) = chip.map_or((code, None), |chip| (chip.code.name.as_str(), chip.memory_bytes));
-        let micro = hourly_micro(&prices, class, milli);
+        let micro = class_price(&prices).hour_micro(&server_of(class), &size);
         let by_chip = prices.server_hour_micro.saturating_mul(1000).div_ceil(each.chip_milli);
         let row = json!({
             "model": name, "code": code, "region": pool.region, "pool": pool.name, "class": class.name,
@@ -101,16 +106,18 @@ fn gigabytes(bytes: u64) -> String {
     format!("{} GB", if bytes.is_multiple_of(1 << 30) { bytes >> 30 } else { bytes / 1_000_000_000 })
 }
 
-/// The price of `milli` thousandths of a chip with their share of the server.
-fn hourly_micro(prices: &ClassPriceView, class: &ClassView, milli: u64) -> u64 {
-    let each = &class.per_server;
-    let cost = |amount: u64, unit: u128, micro: u64| u128::from(amount) * u128::from(micro) / unit;
-    let server = u128::from(prices.server_hour_micro)
-        + cost(each.storage_bytes, 1 << 40, prices.storage_tib_hour_micro)
-        + cost(each.chip_milli, 1000, prices.chip_hour_micro)
-        + cost(each.cpu_milli, 1000, prices.cpu_core_hour_micro)
-        + cost(each.memory_bytes, 1 << 30, prices.memory_gib_hour_micro);
-    u64::try_from(server.saturating_mul(milli.into()) / u128::from(each.chip_milli)).unwrap_or(u64::MAX)
+fn server_of(class: &ClassView) -> Quantity {
+    let QuantityView { cpu_milli, memory_bytes, storage_bytes, chip_milli } = class.per_server;
+    Quantity { cpu_milli, memory_bytes, storage_bytes, chip_milli }
+}
+
+fn class_price(view: &ClassPriceView) -> ClassPrice {
+    let ClassPriceView { cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro, .. } = *view;
+    let units = PriceList { currency: String::new(), cpu_core_hour_micro, memory_gib_hour_micro, chip_hour_micro };
+    let mut price = ClassPrice::from(&units);
+    price.server_hour_micro = view.server_hour_micro;
+    price.storage_tib_hour_micro = view.storage_tib_hour_micro;
+    price
 }
 
 fn start(pool: &PoolView, class: &ClassView, milli: u64) -> String {
@@ -150,5 +157,20 @@ mod tests {
         assert_eq!(list("h800:4").unwrap(), "dalian 80 GB queued 91.52 CNY, beijing 80 GB now 131.52 CNY");
         assert_eq!(["H800:9", "A100", "NPU:1"].map(|chips| list(chips).unwrap()), [""; 3]);
         assert_eq!(["Z9000", "H800:0"].map(list), [None, None]);
+    }
+
+    #[test]
+    fn the_price_is_for_the_amounts_that_a_task_gets_by_default() {
+        let pool = |cores: u64| -> PoolView {
+            crate::tests::complete(json!({
+                "currency": "CNY", "chip_hour_micro": 20_000_000, "cpu_core_hour_micro": 100_000,
+                "classes": [{
+                    "chip_model": "NVH800S80", "per_server": { "chip_milli": 8000, "cpu_milli": cores * 1000 },
+                }],
+            }))
+        };
+        // The smaller server has 12.5 cores for each chip, so a task gets 12 on either.
+        let rows = rows(&[pool(100), pool(128)].map(PricedPool::from), &Dictionary::latest(), None).unwrap();
+        assert_eq!(rows.iter().map(|row| text_at(row, "price")).collect::<Vec<_>>(), ["21.20 CNY"; 2]);
     }
 }

@@ -118,6 +118,7 @@ pub use negotiator::Negotiator;
 pub use origin::OriginStats;
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
+pub use origin::sizing::amounts::default_size;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
 pub use origin::starts::{StartComparison, StartOption};
 pub use origin::task::Expected;

@@ -35,7 +35,7 @@ pub(crate) mod queueing;
 mod round;
 mod running;
 mod seeking;
-mod sizing;
+pub(super) mod sizing;
 pub(crate) mod spending;
 mod spread;
 pub(super) mod starts;

@@ -1,8 +1,10 @@
 //! Arithmetic on default amounts. Results are rounded down, so that all shares of a server fit it together.
 
 use crate::negotiation::amount::most;
+use crate::negotiation::capacity::least;
 use crate::negotiation::region::Wanted;
 use cpi::resource::{GIB, Quantity};
+use cpi::task::Resources;
 
 /// Rounds to whole cores, 256 MiB of memory and whole GiB of storage.
 fn rounded(cpu_milli: u64, memory_bytes: u64, storage_bytes: u64) -> Quantity {
@@ -22,6 +24,13 @@ fn scaled(amount: u64, part: u64, whole: u64) -> u64 {
 pub(super) fn share(capacity: &Quantity, chip_milli: u64) -> Quantity {
     let part = |amount| scaled(amount, chip_milli, capacity.chip_milli.max(chip_milli));
     rounded(part(capacity.cpu_milli), part(capacity.memory_bytes), part(capacity.storage_bytes))
+}
+
+/// What a task that names only its chips gets while the `servers` that suit it are idle: its smallest share of one.
+pub fn default_size(servers: impl Iterator<Item = Quantity>, chip_milli: u64) -> Quantity {
+    let smallest = servers.map(|server| share(&server, chip_milli)).reduce(|a, b| least(&a, &b));
+    let floor = Resources::default().need(None).unwrap_or_default();
+    Quantity { chip_milli, ..most(&smallest.unwrap_or(floor), &floor) }
 }
 
 /// Divides cores, memory and storage.

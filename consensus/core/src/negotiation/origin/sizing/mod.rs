@@ -4,7 +4,7 @@
 //! stored as the task's need. A task is admitted and waits with its floor. Each round asks for as much of the ceiling as
 //! is available then. The document never changes, because a provider takes the amounts from the need.
 
-mod amounts;
+pub(in crate::negotiation) mod amounts;
 mod shares;
 
 use super::task::Task;
