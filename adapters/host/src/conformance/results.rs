@@ -240,8 +240,10 @@ fn section(results: &BackendResults, exceptions: &Exceptions) -> String {
         (Some(_), None) => "**failed**".to_owned(),
     };
     text.push_str("| case | outcome |\n|---|---|\n");
-    for case in cases.iter().filter(|case| case.chip.is_none() && outcome(case) != "held") {
-        let _ = writeln!(text, "| {} | {} |", describe(&case.case), outcome(case));
+    let listed: Vec<&CaseRecord> = cases.iter().filter(|case| case.chip.is_none() && outcome(case) != "held").collect();
+    for alike in listed.chunk_by(|a, b| outcome(a) == outcome(b)) {
+        let names: Vec<_> = alike.iter().map(|case| describe(&case.case)).collect();
+        let _ = writeln!(text, "| {} | {} |", names.join("; "), outcome(alike[0]));
     }
     let of_chips: Vec<&CaseRecord> = cases.iter().filter(|case| case.chip.is_some()).collect();
     if of_chips.iter().any(|case| outcome(case) != "held") {
