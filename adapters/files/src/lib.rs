@@ -10,6 +10,7 @@ pub mod chunks;
 pub mod folder;
 pub mod limits;
 pub mod log;
+pub mod mirror;
 pub mod outputs;
 pub mod ranks;
 pub mod remote;

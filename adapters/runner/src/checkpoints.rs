@@ -69,6 +69,7 @@ impl Draft {
         let source = folder.0.join(format!("checkpoint-{}.tar", end.sequence));
         self.file.sync_data()?;
         std::fs::rename(&self.path, &source)?;
+        adapter_files::mirror::flush(&source)?;
         let found = CheckpointFound { sequence: end.sequence, source, digest, size_bytes: self.length };
         replace_file(&folder.0.join(LATEST), &serde_json::to_vec(&found)?)?;
         // Keep the previous checkpoint, because a reader may just have been given its path.

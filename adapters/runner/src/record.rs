@@ -19,6 +19,7 @@ use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
 use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::{key_of, name_of};
 use adapter_files::log::{self, Part};
+use adapter_files::mirror;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -133,17 +134,17 @@ impl GatewayFolder {
     }
 
     pub fn mark_submitted(&self) -> io::Result<()> {
-        File::create(self.0.join(SUBMITTED)).map(drop)
+        write_mirrored(&self.0.join(SUBMITTED), "")
     }
 
     /// Records `instance` as the owner. An interrupted write leaves an empty file, which means no owner.
     pub fn bind(&self, instance: &str) -> io::Result<()> {
-        std::fs::write(self.0.join(RUNNER), instance)
+        write_mirrored(&self.0.join(RUNNER), instance)
     }
 
     /// Records that all ranks have connected, and rank 0's address.
     pub fn mark_begun(&self, address: &str) -> io::Result<()> {
-        std::fs::write(self.0.join(BEGUN), address)
+        write_mirrored(&self.0.join(BEGUN), address)
     }
 
     pub fn output(&self, index: usize) -> PathBuf {
@@ -169,6 +170,8 @@ impl GatewayFolder {
         for output in &end.outputs {
             File::open(&output.source)?.sync_data()?;
         }
+        // A standby must not get the result before the outputs.
+        mirror::flush(&self.0)?;
         write_synced(&self.0.join(name), end)
     }
 
@@ -228,7 +231,13 @@ pub(super) fn is_half(error: &io::Error) -> bool {
 fn write_synced<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(&serde_json::to_vec(value).map_err(invalid)?)?;
-    file.sync_all()
+    file.sync_all()?;
+    mirror::flush(path)
+}
+
+fn write_mirrored(path: &Path, text: &str) -> io::Result<()> {
+    std::fs::write(path, text)?;
+    mirror::flush(path)
 }
 
 fn invalid(error: serde_json::Error) -> io::Error {

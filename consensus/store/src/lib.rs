@@ -10,6 +10,7 @@ mod error;
 mod log;
 mod options;
 mod records;
+mod replica;
 mod state;
 mod sync;
 
@@ -17,4 +18,5 @@ pub use damage::DamagedRow;
 pub use error::StoreError;
 pub use log::{LogDb, LogMark};
 pub use records::{RecordBatch, Records, Table};
+pub use replica::Replica;
 pub use state::{Checkpoint, CheckpointFile, StateDb, StateReader};

@@ -2,11 +2,12 @@
 //! key.
 
 use crate::damage::{Damage, DamagedRow};
+use crate::replica::{Replica, ReplicaSlot};
 use crate::sync::Syncer;
 use crate::{StoreError, options};
-use rocksdb::{DB, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -24,6 +25,11 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
+    /// A batch as a [`Replica`] received it.
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        Self { batch: WriteBatch::from_data(bytes) }
+    }
+
     /// Sets `key` of `table`.
     pub fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.batch.put(full_key(table, key), value);
@@ -69,6 +75,7 @@ struct Inner {
     db: Arc<DB>,
     path: PathBuf,
     damage: Damage,
+    replica: ReplicaSlot,
 }
 
 impl Records {
@@ -79,8 +86,9 @@ impl Records {
     /// corruption other than a torn tail.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let db = Arc::new(options::open(path, &options::options())?);
-        let syncer = Syncer::start("records-sync", db.clone(), path.to_owned())?;
-        Ok(Self { inner: Arc::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default() }) })
+        let replica = ReplicaSlot::default();
+        let syncer = Syncer::start_replicated("records-sync", db.clone(), path.to_owned(), replica.clone())?;
+        Ok(Self { inner: Arc::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica }) })
     }
 
     /// Writes `batch`. It is readable immediately, and the receiver resolves once it is on disk. Batches become durable
@@ -110,10 +118,48 @@ impl Records {
         if self.inner.syncer.has_failed() {
             return durable(Err(StoreError::Stopped));
         }
-        match self.inner.db.write(batch.batch) {
+        match self.write_unsynced(batch) {
             Ok(()) => self.inner.syncer.after_sync_within(delay, durable),
-            Err(error) => durable(Err(self.failed(&error))),
+            Err(error) => durable(Err(error)),
         }
+    }
+
+    /// Writes `batch`, which becomes durable with the next write that is synced.
+    pub fn write_unsynced(&self, batch: RecordBatch) -> Result<(), StoreError> {
+        let write = |batch: RecordBatch| self.inner.db.write(batch.batch).map_err(|error| self.failed(&error));
+        let shared = self.inner.replica.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(replica) = shared.clone() else { return write(batch) };
+        drop(shared);
+        let bytes = batch.batch.data().to_vec();
+        let _order = self.inner.replica.write().unwrap_or_else(PoisonError::into_inner);
+        write(batch)?;
+        replica.written(bytes);
+        Ok(())
+    }
+
+    /// Passes all later writes to `replica`.
+    pub fn replicate_to(&self, replica: Arc<dyn Replica>) {
+        *self.inner.replica.write().unwrap_or_else(PoisonError::into_inner) = Some(replica);
+    }
+
+    /// Passes about `bytes_max` of existing rows to the replica, in order with the writes. Start with an empty `from`,
+    /// and continue with the returned one until there is none. An empty database that has applied every batch since
+    /// the first call then equals this one.
+    pub fn seed_replica(&self, from: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        let order = self.inner.replica.write().unwrap_or_else(PoisonError::into_inner);
+        let (mut batch, mut next) = (WriteBatch::default(), None);
+        for row in self.inner.db.iterator(IteratorMode::From(from, Direction::Forward)) {
+            let (key, value) = row.map_err(|error| self.failed(&error))?;
+            if batch.size_in_bytes() >= bytes_max && !batch.is_empty() {
+                next = Some(key.into_vec());
+                break;
+            }
+            batch.put(key, value);
+        }
+        if let Some(replica) = order.as_ref() {
+            replica.written(batch.data().to_vec());
+        }
+        Ok(next)
     }
 
     /// Writes `batch` and blocks until it is on disk. For start-up and tests.
@@ -121,7 +167,7 @@ impl Records {
         if self.inner.syncer.has_failed() {
             return Err(StoreError::Stopped);
         }
-        self.inner.db.write(batch.batch).map_err(|error| self.failed(&error))?;
+        self.write_unsynced(batch)?;
         self.inner.syncer.wait()
     }
 
@@ -257,6 +303,50 @@ mod tests {
         write(4, hour);
         drop(records);
         assert_eq!(durable.try_recv(), Ok((4, true)));
+    }
+
+    /// Applies batches at once, and refuses every sync after the first `syncs`.
+    struct Follower {
+        copy: Records,
+        syncs: u64,
+        tickets: std::sync::atomic::AtomicU64,
+    }
+
+    impl Replica for Follower {
+        fn written(&self, batch: Vec<u8>) {
+            self.copy.write_unsynced(RecordBatch::from_bytes(&batch)).unwrap();
+        }
+
+        fn request(&self) -> u64 {
+            self.tickets.fetch_add(1, std::sync::atomic::Ordering::Relaxed)
+        }
+
+        fn wait(&self, ticket: u64) -> Result<(), StoreError> {
+            if ticket < self.syncs { Ok(()) } else { Err(StoreError::Stopped) }
+        }
+    }
+
+    #[test]
+    fn a_replica_that_is_seeded_during_writes_becomes_equal_and_can_refuse_a_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let [records, copy] = ["a", "b"].map(|name| Records::open(&dir.path().join(name)).unwrap());
+        let mut batch = RecordBatch::default();
+        (0..200_u8).for_each(|key| batch.put(TASKS, &[key], b"old"));
+        records.write_blocking(batch).unwrap();
+        records.replicate_to(Arc::new(Follower { copy: copy.clone(), syncs: 1, tickets: 0.into() }));
+        let (mut from, mut step) = (Some(Vec::new()), 0_u8);
+        while let Some(key) = from {
+            from = records.seed_replica(&key, 64).unwrap();
+            let mut batch = RecordBatch::default();
+            batch.put(TASKS, &[step.wrapping_mul(37)], &[step]);
+            batch.delete_range(TASKS, &[step.wrapping_mul(11) % 200], &[step.wrapping_mul(11) % 200 + 2]);
+            records.write_unsynced(batch).unwrap();
+            step += 1;
+        }
+        assert!(step > 10);
+        assert_eq!(copy.scan(TASKS, b"", None, 300).unwrap(), records.scan(TASKS, b"", None, 300).unwrap());
+        assert!(records.write_blocking(RecordBatch::default()).is_ok());
+        assert!(matches!(records.write_blocking(RecordBatch::default()), Err(StoreError::Stopped)));
     }
 
     #[test]

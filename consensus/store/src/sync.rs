@@ -2,11 +2,12 @@
 //! that is not urgent starts no sync before its deadline, so that it usually shares the sync of a later write.
 
 use crate::StoreError;
+use crate::replica::ReplicaSlot;
 use rocksdb::DB;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,11 @@ pub(super) struct Syncer {
 impl Syncer {
     /// Starts the thread for `db`, whose folder is `path`.
     pub fn start(name: &str, db: Arc<DB>, path: PathBuf) -> Result<Self, StoreError> {
+        Self::start_replicated(name, db, path, ReplicaSlot::default())
+    }
+
+    /// Like [`Syncer::start`]. Each sync also waits for the replica in `slot`, which syncs concurrently.
+    pub fn start_replicated(name: &str, db: Arc<DB>, path: PathBuf, slot: ReplicaSlot) -> Result<Self, StoreError> {
         let (waiters, inbox) = sync_channel::<Waiter>(WAITING_MAX);
         let failed = Arc::new(AtomicBool::new(false));
         let flag = failed.clone();
@@ -41,7 +47,10 @@ impl Syncer {
                 move || {
                     let sync = || {
                         syncs.fetch_add(1, Ordering::Relaxed);
-                        db.flush_wal(true).map_err(|error| StoreError::rocks(&path, &error))
+                        let replica = slot.read().unwrap_or_else(PoisonError::into_inner).clone();
+                        let requested = replica.map(|replica| (replica.request(), replica));
+                        db.flush_wal(true).map_err(|error| StoreError::rocks(&path, &error))?;
+                        requested.map_or(Ok(()), |(ticket, replica)| replica.wait(ticket))
                     };
                     run(sync, &path, &inbox, &flag);
                 }

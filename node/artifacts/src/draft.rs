@@ -217,6 +217,7 @@ impl Draft {
         }
         // If the artifact is already stored, just restart its grace period.
         if store.touch(&digest) {
+            store.await_standby(&digest)?;
             return Ok(stored);
         }
         self.write_piece(true)?;
@@ -228,6 +229,7 @@ impl Draft {
             let _ = std::fs::remove_file(&path);
             PutError::disk(error)
         })?;
+        store.await_standby(&digest)?;
         Ok(stored)
     }
 

@@ -84,6 +84,7 @@ impl ArtifactStore {
             if found != expected {
                 return Err(PutError::Mismatch { found, expected });
             }
+            self.await_standby(&expected)?;
             return Ok(Stored { digest: expected, size_bytes });
         }
         let bytes = file.metadata().map_err(PutError::Source)?.len();
@@ -96,6 +97,11 @@ impl ArtifactStore {
         let mut draft = self.draft()?;
         each_chunk(&mut file, |chunk| draft.write(chunk, object_bytes_max.min(left)))?;
         draft.finish(self, Some(expected))
+    }
+
+    /// Blocks until the region's standby, if there is one, has the artifact too.
+    pub(super) fn await_standby(&self, digest: &ContentDigest) -> Result<(), PutError> {
+        adapter_files::mirror::flush(&self.path(digest)).map_err(PutError::Disk)
     }
 
     fn draft(&self) -> Result<Draft, PutError> {

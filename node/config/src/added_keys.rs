@@ -20,6 +20,8 @@ pub struct AddedKeys {
     pub models: crate::ModelsSection,
     /// `[gateway]`.
     pub gateway: crate::ServiceGatewaySection,
+    /// `[standby]`.
+    pub standby: crate::StandbySection,
     /// The pools whose servers with chips take only tasks with chips.
     pub require_chips: BTreeSet<String>,
     /// `[adapters.local.devices]`.

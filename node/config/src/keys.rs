@@ -104,6 +104,7 @@ impl KeyTree {
         root.insert(crate::transfers::KEY.to_owned(), Self::Leaf);
         root.insert(crate::models::KEY.to_owned(), Self::Leaf);
         root.insert(crate::gateway::KEY.to_owned(), Self::Leaf);
+        root.insert(crate::standby::KEY.to_owned(), Self::Leaf);
         let schema = schemars::schema_for!(PoolSpec).to_value();
         let mut pool = Self::of_schema(&schema, &schema);
         if let Self::Table(keys) = &mut pool {

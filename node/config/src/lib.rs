@@ -30,6 +30,7 @@ mod print;
 mod probes;
 mod section;
 mod sections;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -64,6 +65,7 @@ pub use sections::{
     ArtifactsConfig, DataConfig, HttpConfig, LogConfig, LogFormat, MeshConfig, NodeSection, RegionConfig,
     RegistryConfig,
 };
+pub use standby::StandbySection;
 pub use text::decode_text;
 pub use tickets::TicketsSection;
 pub use traces::TracesSection;

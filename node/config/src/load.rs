@@ -74,6 +74,7 @@ impl ConfigLoader {
         let mut transfers = None;
         let mut models = None;
         let mut gateway = None;
+        let mut standby = None;
         let mut allow_root = Vec::new();
         let mut text = String::new();
         let (mut networks, mut chip_names, mut require_chips) = (Vec::new(), Vec::new(), Vec::new());
@@ -98,6 +99,7 @@ impl ConfigLoader {
             transfers = values.remove(crate::transfers::KEY);
             models = values.remove(crate::models::KEY);
             gateway = values.remove(crate::gateway::KEY);
+            standby = values.remove(crate::standby::KEY);
             allow_root = crate::pool_keys::take(&mut values, crate::allow_root::KEY);
             networks = crate::pool_keys::take(&mut values, crate::pool_network::KEY);
             chip_names = crate::pool_keys::take(&mut values, crate::chip_names::KEY);
@@ -113,6 +115,7 @@ impl ConfigLoader {
             if crate::transfers::set(&mut transfers, &key, value)
                 || crate::models::set(&mut models, &key, value)
                 || crate::gateway::set(&mut gateway, &key, value)
+                || crate::standby::set(&mut standby, &key, value)
             {
                 continue;
             }
@@ -123,6 +126,7 @@ impl ConfigLoader {
                 Some((key, value)) if crate::transfers::set(&mut transfers, key, value) => {}
                 Some((key, value)) if crate::models::set(&mut models, key, value) => {}
                 Some((key, value)) if crate::gateway::set(&mut gateway, key, value) => {}
+                Some((key, value)) if crate::standby::set(&mut standby, key, value) => {}
                 Some((key, value)) => {
                     figment = set(figment, format!("--set {key}"), key, value, &tree, &mut problems);
                 }
@@ -157,6 +161,7 @@ impl ConfigLoader {
             .chain(crate::transfers::apply(transfers, &mut loaded.added.transfers))
             .chain(crate::models::apply(models, &mut loaded.added.models))
             .chain(crate::gateway::apply(gateway, &mut loaded.added.gateway))
+            .chain(crate::standby::apply(standby, &mut loaded.added.standby))
             .chain(crate::allow_root::apply(allow_root, &loaded.config, &mut loaded.added.allow_root))
             .chain(crate::chip_names::apply(chip_names, &mut loaded.config))
             .chain(loaded.added.apply(require_chips))

@@ -47,6 +47,7 @@ impl NodeConfig {
             + &crate::transfers::to_toml(&added.transfers)
             + &crate::models::to_toml(&added.models)
             + &crate::gateway::to_toml(&added.gateway)
+            + &crate::standby::to_toml(&added.standby)
             + &crate::local_devices::to_toml(&added.local_devices)
     }
 }

@@ -127,6 +127,13 @@ pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
         }
         text => out.push_str(text),
     }
+    match crate::standby::to_toml(&loaded.added_keys().standby).as_str() {
+        "" if detail == Detail::Documented => {
+            out.push('\n');
+            example(&mut out, crate::standby::EXAMPLE);
+        }
+        text => out.push_str(text),
+    }
     match crate::local_devices::to_toml(&loaded.added_keys().local_devices).as_str() {
         "" if detail == Detail::Documented => {
             out.push('\n');
