@@ -266,6 +266,8 @@ tables! {
     TASK_NOTIFICATIONS = 0xb1;
     /// One summary for each task, for lists.
     TASK_SUMMARIES = b'S';
+    /// What lists filter this origin's closed tasks by. Missing rows are rebuilt at the start.
+    TASK_LABELS = 0x96;
     /// Leases that this region granted as a provider.
     LEASES = b'L';
     /// Idempotency keys of submissions.

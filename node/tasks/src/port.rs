@@ -96,7 +96,7 @@ impl Tasks {
     /// Wraps `service` and spawns a task that renders events for subscribers until `stop` is cancelled.
     pub fn start(service: Arc<TaskService>, stop: CancellationToken) -> Self {
         let events = broadcast::channel(EVENTS_LAG_MAX).0;
-        let (sender, loading) = (events.clone(), stop.clone());
+        let sender = events.clone();
         let mut watch = service.watch();
         background::spawn("deferred_tasks", crate::service::deferred::driver::run(Arc::clone(&service), stop.clone()));
         let shown = Arc::clone(&service);
@@ -111,13 +111,6 @@ impl Tasks {
                     Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
                     Err(broadcast::error::RecvError::Closed) => return,
                 }
-            }
-        });
-        // Load the stored tasks' labels now, so that the first search is quick.
-        let stored = Arc::clone(&service);
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = stored.read_model().search(|_| !loading.is_cancelled(), |_, _, _| ()) {
-                tracing::warn!(%error, "failed to index the stored tasks");
             }
         });
         Self { service, events }

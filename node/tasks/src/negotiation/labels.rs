@@ -1,13 +1,14 @@
 //! The attributes by which task lists are filtered. They are kept in memory, so that a search reads no rows.
+//! Those of closed tasks are also stored, so that a start loads them with one scan.
 
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The searchable attributes of one of this origin's tasks.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Labels {
     pub name: Box<str>,
     /// The stored form of its `Owner`.
@@ -18,7 +19,7 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    pub(super) fn of(record: &TaskRecord, custody: &CustodyRecord) -> Self {
+    pub(crate) fn of(record: &TaskRecord, custody: &CustodyRecord) -> Self {
         #[derive(Default, Deserialize)]
         struct Named {
             name: Box<str>,

@@ -80,7 +80,7 @@ impl TaskEntry {
 struct Inner {
     tasks: BTreeMap<TaskId, TaskEntry>,
     index: TaskIndex,
-    /// The labels of the tasks in `index`. Those of tasks from before a restart are loaded by the first search.
+    /// The labels of the tasks in `index`.
     labels: BTreeMap<TaskId, Labels>,
     /// Tasks of other origins for which this node is a custodian. They can be read by id but are never listed.
     kept: BTreeSet<TaskId>,
@@ -159,7 +159,13 @@ impl TaskReadModel {
         self.records.each_kept(|id| {
             inner.kept.insert(id);
         })?;
-        self.records.each_summary(|id, summary| inner.place(id, None, summary.state))
+        let mut own = Vec::new();
+        self.records.each_summary(|id, summary| {
+            inner.place(id, None, summary.state);
+            own.extend((!inner.kept.contains(&id)).then_some(id));
+        })?;
+        inner.labels = self.records.restore_labels(&own)?;
+        Ok(())
     }
 
     /// Adds an open task that was read from disk.
@@ -169,6 +175,9 @@ impl TaskReadModel {
         let mut inner = self.write();
         inner.summaries.insert(record.task, summary.clone());
         inner.place(record.task, None, summary.state);
+        if !inner.kept.contains(&record.task) {
+            inner.labels.insert(record.task, Labels::of(record, custody));
+        }
         let durability = custody.quorum().durability();
         let (kept, held) = (Arc::new(record.clone()), Arc::new(custody.clone()));
         let task = TaskEntry { record: kept, custody: held, summary, durability, past_runs, copies: BTreeSet::new() };
@@ -210,6 +219,11 @@ impl TaskReadModel {
                     if (summary.events, summary.state) != (custody.events, custody.state) || custody.closed {
                         follow(summary, custody);
                         touched.insert(custody.task);
+                    }
+                    if custody.closed && !inner.kept.contains(&custody.task) {
+                        let provider = provider_of(custody);
+                        let labels = inner.labels.get(&custody.task).map(|it| Labels { provider, ..it.clone() });
+                        TaskRecords::set_labels(batch, custody.task, labels.as_ref());
                     }
                 }
                 _ => {}
@@ -453,44 +467,22 @@ impl TaskReadModel {
     }
 
     /// Visits this origin's tasks whose state matches `wanted`, newest first. `visit` runs under the lock. Blocking.
-    pub(crate) fn search(
-        &self,
-        wanted: impl Fn(TaskState) -> bool,
-        mut visit: impl FnMut(TaskId, TaskState, &Labels),
-    ) -> Result<(), TaskRecordsError> {
+    pub(crate) fn search(&self, wanted: impl Fn(TaskState) -> bool, mut visit: impl FnMut(TaskId, TaskState, &Labels)) {
         let mut before = None;
         loop {
-            let batch = self.read().index.page_with_states(&wanted, before, SEARCH_BATCH);
-            let Some((oldest, _)) = batch.last() else { return Ok(()) };
-            before = Some(*oldest);
-            self.load_labels(batch.iter().map(|(id, _)| *id))?;
             let inner = self.read();
+            let batch = inner.index.page_with_states(&wanted, before, SEARCH_BATCH);
+            let (Some(&(newest, _)), Some(&(oldest, _))) = (batch.first(), batch.last()) else { return };
+            before = Some(oldest);
+            // Both are sorted, so one pass joins them.
+            let mut known = inner.labels.range(oldest..=newest).rev().peekable();
             for (id, state) in batch {
-                // The task may have been removed since the index was read.
-                if let Some(labels) = inner.labels.get(&id) {
+                while known.next_if(|(other, _)| **other > id).is_some() {}
+                if let Some((_, labels)) = known.next_if(|(other, _)| **other == id) {
                     visit(id, state, labels);
                 }
             }
         }
-    }
-
-    /// Reads from disk the labels that are not in memory yet.
-    fn load_labels(&self, ids: impl Iterator<Item = TaskId>) -> Result<(), TaskRecordsError> {
-        let missing: Vec<TaskId> = {
-            let inner = self.read();
-            ids.filter(|id| !inner.labels.contains_key(id)).collect()
-        };
-        for id in missing {
-            let (Some(record), Some(custody)) = (self.records.task(id)?, self.records.custody(id)?) else { continue };
-            let mut labels = Labels::of(&record, &custody);
-            let mut inner = self.write();
-            // An open task may have been placed since its rows were read.
-            if let Some(task) = inner.tasks.get(&id) {
-                labels.provider = provider_of(&task.custody);
-            }
-            inner.labels.insert(id, labels);
-        }
-        Ok(())
     }
 
     /// Returns ids older than `before`, newest first, including tasks stored for other origins.

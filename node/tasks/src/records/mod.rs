@@ -6,6 +6,7 @@
 
 mod checkpoints;
 mod extensions;
+mod labels;
 mod log_copies;
 pub(crate) mod quotas;
 pub mod recovery;

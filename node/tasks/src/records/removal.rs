@@ -57,6 +57,7 @@ impl TaskRecords {
         TASKS.delete(batch, id);
         CUSTODY.delete(batch, id);
         SUMMARIES.delete(batch, id);
+        super::labels::LABELS.delete(batch, id);
         OPEN.delete(batch, id);
         KEPT.delete(batch, id);
         CHECKPOINTS.delete(batch, id);

@@ -99,11 +99,12 @@ impl TaskService {
             let elements = self.deferred().read(array, |task| task.array.is_some().then(|| task.created())).flatten();
             let elements = elements.ok_or_else(|| TaskError::Unnamed(format!("task {array} is not an array")))?;
             let elements: BTreeSet<TaskId> = elements.into_iter().map(|(_, id)| id).collect();
-            return Ok(self.read_model().search(wanted, |id, state, labels| {
+            self.read_model().search(wanted, |id, state, labels| {
                 if elements.contains(&id) {
                     visit(id, state, labels);
                 }
-            })?);
+            });
+            return Ok(());
         }
         self.deferred().each(|task| {
             let (row, state) = (&task.row, task.schedule.state());
@@ -113,11 +114,12 @@ impl TaskService {
             }
         });
         let elements = self.deferred().elements();
-        Ok(self.read_model().search(wanted, |id, state, labels| {
+        self.read_model().search(wanted, |id, state, labels| {
             if !elements.contains(id) {
                 visit(id, state, labels);
             }
-        })?)
+        });
+        Ok(())
     }
 
     /// Runs a blocking read off the async threads.

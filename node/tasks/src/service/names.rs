@@ -146,7 +146,7 @@ impl Search<'_> {
             |id, _, labels| {
                 is_done.set(is_done.get() || Some(id) < named.get() || visit(id, &labels.name, &labels.principal))
             },
-        )?;
+        );
         if named.get().is_some() || candidates.len() <= 1 {
             return Ok(named.get().or(candidates.pop_first()));
         }

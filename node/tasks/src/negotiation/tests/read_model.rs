@@ -314,3 +314,60 @@ fn an_element_with_outputs_is_kept_until_the_results_of_its_array_expire() {
     let removed = [10_999, 11_000].map(|now| sweep(&read_model, &store, retention, now).unwrap().removed);
     assert_eq!(removed, [0, 1]);
 }
+
+#[test]
+fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
+    use crate::negotiation::labels::Labels;
+    use consensus_core::custody::CustodyRecord;
+    use consensus_core::negotiation::{Record, TaskRecord};
+    use consensus_core::time::Timestamp;
+    use consensus_store::RecordBatch;
+    use cpi::ids::TaskId;
+    use node_storage::tables::TASK_LABELS;
+    let dir = tempfile::tempdir().unwrap();
+    let records = TaskRecords::new(Records::open(dir.path()).unwrap());
+    let read_model = TaskReadModel::new(records.clone());
+    let write = |record: Record| {
+        let (mut batch, rows) = (RecordBatch::default(), vec![record]);
+        TaskRecords::put(&mut batch, &rows[0]);
+        read_model.summarise(&mut batch, &rows);
+        records.records().write_blocking(batch).unwrap();
+        read_model.show(rows);
+    };
+    for number in [2, 4, 6, 8] {
+        let Submission { document, need, .. } = submission(1);
+        let (task, principal) = (TaskId([number; 16]), format!("user{number}"));
+        let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: Timestamp(1) };
+        write(Record::Task(Arc::new(record)));
+        let state = if number == 6 { TaskState::Running } else { TaskState::Failed };
+        let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
+        write(Record::Custody(Arc::new(CustodyRecord { closed: state.is_ended(), state, ..custody })));
+    }
+    let found = |read_model: &TaskReadModel, wanted: fn(TaskState) -> bool| {
+        let mut found: Vec<(u8, Labels)> = Vec::new();
+        read_model.search(wanted, |id, _, labels| found.push((id.0[0], labels.clone())));
+        found
+    };
+    let restarted = || {
+        let restarted = TaskReadModel::new(records.clone());
+        restarted.restore_index().unwrap();
+        found(&restarted, |_| true)
+    };
+    let stored = || -> Vec<u8> {
+        records.records().scan(TASK_LABELS, &[], None, 10).unwrap().into_iter().map(|(key, _)| key[0]).collect()
+    };
+    let (all, ended) = (found(&read_model, |_| true), found(&read_model, TaskState::is_ended));
+    assert_eq!(ended.iter().map(|(_, labels)| &*labels.principal).collect::<Vec<_>>(), ["user8", "user4", "user2"]);
+    assert_eq!((all.len(), stored()), (4, vec![2, 4, 8]));
+    assert_eq!(restarted(), all);
+
+    // An earlier release closed one task and removed two.
+    let mut batch = RecordBatch::default();
+    TaskRecords::set_labels(&mut batch, TaskId([4; 16]), None);
+    for number in [3, 9] {
+        TaskRecords::set_labels(&mut batch, TaskId([number; 16]), Some(&all[0].1));
+    }
+    records.records().write_blocking(batch).unwrap();
+    assert_eq!(restarted(), all);
+    assert_eq!(stored(), [2, 4, 8]);
+}
