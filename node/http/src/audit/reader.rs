@@ -75,13 +75,16 @@ impl LogFile {
 
     /// Like [`Self::lines`], but backwards from the offset `end`, and with the offset of each line.
     pub fn lines_before(&self, mut end: u64, mut visit: impl FnMut(u64, &[u8]) -> bool) -> io::Result<bool> {
+        let mut chunk = Vec::new();
         while end > 0 {
             let start = end.saturating_sub(LINE_BYTES_MAX);
-            let mut chunk = vec![0; (end - start) as usize];
+            chunk.resize((end - start) as usize, 0);
             self.file.read_exact_at(&mut chunk, start)?;
-            let first_break = chunk[..chunk.len() - 1].iter().position(|byte| *byte == b'\n');
-            let whole = &chunk[first_break.filter(|_| start > 0).map_or(0, |at| at + 1)..];
-            for line in whole.split_inclusive(|byte| *byte == b'\n').rev() {
+            let first_break = memchr::memchr(b'\n', &chunk[..chunk.len() - 1]);
+            let mut rest = &chunk[first_break.filter(|_| start > 0).map_or(0, |at| at + 1)..];
+            while let Some((_, head)) = rest.split_last() {
+                let (earlier, line) = rest.split_at(memchr::memrchr(b'\n', head).map_or(0, |at| at + 1));
+                rest = earlier;
                 end -= line.len() as u64;
                 if !visit(end, line) {
                     return Ok(false);
