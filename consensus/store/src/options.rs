@@ -1,29 +1,27 @@
-//! RocksDB tuning. Buffers are small, so that an idle node with all three databases stays well under 150 MiB.
+//! RocksDB tuning. The databases of a process share one block cache.
 
 use crate::StoreError;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Options};
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// Bytes of one memtable. Larger ones flush less often and hold more memory.
 const WRITE_BUFFER_BYTES: usize = 8 << 20;
 /// Bytes of one memtable of the registry's state. Its keys are hashes, so each compaction of level 0 rewrites the whole
 /// next level; larger memtables make those compactions rarer.
 const STATE_WRITE_BUFFER_BYTES: usize = 32 << 20;
-/// Bytes of the block cache of one database.
+/// Bytes of the block cache, unless the registry's state is configured to have more.
 const BLOCK_CACHE_BYTES: usize = 16 << 20;
 /// Fraction of a memtable used for its Bloom filter: about 30 bits per key.
 const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 /// Files kept open by one database.
 const OPEN_FILES_MAX: i32 = 128;
 
-pub(super) fn options() -> Options {
-    with_cache(BLOCK_CACHE_BYTES)
-}
+static BLOCK_CACHE: LazyLock<Cache> = LazyLock::new(|| Cache::new_lru_cache(BLOCK_CACHE_BYTES));
 
-/// As [`options`], with a block cache of `bytes`.
-pub(super) fn with_cache(bytes: usize) -> Options {
+pub(super) fn options() -> Options {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(bytes));
+    table.set_block_cache(&BLOCK_CACHE);
     table.set_bloom_filter(10.0, false);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
@@ -63,10 +61,11 @@ pub(super) fn log() -> Options {
     options
 }
 
-/// Options for the registry's state, with a block cache and a row cache of `bytes` each. Most lookups before a write
-/// miss, so memtables get Bloom filters too. The first two levels are compacted again soon and stay uncompressed.
+/// Options for the registry's state, with a row cache of `bytes`; the block cache grows to as much. Most lookups before a
+/// write miss, so memtables get Bloom filters too. The first two levels are compacted again soon and stay uncompressed.
 pub(super) fn state(bytes: usize) -> Options {
-    let mut options = with_cache(bytes);
+    Cache::clone(&BLOCK_CACHE).set_capacity(bytes.max(BLOCK_CACHE_BYTES));
+    let mut options = options();
     options.set_write_buffer_size(STATE_WRITE_BUFFER_BYTES);
     // Resolving an identifier reads one row; a row cache hit skips the index, filter and block lookups.
     options.set_row_cache(&Cache::new_lru_cache(bytes));

@@ -105,7 +105,7 @@ impl Alerts {
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = node_telemetry::background::pause(POLL_INTERVAL) => {}
                 Some(queue) = sending.next() => {
                     let queue: Queue = queue?;
                     queues.remove(&queue.name);

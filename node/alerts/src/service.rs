@@ -129,7 +129,7 @@ impl Alerts {
         }
         let flush = async {
             while !stop.is_cancelled() {
-                stop.run_until_cancelled(tokio::time::sleep(FLUSH_EVERY)).await;
+                stop.run_until_cancelled(node_telemetry::background::pause(FLUSH_EVERY)).await;
                 if let Err(error) = self.change(|_| Ok(())).await {
                     tracing::warn!(error = error.detail, "failed to store alerts");
                 }
@@ -138,7 +138,7 @@ impl Alerts {
         let deliver = async {
             while let Some(Err(error)) = stop.run_until_cancelled(self.deliver()).await {
                 tracing::warn!(%error, "failed to access the outbox of webhooks; will retry");
-                stop.run_until_cancelled(tokio::time::sleep(FLUSH_EVERY)).await;
+                stop.run_until_cancelled(node_telemetry::background::pause(FLUSH_EVERY)).await;
             }
         };
         tokio::join!(flush, deliver);

@@ -36,7 +36,7 @@ impl Credit {
                 Ok(true) => continue,
                 result => Self::warn_on("count evidence", result.map(drop)),
             }
-            tokio::time::sleep(COLLECT_EVERY).await;
+            node_telemetry::background::pause(COLLECT_EVERY).await;
         }
     }
 

@@ -77,6 +77,10 @@ impl Needs {
         Self(paths.map(|(path, item)| (path.clone(), operations(item).filter_map(declared).collect())).collect())
     }
 
+    pub fn templates(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     pub fn get(&self, method: &Method, template: &str) -> Option<Need> {
         let methods = self.0.get(template)?;
         for_method(method, |method| methods.iter().find(|(declared, _)| declared == method).map(|(_, need)| *need))

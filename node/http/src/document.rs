@@ -16,10 +16,7 @@ use utoipa::{PartialSchema as _, ToSchema as _};
 
 /// Completes the document that utoipa generated from the handlers.
 pub fn complete(mut generated: OpenApi) -> Value {
-    complete_with(&Needs::take(&mut generated), generated)
-}
-
-pub(crate) fn complete_with(needs: &Needs, generated: OpenApi) -> Value {
+    let needs = &Needs::take(&mut generated);
     let mut document = serde_json::to_value(generated).expect("a document has only plain fields");
     document["openapi"] = json!("3.1.0");
     document["info"] = json!({

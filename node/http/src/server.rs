@@ -131,9 +131,22 @@ impl HttpServer {
 
 /// Completes the OpenAPI document of `routes`, and puts the middleware in front of them.
 pub fn router(routes: OpenApiRouter<AppState>, state: AppState) -> Router {
+    let generated = routes.get_openapi().clone();
+    with_middleware(routes, Box::new(move || document::complete(generated).to_string()), state)
+}
+
+/// Like [`router`], but keeps no schemas in memory: `routes` is called again when the document is first requested.
+pub fn lazy_router(routes: fn() -> OpenApiRouter<AppState>, state: AppState) -> Router {
+    with_middleware(routes(), Box::new(move || document::complete(routes().into_openapi()).to_string()), state)
+}
+
+fn with_middleware(
+    routes: OpenApiRouter<AppState>,
+    document: Box<dyn FnOnce() -> String + Send>,
+    state: AppState,
+) -> Router {
     let (router, mut generated) = routes.split_for_parts();
-    let needs = Needs::take(&mut generated);
-    state.set_document(&document::complete_with(&needs, generated), needs);
+    state.set_routes(Needs::take(&mut generated), document);
     let middleware = axum::middleware::from_fn_with_state(state.clone(), middleware::front);
     router.fallback(no_route).layer(middleware).with_state(state)
 }

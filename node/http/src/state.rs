@@ -26,7 +26,7 @@ use node_telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -108,6 +108,9 @@ impl Services {
 #[derive(Clone)]
 pub struct AppState(Arc<Inner>);
 
+/// The OpenAPI document, which few nodes are ever asked for.
+type Document = LazyLock<String, Box<dyn FnOnce() -> String + Send>>;
+
 struct Inner {
     region: RegionName,
     source_node: HeaderValue,
@@ -123,7 +126,7 @@ struct Inner {
     writes: DefaultDirectRateLimiter,
     routes: OnceLock<BTreeMap<String, Arc<String>>>,
     needs: OnceLock<Needs>,
-    document: OnceLock<String>,
+    document: OnceLock<Document>,
     extensions: OnceLock<Extensions>,
     unmatched: Arc<String>,
 }
@@ -232,12 +235,11 @@ impl AppState {
         self.0.writes.check().is_ok()
     }
 
-    /// Stores the OpenAPI document once, and interns its route templates so that counting a request allocates nothing.
-    pub(crate) fn set_document(&self, document: &serde_json::Value, needs: Needs) {
+    /// Stores the routes' needs once, and interns their templates so that counting a request allocates nothing.
+    pub(crate) fn set_routes(&self, needs: Needs, document: Box<dyn FnOnce() -> String + Send>) {
+        let _ = self.0.routes.set(needs.templates().map(|name| (name.clone(), Arc::new(name.clone()))).collect());
         let _ = self.0.needs.set(needs);
-        let templates = document["paths"].as_object().into_iter().flat_map(|paths| paths.keys());
-        let _ = self.0.routes.set(templates.map(|name| (name.clone(), Arc::new(name.clone()))).collect());
-        let _ = self.0.document.set(document.to_string());
+        let _ = self.0.document.set(LazyLock::new(document));
     }
 
     /// What a route declares. A program that registers a released path without a declaration gets the released need.
@@ -245,9 +247,9 @@ impl AppState {
         self.0.needs.get().and_then(|needs| needs.get(method, template)).or_else(|| need_of(method, template))
     }
 
-    /// The OpenAPI document.
+    /// The OpenAPI document. The first call builds it, and blocks meanwhile.
     pub fn openapi(&self) -> String {
-        self.0.document.get().cloned().unwrap_or_default()
+        self.0.document.get().map(|document| LazyLock::force(document).clone()).unwrap_or_default()
     }
 
     /// Runs all readiness checks concurrently.

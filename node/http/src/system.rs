@@ -53,7 +53,10 @@ pub async fn version(State(state): State<AppState>) -> Json<Version> {
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "node", security(()),
     responses((status = 200, description = "OpenAPI 3.1", body = Object, content_type = "application/json")))]
 pub async fn openapi(State(state): State<AppState>) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], state.openapi()).into_response()
+    match tokio::task::spawn_blocking(move || state.openapi()).await {
+        Ok(document) => ([(header::CONTENT_TYPE, "application/json")], document).into_response(),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 /// The routes of health, metrics, version and the OpenAPI document.

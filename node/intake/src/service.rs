@@ -81,7 +81,7 @@ impl Intake {
                     Err(error) => tracing::warn!(error = error.detail, "failed to check partners' dates; will retry"),
                 }
             }
-            stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
+            stop.run_until_cancelled(node_telemetry::background::pause(POLL_INTERVAL)).await;
         }
     }
 

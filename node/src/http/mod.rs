@@ -17,7 +17,8 @@ pub fn document() -> serde_json::Value {
 
 /// The whole API and the portal as a tower service.
 pub fn router(state: AppState) -> Router {
-    let api = node_portal::routes::add_to(node_http::server::router(features::routes(), state.clone()), state.clone());
+    let api =
+        node_portal::routes::add_to(node_http::server::lazy_router(features::routes, state.clone()), state.clone());
     node_gateway::routes::add_to(api, state)
 }
 

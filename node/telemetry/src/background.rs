@@ -11,10 +11,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -164,33 +165,65 @@ pub fn every<S: Clone + Send + 'static, F: Future<Output: Outcome> + Send + 'sta
     spawn(name, stop.clone().run_until_cancelled_owned(rounds));
 }
 
-/// Paces a loop that keeps state between its rounds. Missed ticks are not made up for.
-pub struct Ticks(Interval, CancellationToken);
+/// Periodic work is due on multiples of this, so that an idle node wakes once for all of it (timer coalescing).
+const GRID: Duration = Duration::from_millis(500);
+
+/// When work that repeats every `period` is due next: up to [`GRID`] early if the period is a multiple of that.
+fn next_due(period: Duration) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (origin, now) = (*ORIGIN, Instant::now());
+    if period < GRID || !period.as_nanos().is_multiple_of(GRID.as_nanos()) {
+        return now + period;
+    }
+    now + period - Duration::from_nanos((now.duration_since(origin).as_nanos() % GRID.as_nanos()) as u64)
+}
+
+/// Sleeps between two rounds of periodic work. It may end up to half a second early, together with other such timers.
+pub fn pause(period: Duration) -> Sleep {
+    tokio::time::sleep_until(next_due(period))
+}
+
+/// Paces a loop that keeps state between its rounds, like [`pause`]. Missed ticks are not made up for.
+pub struct Ticks {
+    period: Duration,
+    due: Instant,
+    stop: CancellationToken,
+}
 
 impl Ticks {
     /// Ticks at once and then every `period`, until `stop` is cancelled.
     pub fn new(period: Duration, stop: &CancellationToken) -> Self {
-        let mut interval = tokio::time::interval(period.max(Duration::from_millis(1)));
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self(interval, stop.clone())
+        Self { period: period.max(Duration::from_millis(1)), due: Instant::now(), stop: stop.clone() }
     }
 
     /// Like [`Self::new`], with the first tick after one period.
     pub fn delayed(period: Duration, stop: &CancellationToken) -> Self {
-        let mut ticks = Self::new(period, stop);
-        ticks.0.reset();
-        ticks
+        Self { due: Instant::now() + period, ..Self::new(period, stop) }
     }
 
-    /// Waits for the next tick. Returns false once stopped.
+    /// Waits for the next tick. Returns false once stopped. Cancel safe.
     pub async fn next(&mut self) -> bool {
-        !self.1.is_cancelled() && self.1.run_until_cancelled(self.0.tick()).await.is_some()
+        if self.stop.is_cancelled() || self.stop.run_until_cancelled(tokio::time::sleep_until(self.due)).await.is_none()
+        {
+            return false;
+        }
+        self.due = next_due(self.period);
+        true
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn timers_that_start_apart_are_due_together() {
+        let first = next_due(GRID * 2);
+        tokio::time::sleep(Duration::from_millis(7)).await;
+        let (before, second, after) = (Instant::now(), next_due(GRID * 4), Instant::now());
+        assert_eq!((second - first).as_nanos() % GRID.as_nanos(), 0);
+        assert!(before + GRID * 3 < second && second <= after + GRID * 4);
+    }
 
     async fn panics() {
         panic!("a bug");

@@ -105,7 +105,7 @@ impl Exporter {
             }
             was_failing = is_failing;
             if count < BATCH_MAX {
-                stop.run_until_cancelled(tokio::time::sleep(BATCH_INTERVAL)).await;
+                stop.run_until_cancelled(node_telemetry::background::pause(BATCH_INTERVAL)).await;
             }
         }
     }

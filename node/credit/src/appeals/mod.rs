@@ -214,7 +214,7 @@ impl Credit {
 
     pub(crate) async fn follow_appeals(&self) {
         loop {
-            tokio::time::sleep(POLL_EVERY).await;
+            node_telemetry::background::pause(POLL_EVERY).await;
             let state = self.state();
             let pending = state.appeals.values().filter(|appeal| is_pending(&appeal.view));
             let polls: Vec<_> = pending.filter_map(|appeal| Some(self.poll_appeal(appeal.sent_to?, appeal))).collect();

@@ -138,7 +138,7 @@ impl Credit {
                 let _ = changes.changed().await;
             } else {
                 Self::warn_on("dispute an identifier", result);
-                tokio::time::sleep(POLL_EVERY).await;
+                node_telemetry::background::pause(POLL_EVERY).await;
             }
         }
     }

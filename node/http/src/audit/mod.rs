@@ -1,6 +1,6 @@
 //! The audit log: hash-chained JSON lines in the data folder, written by one task with group commit.
 //!
-//! Callers append to a bounded queue, which the writer syncs five times a second, or at once if someone waits in
+//! Callers append to a bounded queue, which the writer syncs within 200 ms, or at once if someone waits in
 //! [`AuditLog::flush`]. After a failed write the records stay queued and are retried. If the queue overflows, records
 //! are dropped; a gap record and a metric report how many. `node-audit` signs, searches and verifies the log.
 
@@ -82,7 +82,10 @@ pub struct AuditLog(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     queue: Mutex<Queue>,
+    /// Someone waits for the disk.
     wake: Notify,
+    /// The queue is no longer empty.
+    queued: Notify,
     /// The newest durable record, and when it was written.
     head: watch::Sender<(Head, SystemTime)>,
     left_out: Counter,
@@ -135,6 +138,7 @@ impl AuditLog {
         let log = Self(Arc::new(Shared {
             queue: Mutex::new(queue),
             wake: Notify::new(),
+            queued: Notify::new(),
             head: watch::Sender::new((files.head.clone(), files.written)),
             left_out: metrics.audit_left_out.clone(),
         }));
@@ -168,6 +172,9 @@ impl AuditLog {
         let mut queue = self.queue();
         if queue.entries.len() + queue.in_flight < QUEUE && queue.writer != WriterState::Stopped {
             queue.entries.push(entry);
+            if queue.entries.len() == 1 {
+                self.0.queued.notify_one();
+            }
         } else {
             queue.left_out += 1;
             self.0.left_out.inc();
@@ -210,6 +217,7 @@ impl AuditLog {
         let queue = &mut *self.queue();
         if !queue.is_failing {
             queue.entries.extend(queue.anonymous.summaries().into_iter().chain(queue.authenticated.summaries()));
+            self.0.queued.notify_one();
         }
     }
 
@@ -256,8 +264,22 @@ impl AuditWriter {
         log.queue().writer = WriterState::Running;
         let (mut window, mut is_last) = (Instant::now(), false);
         while !is_last {
-            is_last =
-                stop.run_until_cancelled(tokio::time::timeout(SYNC_INTERVAL, log.0.wake.notified())).await.is_none();
+            let is_idle = {
+                let queue = log.queue();
+                queue.entries.is_empty() && queue.left_out == 0 && !queue.is_failing && !files.expiry_due
+            };
+            let window_left = WINDOW.saturating_sub(window.elapsed());
+            let due = async {
+                if is_idle {
+                    let _ = tokio::time::timeout(window_left, log.0.queued.notified()).await;
+                }
+                tokio::time::sleep(SYNC_INTERVAL).await;
+            };
+            is_last = tokio::select! {
+                () = stop.cancelled() => true,
+                () = log.0.wake.notified() => stop.is_cancelled(),
+                () = due => stop.is_cancelled(),
+            };
             let (mut entries, waiters, was_failing) = {
                 let queue = &mut *log.queue();
                 // While writes fail, counts keep accumulating instead of growing the queue.

@@ -88,7 +88,7 @@ impl Guard {
     pub async fn maintain(self, stop: CancellationToken) {
         let mut prune_at = Instant::now();
         while !stop.is_cancelled() {
-            stop.run_until_cancelled(tokio::time::sleep(FLUSH_EVERY)).await;
+            stop.run_until_cancelled(node_telemetry::background::pause(FLUSH_EVERY)).await;
             let (guard, prunes) = (self.clone(), Instant::now() >= prune_at);
             if prunes {
                 prune_at = Instant::now() + PRUNE_EVERY;

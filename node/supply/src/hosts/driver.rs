@@ -37,7 +37,7 @@ pub(super) async fn run(hosts: Arc<Hosts>) {
         for error in results.into_iter().filter_map(Result::err) {
             tracing::warn!(error = error.detail, "failed to act on the state of the hosts; will retry");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        node_telemetry::background::pause(POLL_INTERVAL).await;
     }
 }
 

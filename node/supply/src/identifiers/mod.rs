@@ -75,7 +75,7 @@ impl IdentifierDriver {
     /// Runs until it is dropped, which is safe at any point.
     pub async fn run(mut self) {
         while !self.settings.automatic && !self.plugins.stored().in_use {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            node_telemetry::background::pause(POLL_INTERVAL).await;
         }
         let mut scanned = false;
         let (mut retry_at, mut delay) = (Instant::now(), RETRY_DELAY.0);

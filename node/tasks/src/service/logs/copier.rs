@@ -114,7 +114,7 @@ impl TaskService {
         async move {
             let rounds = async {
                 loop {
-                    tokio::time::sleep(ROUND_EVERY).await;
+                    node_telemetry::background::pause(ROUND_EVERY).await;
                     let due = futures::stream::iter(self.due_copies());
                     due.for_each_concurrent(RUNS_AT_ONCE, |key| self.refresh_copy(key)).await;
                 }

@@ -60,7 +60,7 @@ impl TaskService {
     }
 
     async fn usage_round(&self) {
-        tokio::time::sleep(ROUND_EVERY).await;
+        node_telemetry::background::pause(ROUND_EVERY).await;
         let mut running = BTreeMap::new();
         for custody in self.read_model().running() {
             let is_own = [custody.origin, custody.holder()].contains(&self.parts.mesh.me());
