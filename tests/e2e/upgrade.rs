@@ -1,7 +1,7 @@
 //! A rolling upgrade from an earlier release to this build, under load. Run it with `make upgrade-test`.
 
 use crate::governance::{get, replicated, run, shows};
-use consensus::registry::command::RING_VERSION_MAX;
+use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::registry::{arrives, status, voters};
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, identifier, items, output, shell_task, submit, until,
@@ -100,7 +100,7 @@ async fn upgrade_all(ring: &mut Ring, acknowledged: &[Mutex<Acknowledged>]) {
         progress(acknowledged).await;
     }
     for at in 0..NODES {
-        shows(ring, at, "/v1/registry", "/ring_version", json!(RING_VERSION_MAX)).await;
+        shows(ring, at, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
     }
     progress(acknowledged).await;
 }

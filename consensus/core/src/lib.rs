@@ -15,6 +15,7 @@ pub mod legacy;
 pub mod membership;
 pub mod negotiation;
 pub mod operation;
+pub mod pair;
 pub mod registry;
 pub mod schedule;
 mod table;

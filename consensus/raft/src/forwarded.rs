@@ -6,7 +6,7 @@ use crate::status::RefusalWatch;
 use crate::wire::{PeerRequest, PeerResponse};
 use consensus_core::registry::command::RING_VERSION_MAX;
 use consensus_core::registry::pending::ClaimRefused;
-use consensus_core::registry::{Command, Response, Settled, Statement};
+use consensus_core::registry::{Response, Settled, Statement};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl RegistryHandle {
             self.report_refusal(from, ClaimRefused::from(&error).name(), &sentence);
             sentence
         })?;
-        if !self.can_do(&statement.command) {
+        if !self.can_do(&statement) {
             let sentence = "the command requires a ring version that is not active yet";
             self.report_refusal(from, "format", sentence);
             return Err(sentence.to_owned());
@@ -41,8 +41,8 @@ impl RegistryHandle {
     }
 
     /// Whether the active ring version supports the command.
-    pub(super) fn can_do(&self, command: &Command) -> bool {
-        let version = command.ring_version();
+    pub(super) fn can_do(&self, statement: &Statement) -> bool {
+        let version = statement.ring_version();
         version == 1 || self.reader().summary().is_some_and(|summary| version <= summary.ring_version)
     }
 
@@ -93,7 +93,7 @@ mod tests {
     use async_trait::async_trait;
     use bytes::Bytes;
     use consensus_core::envelope::{Envelope, Federation, StatementKind};
-    use consensus_core::registry::{Genesis, ItemOutcome, Registration};
+    use consensus_core::registry::{Command, Genesis, ItemOutcome, Registration};
     use consensus_core::time::Timestamp;
     use cpi::resource::RegionPlace;
     use ed25519_dalek::SigningKey;

@@ -120,7 +120,7 @@ impl RegistryHandle {
             let federation = self.federation();
             let statement =
                 Statement::open(envelope, &federation).map_err(|error| ProposeError::Rejected(error.to_string()))?;
-            if !self.can_do(&statement.command) {
+            if !self.can_do(&statement) {
                 return Err(ProposeError::Rejected("it requires a ring version that is not active yet".to_owned()));
             }
             self.propose_known(statement.envelope.into(), statement.digest, deadline).await

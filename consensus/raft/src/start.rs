@@ -189,14 +189,22 @@ impl RegistryHandle {
         self.restart(self.inner.timers(), None).await;
     }
 
+    /// If this replica leads, transfers leadership to another voter, so that stopping it causes no election timeout.
+    pub fn step_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.transfer_leadership(self.successor()))
+    }
+
+    async fn transfer_leadership(&self, successor: Option<u64>) {
+        let (raft, Some(successor)) = (self.inner.raft(), successor) else { return };
+        let led = |state: ServerState| state == ServerState::Leader;
+        if raft.trigger().transfer_leader(successor).await.is_ok() {
+            let _ = raft.wait(Some(TRANSFER_TIMEOUT)).metrics(|metrics| !led(metrics.state), "another leads").await;
+        }
+    }
+
     async fn restart(&self, timers: Timers, successor: Option<u64>) {
         let old = self.inner.raft();
-        if let Some(successor) = successor {
-            let led = |state: ServerState| state == ServerState::Leader;
-            if old.trigger().transfer_leader(successor).await.is_ok() {
-                let _ = old.wait(Some(TRANSFER_TIMEOUT)).metrics(|metrics| !led(metrics.state), "another leads").await;
-            }
-        }
+        self.transfer_leadership(successor).await;
         if let Err(error) = old.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
@@ -262,6 +270,16 @@ impl RegistryHandle {
             }
         }
         Err(ProposeError::NoQuorum)
+    }
+
+    /// Whether `member` is the only voter according to the state under `dir`, which must not be open.
+    pub fn was_sole_voter(dir: &Path, member: MemberId) -> bool {
+        let state = dir.join("state");
+        let state = state.exists().then(|| StateDb::open(&state, 1 << 20).ok()).flatten();
+        let Some((_, stored)) = state.and_then(|state| progress(&state.reader()).ok()) else { return false };
+        let membership = stored.membership();
+        let voters: Vec<u64> = membership.voter_ids().filter_map(|id| Some(membership.get_node(&id)?.member)).collect();
+        voters == [member.0]
     }
 
     /// The members recorded in the state under `dir`, even if the replica cannot start. Empty if there is no readable

@@ -174,7 +174,7 @@ fn read_key(path: &Path) -> Result<SigningKey, IdentityError> {
     SigningKey::from_pkcs8_pem(&text).map_err(|_| IdentityError::Malformed { path: path.to_owned() })
 }
 
-fn write_key(path: &Path, key: &SigningKey) -> Result<(), IdentityError> {
+pub(crate) fn write_key(path: &Path, key: &SigningKey) -> Result<(), IdentityError> {
     let text = key.to_pkcs8_pem(LineEnding::LF).map_err(|_| IdentityError::Malformed { path: path.to_owned() })?;
     let mut file =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(io(path, "created"))?;

@@ -6,7 +6,7 @@
 //! finish     keys/            the new keys replace the old files, once the registry has retired the old keys
 //! ```
 
-use crate::keys::{SIGNING, TRANSPORT, io, sync_folder};
+use crate::keys::{SIGNING, TRANSPORT, io, sync_folder, write_key};
 use crate::{Identity, IdentityError};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -52,6 +52,18 @@ impl KeyFiles {
         let staged = self.folder.join(STAGED);
         fs::rename(&staged, self.folder.join(ACTIVATED)).map_err(io(&staged, "renamed"))?;
         sync_folder(&self.folder)
+    }
+
+    /// Replaces the transport key that is in use.
+    pub fn replace_transport(&self, key: &ed25519_dalek::SigningKey) -> Result<(), IdentityError> {
+        let path = key_path(&self.folder, TRANSPORT);
+        let draft = path.with_extension("new");
+        if draft.exists() {
+            fs::remove_file(&draft).map_err(io(&draft, "removed"))?;
+        }
+        write_key(&draft, key)?;
+        fs::rename(&draft, &path).map_err(io(&draft, "renamed"))?;
+        sync_folder(path.parent().unwrap_or(&self.folder))
     }
 
     /// Overwrites the old keys with the activated ones.

@@ -12,3 +12,4 @@ pub mod roster;
 pub mod rotation;
 pub mod routes;
 pub mod service;
+pub mod witness;

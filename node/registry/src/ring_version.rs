@@ -3,13 +3,13 @@
 
 use crate::interface::{Outcome, Registry};
 use consensus_core::registry::Command;
-use consensus_core::registry::command::RING_VERSION_MAX;
+use consensus_core::registry::command::GOVERNANCE_FROM;
 use consensus_raft::{RegistryHandle, Role};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Polling interval while the ring version is below this release's maximum.
+/// Polling interval while the ring version is still to be raised.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a request waits for a ring version that may be about to be raised.
@@ -25,7 +25,8 @@ pub async fn reaches(handle: &RegistryHandle, version: u32) -> bool {
     is_active()
 }
 
-/// Runs until the ring version reaches this release's maximum or `stop` is cancelled.
+/// Runs until the ring version reaches [`GOVERNANCE_FROM`] or `stop` is cancelled. The next version serves only standby
+/// nodes, and a region that has one raises it.
 pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: CancellationToken) {
     let mut pause = POLL_INTERVAL;
     loop {
@@ -34,7 +35,7 @@ pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: Ca
             () = tokio::time::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)) => {}
         }
         let Some(summary) = handle.reader().summary() else { continue };
-        if summary.ring_version >= RING_VERSION_MAX {
+        if summary.ring_version >= GOVERNANCE_FROM {
             return;
         }
         let version = summary.ring_version + 1;

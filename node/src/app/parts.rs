@@ -14,6 +14,7 @@ use node_http::state::ReadinessCheck;
 use node_identity::Signer;
 use node_membership::join::{Membership, RosterSeed};
 use node_membership::roster::Members;
+use node_membership::witness::Witness;
 use node_mesh::{MeshHandle, StreamClass};
 use node_registry::client::LiveRegistry;
 use node_registry::dictionary::DictionaryService;
@@ -143,8 +144,22 @@ pub(super) async fn renew_raft_id(
     mesh.set_roster(seeds);
     // The registry treats a request that names an outdated id as a retry and returns the current id, which an earlier
     // restore of the same backup may have voted with. Giving up that one too yields an id that was never used.
-    let current = replace_raft_id(membership.raft_id, signer, transport, &others).await?;
+    let current = tokio::select! {
+        current = replace_raft_id(membership.raft_id, signer, transport, &others) => current?,
+        never = Box::pin(reclaim_transport_key(Witness::new(config.clone()))) => match never {},
+    };
     replace_raft_id(current, signer, transport, &others).await
+}
+
+/// Peers refuse a node that was restored from a backup taken before a takeover, until it has reclaimed the region.
+async fn reclaim_transport_key(witness: Witness) -> std::convert::Infallible {
+    loop {
+        tokio::time::sleep(2 * ANNOUNCE_PAUSE).await;
+        match witness.reclaim().await {
+            Ok(()) => return std::future::pending().await,
+            Err(error) => tracing::debug!(%error, "failed to reclaim the region from its former nodes"),
+        }
+    }
 }
 
 async fn replace_raft_id(

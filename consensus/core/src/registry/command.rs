@@ -1,6 +1,7 @@
 //! Registry commands and the log entries that carry them. Format version 2; released encodings must not change.
 
 use super::genesis::Genesis;
+use super::witness::{PAIRS_FROM, PairChange};
 use crate::codec;
 use crate::codec::CodecError;
 use crate::envelope::{Envelope, Federation, OpenError, StatementKind};
@@ -21,7 +22,8 @@ use serde::{Deserialize, Serialize};
 /// - 5: the number of keys that a member has at one time is limited.
 /// - 6: granting an enterprise code needs the vote of a member that holds it; the policy can require a majority;
 ///   invitations can be revoked; members vote on each other's location; keys are added and retired in separate steps.
-pub const RING_VERSION_MAX: u32 = 6;
+/// - 7: the registry is the [witness](super::witness) for regions that have a standby node.
+pub const RING_VERSION_MAX: u32 = 7;
 /// The first ring version in which identifiers of expelled members can be taken over.
 pub(crate) const LEFT_BEHIND_FROM: u32 = 3;
 /// The first ring version that accepts votes for [`super::Proposal::Enterprises`].
@@ -413,8 +415,14 @@ impl Statement {
         Self::of(opened, digest, envelope)
     }
 
+    /// The ring version that the statement requires.
+    pub fn ring_version(&self) -> u32 {
+        if PairChange::of(self).is_some() { PAIRS_FROM } else { self.command.ring_version() }
+    }
+
     fn of(opened: Envelope, digest: [u8; 32], envelope: Vec<u8>) -> Result<Self, StatementError> {
-        let command = Command::from_bytes(&opened.body).map_err(StatementError::Command)?;
+        let command = Command::from_bytes(&opened.body)
+            .or_else(|error| PairChange::carrier_of(&opened.body).ok_or(StatementError::Command(error)))?;
         if let Command::RaiseRingVersion { version } = command
             && version > RING_VERSION_MAX
         {

@@ -45,6 +45,13 @@ pub const CHUNKS: u8 = b'C';
 
 /// The recovery that began each epoch after the first, by epoch.
 pub const RECOVERIES: u8 = b'E';
+/// The active node of each region that has had a standby, by member.
+pub const PAIRS: u8 = b'G';
+
+/// The key of a member's pair.
+pub fn pair(member: MemberId) -> Vec<u8> {
+    join(PAIRS, &[&member.0.to_be_bytes()])
+}
 
 /// Builds a key of `table` from its parts.
 pub fn join(table: u8, parts: &[&[u8]]) -> Vec<u8> {

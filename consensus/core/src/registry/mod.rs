@@ -35,6 +35,7 @@ mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 mod window;
+pub mod witness;
 
 pub use command::{Admission, Command, Entry, EntryBody, IdentifierChange, NewerRegistration, Registration, Statement};
 pub use genesis::Genesis;

@@ -118,6 +118,11 @@ impl RegistryReader {
         load(&*self.kv, &keys::member(member))
     }
 
+    /// The record of a member's pair of nodes, if it has had a standby.
+    pub fn pair(&self, member: MemberId) -> Option<crate::pair::Record> {
+        load::<super::witness::PairRow>(&*self.kv, &keys::pair(member)).map(|row| row.record)
+    }
+
     /// A member's region.
     pub fn region_of(&self, member: MemberId) -> Option<RegionName> {
         let known = self.regions.0.read().unwrap_or_else(PoisonError::into_inner).get(&member).cloned();

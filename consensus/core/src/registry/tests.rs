@@ -13,6 +13,7 @@ use std::sync::Arc;
 mod catalog;
 mod governance;
 mod members;
+mod pairs;
 mod releases;
 mod search;
 mod statements;

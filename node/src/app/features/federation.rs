@@ -12,6 +12,7 @@ use node_membership::proposals::{ProposalDriver, ProposalParts, VoteRepair};
 use node_membership::roster;
 use node_membership::rotation::{KeyRotation, RotationParts};
 use node_membership::service::MemberService;
+use node_membership::witness::WitnessHandler;
 use node_registry::client::LiveRegistry;
 use node_registry::dictionary::DictionaryService;
 use node_registry::interface::Registry;
@@ -60,7 +61,7 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let (genesis, key) = (app.membership.genesis.clone(), app.identity.transport_key());
     let admission = AdmissionHandler::new(app.me, genesis, key, app.signer.clone(), registry, parts::wall);
     let admission = Arc::new(admission.with_invitations(invitations));
-    app.late.join.set(admission.clone());
+    app.late.join.set(Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone())));
     let approvals = Arc::new(Approvals::new(admission, app.mesh.clone()));
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));

@@ -285,7 +285,7 @@ impl CommandContext<'_, '_> {
     }
 }
 
-fn check_addresses(addresses: &[String]) -> Result<(), Refusal> {
+pub(super) fn check_addresses(addresses: &[String]) -> Result<(), Refusal> {
     if addresses.len() > ADDRESSES_MAX || addresses.iter().any(|address| address.len() > 256) {
         return Err(invalid("addresses", format!("at most {ADDRESSES_MAX} of at most 256 characters")));
     }

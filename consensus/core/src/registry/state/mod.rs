@@ -4,6 +4,7 @@
 
 mod identifiers;
 mod members;
+mod pairs;
 mod recovery;
 mod releases;
 mod rotation;
@@ -16,6 +17,7 @@ use super::response::{Refusal, Response};
 use super::row::{load, store};
 use super::summary::Summary;
 use super::window::{SequenceStatus, WINDOW, Window};
+use super::witness::PairChange;
 use super::{Statement, index, keys};
 use crate::codec;
 use crate::envelope::Federation;
@@ -223,6 +225,10 @@ fn execute(
         .and_then(|member| load(kv, &keys::member(member)))
         .filter(|record: &MemberRecord| record.signs_with(&statement.key, summary.time));
     let Some(signer) = signer else { return Response::Refused(Refusal::UnknownSigner) };
+    if let Some(change) = PairChange::of(statement) {
+        let mut act = CommandContext { kv, summary, sums: index::Sums::default(), index, statement, signer: &signer };
+        return act.change_pair(change).unwrap_or_else(Response::Refused);
+    }
     let window_key = keys::join(keys::WINDOWS, &[&statement.key]);
     let mut window: Window = load(kv, &window_key).unwrap_or_default();
     let outcome_key = keys::outcome(&statement.key, statement.sequence);

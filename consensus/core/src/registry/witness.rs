@@ -1,0 +1,74 @@
+//! The command with which the nodes of a [pair](crate::pair) change their record in the registry.
+//!
+//! [`Command`] is released and cannot gain a variant, so the change follows an empty [`Command::UpdateMember`] in the
+//! signed body. It uses no sequence number: it is a compare-and-set, and its sender may be unable to reserve one.
+
+use super::command::{COMMAND_BYTES_MAX, Command, MemberUpdate, NewKey, Statement};
+use crate::codec;
+use crate::envelope::{Envelope, Federation, StatementKind};
+use crate::pair::{Record, Request};
+use ed25519_dalek::SigningKey;
+use serde::{Deserialize, Serialize};
+
+/// The first ring version with [`PairChange`]. It is raised only for a region that has a standby.
+pub const PAIRS_FROM: u32 = 7;
+const VERSION: u8 = 1;
+const CARRIER: Command = Command::UpdateMember(MemberUpdate {
+    expected_revision: 0,
+    addresses: None,
+    transport_key: None,
+    signing_key: None,
+});
+
+/// A change of the signer's pair. Its encoding must not change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PairChange {
+    /// Changes the record.
+    Record(Request),
+    /// Makes the node of a new generation the member's node: it gets a Raft id, and its transport key replaces its
+    /// predecessor's, whom all peers then refuse. Repeating it changes nothing.
+    Install {
+        /// The record with which the generation began.
+        record: Record,
+        /// The node's transport key, proven for the generation in place of the member's revision.
+        transport_key: NewKey,
+        /// The transport key of a rotation in progress, which stays valid.
+        staged_key: Option<[u8; 32]>,
+        /// The node's addresses. If there are none, the old ones stay.
+        addresses: Vec<String>,
+    },
+}
+
+/// A row of [`super::keys::PAIRS`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct PairRow {
+    pub record: Record,
+    /// The latest generation whose node was installed.
+    pub installed: u64,
+}
+
+impl PairChange {
+    /// Signs the change as a registry command.
+    pub fn seal(&self, federation: Federation, key: &SigningKey) -> Vec<u8> {
+        let body = [CARRIER.to_bytes(), codec::encode(VERSION, self).expect("plain fields")].concat();
+        Envelope::seal(StatementKind::RegistryCommand, federation, key, 0, body).to_bytes()
+    }
+
+    /// The change that a statement carries, if any.
+    pub fn of(statement: &Statement) -> Option<Self> {
+        if statement.command != CARRIER {
+            return None;
+        }
+        Self::from_body(&Envelope::from_bytes(&statement.envelope).ok()?.body)
+    }
+
+    /// The command that stands for `body` in a [`Statement`], if the body is a change.
+    pub(super) fn carrier_of(body: &[u8]) -> Option<Command> {
+        Self::from_body(body).map(|_| CARRIER)
+    }
+
+    fn from_body(body: &[u8]) -> Option<Self> {
+        codec::decode(VERSION, body.strip_prefix(CARRIER.to_bytes().as_slice())?, COMMAND_BYTES_MAX).ok()
+    }
+}
