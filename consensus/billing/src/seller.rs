@@ -24,6 +24,13 @@ const CHECKPOINT_MS: u64 = 1_000;
 const RETRY_MS: (u64, u64) = (2_000, 30_000);
 /// An end that stays unacknowledged for longer may have reached the buyer after it gave the run up.
 const LATE_ACK_MS: u64 = 2_000;
+/// How long final receipts wait for others to the same buyer, while runs end faster than `PROMPT_BATCHES` allows. They
+/// are signed and stored at once, and sent by the next pass.
+const GATHER_MS: u64 = 5_000;
+/// Small batches of final receipts that are sent at once: this many in a burst, and then one in this many ms.
+const PROMPT_BATCHES: (u64, u64) = (16, 1_000);
+/// A batch with this many receipts is not small.
+const GATHERED_ENOUGH: usize = 16;
 
 /// The retransmission state for one buyer. A pass reads its outbox one batch at a time.
 struct Retry {
@@ -31,6 +38,14 @@ struct Retry {
     pause_ms: u64,
     /// The key at which the current pass continues.
     cursor: Option<Vec<u8>>,
+    /// Whether new receipts wait for the next pass.
+    is_gathering: bool,
+}
+
+impl Retry {
+    fn first(at: Timestamp) -> Self {
+        Self { at, pause_ms: RETRY_MS.0, cursor: None, is_gathering: false }
+    }
 }
 
 pub(crate) struct Seller {
@@ -39,6 +54,10 @@ pub(crate) struct Seller {
     /// Receipts to sign and send at the next commit.
     unsigned: BTreeMap<RunId, Receipt>,
     retries: BTreeMap<MemberId, Retry>,
+    /// The buyers for which a pass has queued receipts since the last commit.
+    repeating: BTreeSet<MemberId>,
+    /// When the allowance of prompt batches is full again (leaky bucket).
+    prompt_refilled_at: Timestamp,
     checkpoint_at: Timestamp,
     /// The month that the running meters were last moved to.
     period: Option<Period>,
@@ -57,6 +76,8 @@ impl Seller {
             config,
             unsigned: BTreeMap::new(),
             retries: BTreeMap::new(),
+            repeating: BTreeSet::new(),
+            prompt_refilled_at: Timestamp(0),
             checkpoint_at: Timestamp(0),
             period: None,
             extended: BTreeMap::new(),
@@ -464,6 +485,8 @@ impl Seller {
         let Some(retry) = self.retries.get_mut(&buyer) else { return Ok(()) };
         retry.pause_ms = (retry.pause_ms * 2).min(RETRY_MS.1);
         retry.at = Timestamp(now.0 + retry.pause_ms);
+        retry.is_gathering = false;
+        self.repeating.insert(buyer);
         let prefix = buyer.0.to_be_bytes();
         let from = retry.cursor.take().unwrap_or_else(|| prefix.to_vec());
         let rows = book.store.scan(Table::Outbox, &from, BATCH_MAX + 1)?;
@@ -493,9 +516,28 @@ impl Seller {
     pub fn arm_retries(&mut self, book: &Book<impl Store>, now: Timestamp) {
         self.retries.retain(|buyer, _| book.state.awaited.contains_key(buyer));
         for buyer in book.state.awaited.keys() {
-            let first = Retry { at: Timestamp(now.0 + RETRY_MS.0), pause_ms: RETRY_MS.0, cursor: None };
-            self.retries.entry(*buyer).or_insert(first);
+            self.retries.entry(*buyer).or_insert(Retry::first(Timestamp(now.0 + RETRY_MS.0)));
         }
+    }
+
+    /// Decides whether new receipts are left to the buyer's next pass, and if so schedules that.
+    fn gather(&mut self, now: Timestamp, buyer: MemberId, receipts: &[Receipt]) -> bool {
+        if receipts.len() >= GATHERED_ENOUGH || receipts.iter().any(|receipt| receipt.kind != Kind::Final) {
+            return false;
+        }
+        let (burst, every_ms) = PROMPT_BATCHES;
+        let empty_at = now.0 + burst * every_ms;
+        // The clock may have been set back.
+        self.prompt_refilled_at.0 = self.prompt_refilled_at.0.clamp(now.0, empty_at);
+        let is_gathering = self.retries.get(&buyer).is_some_and(|retry| retry.is_gathering);
+        if !is_gathering && self.prompt_refilled_at.0 + every_ms <= empty_at {
+            self.prompt_refilled_at.0 += every_ms;
+            return false;
+        }
+        let at = Timestamp(now.0 + GATHER_MS);
+        let retry = self.retries.entry(buyer).or_insert(Retry::first(at));
+        (retry.at, retry.is_gathering) = (retry.at.min(at), true);
+        true
     }
 
     /// Signs the queued receipts in batches, with the current key, and records the new ones as open.
@@ -519,7 +561,9 @@ impl Seller {
             }
             by_buyer.entry(receipt.buyer).or_default().push(receipt);
         }
+        let repeating = std::mem::take(&mut self.repeating);
         for (buyer, receipts) in by_buyer {
+            let is_gathered = !repeating.contains(&buyer) && self.gather(now, buyer, &receipts);
             // Receipts of runs that have lasted for years are larger.
             let marks = receipts.iter().map(|receipt| receipt.earlier.len()).max().unwrap_or(0);
             for receipts in receipts.chunks((BATCH_MAX / (1 + marks / 8)).max(1)) {
@@ -535,7 +579,9 @@ impl Seller {
                         (sale.receipts.open, sale.receipts.is_overdue, sale.issued_at) = (Some(signed), false, now);
                     }
                 }
-                out.push((buyer, Message::Receipts(Batch { receipts: receipts.to_vec(), signature })));
+                if !is_gathered {
+                    out.push((buyer, Message::Receipts(Batch { receipts: receipts.to_vec(), signature })));
+                }
             }
         }
     }

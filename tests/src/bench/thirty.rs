@@ -4,8 +4,9 @@
 use super::http::Load;
 use super::idle::ring_cpu_seconds;
 use super::place::{all_ended, all_tasks, decisions, empty_task, submit_load};
-use super::{in_three_places, tails};
-use crate::ring::{Ring, RingOptions};
+use super::resolve::api_endpoint;
+use super::{in_three_places, scrape, series_sum, tails};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, until};
 use anyhow::bail;
 use cpi::task::Durability;
 use futures::future::try_join_all;
@@ -35,7 +36,17 @@ pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durabi
     for client in &clients {
         all_ended(client).await?;
     }
-    let (took_s, used_s) = (begin.elapsed().as_secs_f64(), ring_cpu_seconds(ring)? - before_s);
+    let took_s = begin.elapsed().as_secs_f64();
+    // A placement's cost includes its receipt, which may follow by seconds.
+    for at in 0..NODES {
+        let (address, key) = api_endpoint(ring, at)?;
+        let is_settled = || async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            scrape(address, &key).await.is_ok_and(|text| series_sum(&text, "causeway_receipts_unconfirmed") == 0.0)
+        };
+        until(WAIT_TIMEOUT, is_settled).await?;
+    }
+    let (billed_s, used_s) = (begin.elapsed().as_secs_f64(), ring_cpu_seconds(ring)? - before_s);
 
     let tasks: Vec<Value> = try_join_all(clients.iter().map(all_tasks)).await?.into_iter().flatten().collect();
     let succeeded: Vec<&Value> = tasks.iter().filter(|task| task["state"] == "succeeded").collect();
@@ -59,6 +70,6 @@ pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durabi
         "decision": decisions(&succeeded),
         "answer_to_submission": tails(answers_us),
         "processor_ms_per_placement": used_s * 1000.0 / succeeded.len() as f64,
-        "cores_used": used_s / took_s,
+        "cores_used": used_s / billed_s,
     }))
 }

@@ -50,6 +50,25 @@ fn a_local_run_is_charged_to_its_project() {
 }
 
 #[test]
+fn a_busy_provider_gathers_final_receipts_and_loses_none_in_a_crash() {
+    let mut world = World::new(0);
+    let mut deals = Vec::new();
+    for _ in 0..100 {
+        let pair = [0, 2].map(|buyer| world.start(buyer, 1));
+        world.pass(500);
+        pair.iter().for_each(|deal| world.finish(*deal, 500));
+        deals.extend(pair);
+    }
+    world.pass(500);
+    let batches = world.sent.iter().filter(|(.., message)| matches!(message, Message::Receipts(_))).count();
+    assert!(batches < deals.len() / 3, "{batches}");
+    world.restart(1);
+    world.pass(10_000);
+    assert!(deals.iter().all(|deal| world.agreed(*deal) == 500));
+    world.audit();
+}
+
+#[test]
 fn frozen_time_is_free() {
     let mut world = World::new(0);
     let deal = world.start(0, 1);

@@ -3,12 +3,14 @@
 
 use super::PeerSender;
 use super::outgoing::send_readable;
+use super::replicas::Replicas;
 use consensus_core::custody::{Message, seal_extended_frames};
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::PersistId;
 use cpi::ids::MemberId;
 use node_mesh::StreamClass;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
 
 /// Unsent messages to custodians.
 #[derive(Default)]
@@ -35,6 +37,17 @@ impl CustodyFrames {
         while self.held.front().is_some_and(|(after, ..)| *after <= up_to) {
             let Some((_, to, message)) = self.held.pop_front() else { return };
             self.ready.entry(to).or_default().push(message);
+        }
+    }
+
+    /// Passes the ready writes to `replicas`, and takes back those that are due.
+    pub(super) fn batch_writes(&mut self, now: Instant, replicas: &mut Replicas) {
+        self.ready.retain(|to, messages| {
+            *messages = std::mem::take(messages).into_iter().filter_map(|it| replicas.push(now, *to, it)).collect();
+            !messages.is_empty()
+        });
+        for (to, writes) in replicas.take_due(now) {
+            self.ready.entry(to).or_default().extend(writes);
         }
     }
 

@@ -8,6 +8,7 @@ use super::inbox::{Incoming, Queues};
 use super::orders::{DeferredMessages, ExecutorQueue};
 use super::outgoing::{FrameSigner, Outgoing, PeerSender};
 use super::read_model::TaskReadModel;
+use super::replicas::Replicas;
 use super::results::{Fetched, ResultFetcher};
 use super::statements::Statements;
 use super::traces::Traces;
@@ -42,7 +43,7 @@ const INPUTS_PER_TICK: usize = 256;
 /// One input in this many is taken out of priority order, so that a flood in one queue cannot starve the others.
 const OUT_OF_ORDER_EVERY: usize = 8;
 /// Maximum writes in flight. At this limit, new submissions, plans and asks wait (backpressure).
-const UNSYNCED_MAX: usize = 64;
+pub(super) const UNSYNCED_MAX: usize = 64;
 /// Host suspensions shorter than this are ignored.
 const ASLEEP_MIN: Duration = Duration::from_millis(500);
 /// Delay before a capacity change is published, so that further changes share one capacity digest.
@@ -109,6 +110,7 @@ pub(super) struct Driver {
     pub(super) members: KnownMembers,
     pub(super) outgoing: Outgoing,
     pub(super) custody: CustodyFrames,
+    pub(super) replicas: Replicas,
     pub(super) copies: Copies,
     pub(super) stop: CancellationToken,
     pub(super) traces: Traces,
@@ -116,6 +118,8 @@ pub(super) struct Driver {
     pub(super) held: DeferredMessages,
     pub(super) writing: Vec<Record>,
     pub(super) writing_extensions: RowExtensions,
+    /// How long `writing` may wait for its sync.
+    pub(super) sync_delay: Duration,
     pub(super) statements: Statements,
     pub(super) capabilities: watch::Receiver<BTreeMap<MemberId, Capabilities>>,
     pub(super) written: PersistId,
@@ -160,6 +164,7 @@ impl Driver {
         self.flush();
         loop {
             let due = self.machine.poll_timeout().map(|at| self.clock + Duration::from_millis(at.0));
+            let due = [due, self.outgoing.due(), self.replicas.due()].into_iter().flatten().min();
             let room = self.unsynced.len() < UNSYNCED_MAX;
             let woken = tokio::select! {
                 biased;
@@ -205,6 +210,8 @@ impl Driver {
                 digest_at = Some(Instant::now() + DIGEST_AFTER);
             }
         }
+        self.replicas.hurry(Instant::now());
+        self.flush_custody();
         // A disk failure stops the whole node, because any further promise could be lost.
         stop.cancel();
         tracing::info!("negotiation stopped");
@@ -264,6 +271,7 @@ impl Driver {
             LoopEvent::Message(incoming) => self.message(incoming),
             LoopEvent::Custody(from, message) => {
                 let Extended { value, extensions, .. } = *message;
+                self.replicas.received(Instant::now(), from, &value);
                 let input = Input::Custody { from, message: Box::new(value) };
                 self.update(|machine, now| machine.handle_extended(now, input, extensions));
             }
@@ -364,10 +372,10 @@ impl Driver {
             // The sender has already timed out.
             return;
         }
-        if let Some(attempt) = incoming.message.attempt().filter(|_| incoming.trace.is_some()) {
-            let (trace, class) = (incoming.trace, incoming.message.class());
+        if let Some(attempt) = incoming.message.attempt() {
+            self.traces.note(attempt.task, incoming.trace);
+            let (trace, class) = (self.traces.of(attempt.task), incoming.message.class());
             tracing::debug!(%trace, task_id = %attempt.task, fence = %attempt.fence, member = %incoming.from, ?class, "received task message from peer");
-            self.traces.note(attempt.task, trace);
         }
         let Incoming { from, message, extensions, signed, .. } = incoming;
         if let Message::Renewed(renewed) = &message {

@@ -28,6 +28,7 @@ mod peer_queue;
 mod performing;
 mod planned_stop;
 mod read_model;
+mod replicas;
 mod results;
 pub mod roster_age;
 mod scorer;
@@ -35,6 +36,7 @@ mod showing;
 mod statements;
 mod traces;
 mod undecided;
+mod urgency;
 mod views;
 
 pub use error::{CancelError, HandleError, SubmitError};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_core::capability::{Capabilities, EXTENSIONS};
 use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::extension::{Extended, Extensions};
-use consensus_core::negotiation::{Message, MessageClass, notice_frame, seal_extended_frames};
+use consensus_core::negotiation::{Message, MessageClass, Progress, notice_frame, seal_extended_frames};
 use cpi::ids::MemberId;
 use ed25519_dalek::SigningKey;
 use node_mesh::{MeshError, MeshHandle, StreamClass};
@@ -12,11 +12,14 @@ use node_telemetry::trace::TraceId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Maximum distinct trace ids per peer and tick. A frame carries one trace id, so each needs its own frame; further
 /// messages share a frame without one.
 const TRACES_PER_TICK: usize = 8;
+/// How long the report of a run's start waits to share a frame, such as that of its end.
+const STARTED_WAIT: Duration = Duration::from_millis(20);
 
 /// Sends frames to peers. Implemented by the mesh and by test doubles.
 pub trait PeerSender: Send + Sync {
@@ -116,9 +119,14 @@ pub(super) fn send_notice(peers: &dyn PeerSender, to: MemberId, notice: Extensio
     }
 }
 
-type Lane = BTreeMap<TraceId, Vec<Extended<Message>>>;
+/// The unsent messages of one class to one peer.
+struct Lane {
+    due: Instant,
+    /// Each message with the time when it was queued.
+    by_trace: BTreeMap<TraceId, Vec<(Instant, Extended<Message>)>>,
+}
 
-/// Messages to send at the end of the current tick.
+/// Messages to send at the end of the current tick, or shortly after.
 #[derive(Default)]
 pub struct Outgoing {
     by_lane: BTreeMap<(MemberId, bool), Lane>,
@@ -130,17 +138,29 @@ impl Outgoing {
         if let Message::Renew(renew) = &message.value {
             tracing::debug!(target: "lease_renewal", member = %to, round = renew.round, "requesting lease renewal");
         }
-        let run_event = message.value.class() == MessageClass::RunEvent;
-        let lane = self.by_lane.entry((to, run_event)).or_default();
-        let room = lane.len() < TRACES_PER_TICK || lane.contains_key(&trace);
-        lane.entry(if room { trace } else { TraceId::NONE }).or_default().push(message);
+        let (now, run_event) = (Instant::now(), message.value.class() == MessageClass::RunEvent);
+        let is_start = matches!(message.value, Message::Progress(_, Progress::Started { .. }));
+        let due = if is_start { now + STARTED_WAIT } else { now };
+        let lane = self.by_lane.entry((to, run_event)).or_insert_with(|| Lane { due, by_trace: BTreeMap::new() });
+        lane.due = lane.due.min(due);
+        // The peer remembers the trace from its first message about a task, so only that one is worth another frame.
+        let is_first = matches!(message.value, Message::Ask(_) | Message::Award(_) | Message::Adopt(_));
+        let frames_max = if is_first { TRACES_PER_TICK } else { 1 };
+        let room = lane.by_trace.len() < frames_max || lane.by_trace.contains_key(&trace);
+        lane.by_trace.entry(if room { trace } else { TraceId::NONE }).or_default().push((now, message));
     }
 
-    /// Sends all queued messages and returns the batches that could not be sent in full.
+    /// When to call [`Self::flush`] for the messages that it has left.
+    pub fn due(&self) -> Option<Instant> {
+        self.by_lane.values().map(|lane| lane.due).min()
+    }
+
+    /// Sends the messages to each peer for which one is due. Returns the batches that could not be sent in full.
     pub fn flush(&mut self, peers: &dyn PeerSender, seal: &FrameSigner) -> Vec<(MemberId, Vec<Extended<Message>>)> {
-        let mut unsent = Vec::new();
-        for ((to, _), lane) in std::mem::take(&mut self.by_lane) {
-            for (trace, messages) in lane {
+        let (now, mut unsent) = (Instant::now(), Vec::new());
+        for ((to, _), lane) in self.by_lane.extract_if(.., |_, lane| lane.due <= now) {
+            for (trace, queued) in lane.by_trace {
+                let messages: Vec<_> = queued.into_iter().map(|(at, message)| aged(message, now - at)).collect();
                 if !trace.sync_scope(|| send_now(peers, seal, to, &messages)) {
                     unsent.push((to, messages));
                 }
@@ -148,4 +168,12 @@ impl Outgoing {
         }
         unsent
     }
+}
+
+/// Adds the time that the report of a start has `waited` to the age that it states.
+fn aged(mut message: Extended<Message>, waited: Duration) -> Extended<Message> {
+    if let Message::Progress(_, Progress::Started { since_ms }) = &mut message.value {
+        *since_ms += waited.as_millis() as u64;
+    }
+    message
 }

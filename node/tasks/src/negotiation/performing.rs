@@ -2,9 +2,10 @@
 //! their records are durable, and passes run orders to the executor.
 
 use super::control::Switch;
-use super::driver::Driver;
+use super::driver::{Driver, UNSYNCED_MAX};
 use super::outgoing::send_notice;
 use super::results::Fetched;
+use super::urgency::{LATER, sync_delay};
 use crate::records::TaskRecords;
 use consensus_core::custody::Durability;
 use consensus_core::extension::Extended;
@@ -40,6 +41,7 @@ impl Driver {
                 Action::Persist { id, records } => {
                     self.written = id;
                     self.undecided.observe(&records, self.machine.directory());
+                    self.sync_delay = self.sync_delay.min(sync_delay(self.me, &records));
                     self.writing.extend(records);
                     self.writing_extensions.append(rows);
                 }
@@ -173,8 +175,13 @@ impl Driver {
             }
         }
         self.outgoing.flush(self.peers.as_ref(), &self.seal);
-        self.custody.flush(self.peers.as_ref());
+        self.flush_custody();
         self.write();
+    }
+
+    pub(super) fn flush_custody(&mut self) {
+        self.custody.batch_writes(std::time::Instant::now(), &mut self.replicas);
+        self.custody.flush(self.peers.as_ref());
     }
 
     pub(super) fn write(&mut self) {
@@ -203,10 +210,12 @@ impl Driver {
             }
             answers.push(answer);
         }
-        let id = self.written;
+        let (id, delay) = (self.written, std::mem::replace(&mut self.sync_delay, LATER));
+        // Writes that wait must not hold up new work.
+        let may_wait = answers.is_empty() && self.unsynced.len() < UNSYNCED_MAX / 2;
         self.unsynced.push_back((id, (records, rows)));
         let synced = self.synced_out.clone();
-        self.records.records().write_then(batch, move |result| {
+        self.records.records().write_within(if may_wait { delay } else { Duration::ZERO }, batch, move |result| {
             if result.is_ok() {
                 for answer in answers {
                     let _ = answer.send(());

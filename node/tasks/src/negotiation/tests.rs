@@ -27,6 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 mod admission;
+mod costs;
 mod extensions;
 mod frames;
 mod placing;
@@ -46,7 +47,11 @@ struct Hub {
     inboxes: Arc<Mutex<BTreeMap<MemberId, Arc<Inbox>>>>,
     /// The traces of the runs that were prepared anywhere.
     prepared: Arc<Mutex<Vec<TraceId>>>,
+    sent: Arc<Mutex<Vec<SentFrame>>>,
 }
+
+/// A frame after its sender, recipient and class.
+type SentFrame = (MemberId, MemberId, StreamClass, Bytes);
 
 struct Port {
     me: MemberId,
@@ -61,6 +66,7 @@ impl PeerSender for Port {
     fn send_frame(&self, to: MemberId, class: StreamClass, frame: Bytes) -> Result<(), MeshError> {
         let inbox = self.hub.inboxes.lock().unwrap().get(&to).cloned();
         let inbox = inbox.ok_or(MeshError::Stopped)?;
+        self.hub.sent.lock().unwrap().push((self.me, to, class, frame.clone()));
         inbox.on_frame(self.me, class, frame);
         Ok(())
     }

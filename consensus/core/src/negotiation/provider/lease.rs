@@ -41,6 +41,8 @@ pub struct Lease {
     pub extended_until: Monotonic,
     /// It was granted before this node started, so its age is unknown.
     pub is_restored: bool,
+    /// The run may have inputs. The origin records the staging of no other.
+    pub may_have_inputs: bool,
     /// The origin granted `until`. After a restart that takes a renewal.
     pub is_confirmed: bool,
     /// The origin no longer wants the run, so its end is not reported.

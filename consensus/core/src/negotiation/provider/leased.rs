@@ -109,6 +109,7 @@ impl Provider {
             until,
             extended_until: Default::default(),
             is_restored: false,
+            may_have_inputs: need.input_bytes > 0,
             is_confirmed: true,
             superseded: false,
             running: false,
@@ -206,7 +207,9 @@ impl Provider {
         match notice {
             RunNotice::Staged => {
                 self.spot.note_staged(&attempt);
-                out.send(origin, Message::Progress(attempt, Progress::Staged));
+                if lease.may_have_inputs {
+                    out.send(origin, Message::Progress(attempt, Progress::Staged));
+                }
             }
             RunNotice::Started => {
                 self.spot.note_started(now.wall, lease, out);

@@ -567,6 +567,7 @@ impl Provider {
                     until,
                     extended_until: Monotonic::default(),
                     is_restored: true,
+                    may_have_inputs: true,
                     is_confirmed: false,
                     superseded: false,
                     running: false,

@@ -75,7 +75,7 @@ fn an_ask_from_a_newer_release_is_declined_and_the_rest_of_its_frame_is_accepted
     assert_eq!((to, decline.task, decline.reason.code), (origin, attempt(2).task, ReasonCode::BackendUnsupported));
 }
 
-fn verify(envelope: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn verify(envelope: &[u8]) -> Result<Vec<u8>, String> {
     let opened = Envelope::open(envelope, StatementKind::ProviderStatements, &FEDERATION);
     opened.map(|envelope| envelope.body).map_err(|error| error.to_string())
 }
