@@ -17,7 +17,7 @@ LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contr
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py examples scripts/api tests/chat
+LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/chat
 # A stage uses all cores, not a share of make's job slots.
 TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json

@@ -39,6 +39,9 @@ run() {
     conversion | negotiator) cargo test --release --workspace --bench "$1" -- --bench ;;
     close)    cargo test --release --workspace --bench close -- "${RECEIPTS:-1000000}" | tee "$out/close.json" ;;
     local)    shell_loop | tee "$out/shell-loop.json"; "$CARGO_TARGET_DIR/release/bench" local | tee "$out/local.json" ;;
+    array)
+      python3 -m venv "$out/hyperqueue" && "$out/hyperqueue/bin/pip" install --quiet hyperqueue==0.27.0
+      PATH=$out/hyperqueue/bin:$PATH "$CARGO_TARGET_DIR/release/bench" array | tee "$out/array.json" ;;
     ring)
       local data; data=$(mktemp -d)
       "$CARGO_TARGET_DIR/release/causeway" lab up --delay 0 --keep 0 --data "$data" | tee "$out/ring.txt"; rm -rf "$data" ;;
@@ -50,5 +53,5 @@ run() {
 }
 
 machine | tee "$out/machine.txt"
-[ $# -gt 0 ] || set -- cpi conversion negotiator ring idle plugins inventory resolve million access decide place spread local flood overload overload-apart swap gossip predict
+[ $# -gt 0 ] || set -- cpi conversion negotiator ring idle plugins inventory resolve million access decide place spread local array flood overload overload-apart swap gossip predict
 for name in "$@"; do run "$name"; done

@@ -3,6 +3,7 @@
 //! These produce the figures in `BENCHMARKS.md`.
 
 pub mod access;
+pub mod array;
 pub mod available;
 pub mod billing;
 pub mod cities;
