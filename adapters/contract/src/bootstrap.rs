@@ -9,12 +9,11 @@ pub const RUN_HEADER: &str = "causeway-run";
 /// The token and the proxy's password stay off command lines, which other users of a machine can read. BusyBox's wget
 /// is not used, because it does not verify certificates.
 const FETCH_RUNNER: &str = r#"causeway_fetch_runner() (
-  set +e
+  set +e -f
   umask 077
   fail() { echo "cannot download causeway-runner from $CAUSEWAY_DESK_URL: $1" >&2; exit 1; }
   dir=$(mktemp -d "$1.XXXXXX") || fail "cannot write $1"
   trap 'rm -rf "$dir"' EXIT
-  url=${CAUSEWAY_DESK_URL%/}/runner/$(uname -m)
   ca=${CAUSEWAY_DESK_CA:+$dir/ca.pem}
   [ -z "$ca" ] || printf '%s\n' "$CAUSEWAY_DESK_CA" >"$ca"
   unset http_proxy https_proxy HTTPS_PROXY all_proxy ALL_PROXY no_proxy NO_PROXY
@@ -38,8 +37,11 @@ const FETCH_RUNNER: &str = r#"causeway_fetch_runner() (
   printf "$line" "Authorization: Bearer $CAUSEWAY_DESK_TOKEN" "causeway-run: $CAUSEWAY_RUN" >"$dir/headers"
   for pause in 0 1 3 9; do
     sleep $pause
-    get
-    [ -z "$status" ] || break
+    for gateway in "$CAUSEWAY_DESK_URL" ${CAUSEWAY_DESK_OTHER_URLS:-}; do
+      url=${gateway%/}/runner/$(uname -m)
+      get
+      [ -z "$status" ] || break 2
+    done
   done
   [ -n "$status" ] || fail "no secure connection; check this machine's route to the gateway, or its proxy"
   [ "$status" = 200 ] || fail "$(head -c 500 "$dir/file") ($status)"

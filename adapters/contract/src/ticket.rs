@@ -1,7 +1,13 @@
 //! The ticket and the environment variables with which a platform's job starts `causeway-runner`.
 
+use crate::contract::RunRequest;
+
 /// Variable for the runner gateway's URL.
 pub const URL_VARIABLE: &str = "CAUSEWAY_DESK_URL";
+
+/// Variable for the URLs of the gateways that may take over, separated by spaces. The node passes it to a plugin in the
+/// run's `env`.
+pub const OTHER_URLS_VARIABLE: &str = "CAUSEWAY_DESK_OTHER_URLS";
 
 /// Variable for the run's bearer token.
 pub const TOKEN_VARIABLE: &str = "CAUSEWAY_DESK_TOKEN";
@@ -62,6 +68,15 @@ impl RunnerTicket {
         if !self.ca_pem.is_empty() {
             variables.push((CA_VARIABLE.to_owned(), self.ca_pem.clone()));
         }
+        variables
+    }
+
+    /// Like [`Self::variables`], with the URLs of the other gateways that the node has put into `request`. A job needs
+    /// them if the standby takes over while it is queued.
+    pub fn variables_for(&self, request: &RunRequest) -> Vec<(String, String)> {
+        let mut variables = self.variables();
+        variables
+            .extend(request.env.get(OTHER_URLS_VARIABLE).map(|urls| (OTHER_URLS_VARIABLE.to_owned(), urls.clone())));
         variables
     }
 }

@@ -2,6 +2,7 @@
 
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
+use adapter_protocol::wire::proto::failover_client::FailoverClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
@@ -16,6 +17,7 @@ use tonic::{Code, Response, Status};
 pub(super) struct Client {
     pub(super) adapter: AdapterClient<Channel>,
     pub(super) tunnel: TunnelClient<Channel>,
+    pub(super) failover: FailoverClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
@@ -30,6 +32,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         adapter: AdapterClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),
+        failover: FailoverClient::new(channel.clone()),
         folders: FoldersClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),

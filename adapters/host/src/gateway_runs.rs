@@ -8,6 +8,7 @@ use crate::setting::Hint;
 use crate::unit::Unit;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunRequest, RunState, RunStatus};
 use adapter_contract::job::{INPUT_GIB_VARIABLE, RunOptions, runner_input_bytes};
+use adapter_contract::ticket::OTHER_URLS_VARIABLE;
 use adapter_protocol::wire::{WireError, proto, sending_ms};
 use adapter_runner::RunnerGateway;
 use adapter_runner::gateway::GatewayView;
@@ -103,8 +104,12 @@ impl PluginAdapter {
         let extra_ms = extra_ms.saturating_add(sending_ms(runner_input_bytes(&request)));
         // The runner enforces the task's time limit. The platform's must not cut short what follows it.
         request.max_runtime_ms = request.max_runtime_ms.saturating_add(extra_ms);
+        let (ticket, mut others) = (gateway.ticket(&key), gateway.announced_urls());
+        others.retain(|url| *url != ticket.url);
+        request.env.remove(OTHER_URLS_VARIABLE);
+        request.env.extend((!others.is_empty()).then(|| (OTHER_URLS_VARIABLE.to_owned(), others.join(" "))));
         let mut wire = proto::SubmitRequest::from(request);
-        wire.desk = Some(gateway.ticket(&key).into());
+        wire.desk = Some(ticket.into());
         let response = self.call("submit", wire, send!(submit)).await;
         if let Err(refused) = &response
             && !refused.retryable

@@ -7,7 +7,7 @@ use crate::jobs::JobSupport;
 use crate::life::{Lifecycle, StartFailed};
 use crate::link::Link;
 use crate::setting::Setting;
-use crate::{container, link, process};
+use crate::{announce, container, link, process};
 use adapter_contract::contract::{AdapterDescription, AdapterHealth};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
@@ -128,7 +128,8 @@ impl Instance {
         let place = Place::Peer(link.peer);
         let opened = tokio::time::timeout_at(deadline, link::open(link)).await;
         let (client, lifecycle) = opened.map_err(|_| StartFailed::passing("its connection does not answer"))??;
-        Self::greet(setting, number, place, lifecycle, deadline, async { Ok(client) }).await
+        let announced = announce::begin(client.clone(), setting.announcements.clone(), lifecycle.gone.clone());
+        Self::greet(setting, number, place, lifecycle, deadline, async { announced.await.map(|()| client) }).await
     }
 
     async fn greet(

@@ -20,6 +20,7 @@
 //! usage at each heartbeat. A plugin that starts processes which outlive it (`local`, with its run supervisors) gets no
 //! cgroup, because those processes would share its limits and be killed with it.
 
+mod announce;
 mod attach;
 mod authority;
 mod by_runner;

@@ -16,6 +16,7 @@ use crate::view::PluginView;
 use adapter_contract::contract::{Adapter as _, RunEvent};
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Vault;
+use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
 use cpi::resource::{ChipModel, PoolSpec};
 use futures::future::BoxFuture;
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::{broadcast, mpsc};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of plugins per node.
@@ -102,6 +103,9 @@ pub struct PluginHost {
     containers: Option<Arc<Containers>>,
     groups: Option<Arc<Groups>>,
     owner: String,
+    to_plugins: watch::Sender<Announcement>,
+    /// Kept for a gateway that is set later.
+    to_runners: std::sync::Mutex<Announcement>,
 }
 
 impl Drop for PluginHost {
@@ -135,6 +139,8 @@ impl PluginHost {
             containers: None,
             groups: None,
             owner: String::new(),
+            to_plugins: watch::channel(Announcement::default()).0,
+            to_runners: std::sync::Mutex::default(),
         })
     }
 
@@ -169,7 +175,23 @@ impl PluginHost {
 
     /// Replaces the runner gateway for the plugins that are added afterwards.
     pub fn set_gateway(&self, gateway: Option<Arc<RunnerGateway>>) {
+        let announcement = lock(&self.to_runners);
+        if let Some(gateway) = &gateway {
+            gateway.announce(announcement.clone());
+        }
         *lock(&self.gateway) = gateway;
+    }
+
+    /// Sends the region's generation to remote plugins, workers and runners, with the addresses of both nodes' plugin
+    /// listeners and the URLs of their runner gateways. The lists are empty without a standby. The generation must never
+    /// decrease, because those programs refuse a lower one than they have seen.
+    pub fn announce(&self, generation: u64, plugin_listeners: Vec<String>, gateways: Vec<String>) {
+        let mut announcement = lock(&self.to_runners);
+        *announcement = Announcement { generation, addresses: gateways };
+        self.to_plugins.send_replace(Announcement { generation, addresses: plugin_listeners });
+        if let Some(gateway) = lock(&self.gateway).as_ref() {
+            gateway.announce(announcement.clone());
+        }
     }
 
     /// Starts the plugin listener on `listen`, accepting client certificates from `authority`.
@@ -251,6 +273,7 @@ impl PluginHost {
             output: Arc::new(output),
             node_version: self.config.node_version.clone(),
             owner: self.owner.clone(),
+            announcements: self.to_plugins.subscribe(),
             gateway: None,
             containers: self.containers.clone(),
             groups: self.groups.clone(),

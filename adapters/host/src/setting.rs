@@ -6,11 +6,12 @@ use crate::engine::Containers;
 use crate::group::Groups;
 use crate::output::Output;
 use adapter_contract::contract::RunKey;
+use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
 use cpi::resource::PoolSpec;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// Everything needed to start a plugin process.
 #[derive(Clone)]
@@ -27,6 +28,8 @@ pub(super) struct Setting {
     /// This node's owner ID on shared platforms.
     pub(super) owner: String,
     pub(super) credentials: Credentials,
+    /// What remote plugins learn about the region's nodes.
+    pub(super) announcements: watch::Receiver<Announcement>,
     /// The runner gateway, if the node has one.
     pub(super) gateway: Option<GatewayLink>,
     /// The engine for plugins in containers.

@@ -145,7 +145,7 @@ fn check(request: &RunRequest, context: &JobContext<'_>) -> Result<(), AdapterEr
 /// The pod's variables. The runner gets the task's own from the gateway, so the container runtime never sees them.
 fn environment(request: &RunRequest, context: &JobContext<'_>) -> Result<BTreeMap<String, String>, AdapterError> {
     let mut env: BTreeMap<String, String> = match context.runner {
-        Some((ticket, _)) => ticket.variables().into_iter().collect(),
+        Some((ticket, _)) => ticket.variables_for(request).into_iter().collect(),
         None => request.env.clone(),
     };
     if let Some(name) = env.keys().find(|name| pod::is_device_variable(name)) {

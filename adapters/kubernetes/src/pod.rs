@@ -7,6 +7,7 @@ use crate::job::JobContext;
 use crate::overlay::{RUN_CONTAINER, fill, merge, push};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::AdapterError;
+use adapter_contract::ticket::OTHER_URLS_VARIABLE;
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
 use serde_json::{Value, json};
@@ -149,6 +150,8 @@ fn add_runner(spec: &mut Value, context: &JobContext<'_>) {
     let (image, command) = match context.config.runner_image.as_deref() {
         image if runner == DOWNLOAD => {
             env.extend(ticket.variables().iter().map(|(name, value)| json!({ "name": name, "value": literal(value) })));
+            let of_job = spec["containers"][0]["env"].as_array().into_iter().flatten();
+            env.extend(of_job.filter(|variable| variable["name"] == OTHER_URLS_VARIABLE).cloned());
             let script = format!("{}causeway_fetch_runner \"$1\"", fetch_runner_function());
             (image.unwrap_or(DOWNLOAD_IMAGE), json!(["sh", "-c", literal(&script), "sh", RUNNER_FILE]))
         }

@@ -1,5 +1,6 @@
 //! The gRPC plugin protocol: its messages (`wire`), and the server that a plugin process runs (`plugin`).
 
+pub mod failover;
 pub mod plugin;
 pub mod wire;
 

@@ -25,6 +25,7 @@ use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
 use adapter_contract::ticket::RunnerTicket;
 use adapter_files::log::{self, Part};
+use adapter_protocol::failover::Announcement;
 use adapter_protocol::wire::proto::tunnel_server::TunnelServer;
 use cpi::reason::{Reason, ReasonCode};
 use futures::future::BoxFuture;
@@ -34,7 +35,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -114,6 +115,7 @@ impl RunnerGateway {
                 stop: CancellationToken::new(),
                 certificate: certificate.clone(),
                 url,
+                announcement: watch::channel(Announcement::default()).0,
                 runners_dir: Mutex::default(),
                 left,
             });
@@ -122,6 +124,8 @@ impl RunnerGateway {
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             let usage = crate::usage::UsageService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_usage_server::RunUsageServer::new(usage));
+            let failover = crate::announce::FailoverService(Arc::clone(&inner));
+            let routes = routes.add_service(proto::run_failover_server::RunFailoverServer::new(failover));
             let routes = routes.add_service(TunnelServer::new(TunnelService(Arc::clone(&inner))));
             let routes = crate::routes::add_download(routes, Arc::clone(&inner));
             let router = server.add_routes(routes.add_service(service));

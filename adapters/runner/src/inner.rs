@@ -8,6 +8,7 @@ use crate::record::GatewayFolder;
 use crate::run::Run;
 use adapter_contract::contract::{RunEnd, RunEvent, RunKey, RunState};
 use adapter_contract::sync::lock;
+use adapter_protocol::failover::Announcement;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -28,6 +29,7 @@ pub(super) struct Inner {
     pub stop: CancellationToken,
     pub certificate: Option<Arc<Certificate>>,
     pub url: String,
+    pub announcement: watch::Sender<Announcement>,
     /// The folder with a runner for each machine type.
     pub runners_dir: Mutex<Option<PathBuf>>,
     /// Folders to delete.

@@ -12,6 +12,7 @@
 //! that only the platform knows (queued, node lost, out of memory, time limit) still come from the plugin; the
 //! `adapter-host` crate merges both sources.
 
+mod announce;
 mod attend;
 mod certificate;
 mod checkpoints;

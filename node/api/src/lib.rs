@@ -17,6 +17,7 @@ pub mod datasets;
 pub mod dictionary;
 pub mod disputes;
 pub mod error;
+pub mod failover;
 pub mod gateway;
 pub mod hosts;
 pub mod identifiers;

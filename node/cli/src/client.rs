@@ -1,6 +1,8 @@
 //! The CLI's HTTP client for one node: authentication, problem responses as errors, event streams, uploads and
 //! downloads.
 
+mod takeover;
+
 use crate::exit::CliError;
 use crate::find::Target;
 use crate::https_proxy;
@@ -8,13 +10,13 @@ use crate::own_certificate::trust_only;
 use crate::rate_limit::retrying;
 use crate::reply::Reply;
 use cpi::ids::ContentDigest;
-use eventsource_stream::Eventsource as _;
+use eventsource_stream::{EventStreamError, Eventsource as _};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use node_api::page::{LIMIT_DEFAULT, LIMIT_MAX, Page};
 use node_api::problem::Problem;
-use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use reqwest::{Method, Request, RequestBuilder, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -22,13 +24,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use takeover::{Nodes, Unanswered};
 use zeroize::Zeroizing;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node closes a connection that is idle for 15 s. A client that is busy hashing files may not have noticed that.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client of one node.
+/// A client of one node, and of its standby.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -38,6 +41,7 @@ pub struct Client {
     project: Option<String>,
     /// Connects through `HTTPS_PROXY`, and is used while the flag is set.
     proxied: Option<Arc<(reqwest::Client, AtomicBool)>>,
+    nodes: Arc<Nodes>,
 }
 
 impl std::fmt::Debug for Client {
@@ -121,9 +125,11 @@ impl Client {
         let proxy = https_proxy::from_environment(&target.url).filter(|_| target.node.is_none());
         let proxied = proxy.map(|proxy| connector(&target, Some(proxy))).transpose()?;
         let proxied = proxied.map(|http| Arc::new((http, AtomicBool::new(true))));
+        let base = target.url.trim_end_matches('/').to_owned();
         Ok(Self {
             http,
-            base: target.url.trim_end_matches('/').to_owned(),
+            nodes: Arc::new(Nodes::remembered(&base)),
+            base,
             key: target.key,
             timeout,
             project: None,
@@ -158,7 +164,8 @@ impl Client {
         };
         let http = build().map_err(|error| CliError::Connect { addr: url.to_owned(), cause: format!("{error:#}") })?;
         let key = Some(Zeroizing::new(ticket.to_owned()));
-        Ok(Self { http, base: url.trim_end_matches('/').to_owned(), key, timeout, project: None, proxied: None })
+        let base = url.trim_end_matches('/').to_owned();
+        Ok(Self { http, base, key, timeout, project: None, proxied: None, nodes: Arc::default() })
     }
 
     /// The node's base URL.
@@ -210,24 +217,25 @@ impl Client {
 
     /// Sends a request. `HTTPS_PROXY` is often meant for the internet while the node is on the local network, so if
     /// only a direct connection succeeds, all later ones are direct.
-    async fn execute(&self, request: RequestBuilder) -> Result<Response, CliError> {
-        let request = request.build().map_err(|error| self.network_error(&error))?;
+    async fn transmit(&self, request: Request) -> Result<Response, Unanswered> {
+        let unanswered =
+            |error: reqwest::Error| Unanswered { error: self.network_error(&error), was_sent: !error.is_connect() };
         let Some((proxied, is_used)) = self.proxied.as_deref().filter(|it| it.1.load(Ordering::Relaxed)) else {
-            return self.http.execute(request).await.map_err(|error| self.network_error(&error));
+            return self.http.execute(request).await.map_err(unanswered);
         };
         let copy = request.try_clone();
         let (error, copy) = match (proxied.execute(request).await, copy) {
             (Err(error), Some(copy)) if error.is_connect() => (error, copy),
-            (sent, _) => return sent.map_err(|error| self.network_error(&error)),
+            (sent, _) => return sent.map_err(unanswered),
         };
         match self.http.execute(copy).await {
             Err(direct) if direct.is_connect() => {
                 let cause = format!("through HTTPS_PROXY: {}; directly: {}", root_cause(&error), root_cause(&direct));
-                Err(CliError::Connect { addr: self.base.clone(), cause })
+                Err(Unanswered { error: CliError::Connect { addr: self.base.clone(), cause }, was_sent: false })
             }
             sent => {
                 is_used.store(false, Ordering::Relaxed);
-                sent.map_err(|error| self.network_error(&error))
+                sent.map_err(unanswered)
             }
         }
     }
@@ -353,9 +361,7 @@ impl Client {
         query: Vec<(&str, Option<String>)>,
     ) -> Result<(Option<u64>, impl Stream<Item = Result<bytes::Bytes, CliError>> + use<>), CliError> {
         let response = self.send(self.request(Method::GET, path, &Extra { query, ..Extra::default() })).await?;
-        let length = response.content_length();
-        let client = self.clone();
-        Ok((length, response.bytes_stream().map(move |piece| piece.map_err(|error| client.network_error(&error)))))
+        Ok((response.content_length(), self.body_of(response)))
     }
 
     /// Makes the handshake of a WebSocket, and returns its connection.
@@ -394,12 +400,15 @@ impl Client {
         let extra = Extra { query, headers, body: None };
         let response = self.send(self.request(Method::GET, path, &extra)).await?;
         let base = self.base.clone();
-        let events = response.bytes_stream().eventsource().map(move |event| match event {
+        let events = self.body_of(response).eventsource().map(move |event| match event {
             Ok(event) => Ok(StreamEvent {
                 data: serde_json::from_str(&event.data).unwrap_or(Value::String(event.data)),
                 id: event.id,
                 kind: event.event,
             }),
+            Err(EventStreamError::Transport(CliError::Connect { addr, cause })) => {
+                Err(CliError::Connect { addr, cause: format!("the stream was interrupted: {cause}") })
+            }
             Err(error) => {
                 Err(CliError::Connect { addr: base.clone(), cause: format!("the stream was interrupted: {error}") })
             }
@@ -466,11 +475,11 @@ impl Client {
             Vec::from_iter((offset > 0 || !last.is_empty()).then(|| ("range", format!("bytes={offset}-{last}"))));
         let request =
             self.request(Method::GET, &format!("/v1/artifacts/{digest}"), &Extra { headers, ..Extra::default() });
-        let (response, client) = (self.send(request).await?, self.clone());
+        let response = self.send(request).await?;
         if offset > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
             return Err(anyhow::anyhow!("{} cannot resume a download", self.base).into());
         }
-        Ok(response.bytes_stream().map(move |piece| piece.map_err(|error| client.network_error(&error))).boxed())
+        Ok(self.body_of(response))
     }
 
     /// Uploads a file under its content digest. `progress` is called with the length of each chunk.

@@ -23,7 +23,7 @@ impl Runner {
         let max_runtime_ms = request.max_runtime_ms.saturating_add(ticket.linger_ms);
         let mut job = request;
         job.command = vec![self.path.clone()];
-        job.env = ticket.variables().into_iter().collect();
+        job.env = ticket.variables_for(&job).into_iter().collect();
         if let Some(dir) = &self.run_dir {
             job.env.insert(DIR_VARIABLE.to_owned(), dir.clone());
         }

@@ -202,7 +202,7 @@ impl SlurmAdapter {
             class: &request.class,
             need: &request.need,
             program: script.program()?,
-            env: ticket.variables().into_iter().chain(variables).collect(),
+            env: ticket.variables_for(request).into_iter().chain(variables).collect(),
             time,
             ranks: request.ranks,
             options: &options,

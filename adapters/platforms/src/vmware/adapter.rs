@@ -273,7 +273,7 @@ impl Adapter for VmwareAdapter {
         }
         let tag = tag_of(request.key);
         let _guard = self.lock_tag(&tag).await;
-        let user_data = runner_script(&tag, &self.config, &ticket);
+        let user_data = runner_script(&tag, &self.config, ticket.variables_for(&request));
         let machine = self
             .make(&MachineSpec {
                 tag: &tag,

@@ -7,7 +7,6 @@ use super::xml::printable;
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunEnd, RunState, Usage};
 use adapter_contract::resources::VolumeNeed;
-use adapter_contract::ticket::RunnerTicket;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use sha2::{Digest as _, Sha256};
@@ -206,9 +205,9 @@ fn quoted(text: &str) -> String {
 
 /// A run's user data: a script that starts the runner with its runner gateway ticket and holds nothing else about the
 /// run.
-pub(super) fn runner_script(tag: &str, config: &Config, ticket: &RunnerTicket) -> String {
+pub(super) fn runner_script(tag: &str, config: &Config, ticket: Vec<(String, String)>) -> String {
     let mut script = format!("#!/bin/sh\n# Causeway's run {tag}. The machine powers off at the end.\n");
-    for (name, value) in ticket.variables() {
+    for (name, value) in ticket {
         let _ = writeln!(script, "export {name}={}", quoted(&value));
     }
     let runner = if config.runner == DOWNLOAD {

@@ -3,10 +3,15 @@
 //! This suits a plugin behind a firewall or inside a cluster. It reconnects indefinitely with exponential backoff. Each
 //! connection opens the backend again, with the configuration that the node sends.
 
+use super::nodes::{FailoverService, NodeRecord};
 use super::server::{STOP_WITHIN, ServePluginError, builder, server};
 use super::{Backend, NODE_NAME};
+use crate::failover::connect_any;
+use crate::wire::proto::failover_server::FailoverServer;
 use crate::wire::{Tether, TetherEnd};
+use adapter_contract::sync::lock;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
+use cpi::ids::ContentDigest;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use rustls::pki_types::pem::PemObject as _;
@@ -40,7 +45,7 @@ const GOOD_AFTER: Duration = Duration::from_secs(10);
 /// How a plugin reaches its node: `--dial HOST:PORT --ca FILE --cert FILE --key FILE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dial {
-    /// Address of the node's plugin listener.
+    /// Address of the node's plugin listener. Commas separate those of a node and its standby.
     pub address: String,
     /// PEM file with the node's CA certificate.
     pub ca: PathBuf,
@@ -73,7 +78,8 @@ impl Dial {
             (None, None, None, None) => Ok(None),
             (Some(address), Some(ca), Some(cert), Some(key)) => {
                 let address = address.into_string().map_err(|_| "--dial is not UTF-8".to_owned())?;
-                if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+                let lacks_port = |one: &str| one.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err());
+                if address.split(',').any(lacks_port) {
                     return Err(format!("--dial {address}: expected HOST:PORT"));
                 }
                 Ok(Some(Self { address, ca: ca.into(), cert: cert.into(), key: key.into() }))
@@ -82,7 +88,8 @@ impl Dial {
         }
     }
 
-    fn tls(&self) -> Result<TlsConnector, ServePluginError> {
+    /// Reads the files. Also returns the digest of the CA's certificate.
+    fn tls(&self) -> Result<(TlsConnector, ContentDigest), ServePluginError> {
         let wrong = |path: &Path, why: String| ServePluginError::Pass { path: path.to_owned(), why };
         let read = |path: &Path| std::fs::read(path).map_err(|error| wrong(path, error.to_string()));
         let mode = std::fs::metadata(&self.key).map_err(|error| wrong(&self.key, error.to_string()))?.mode() & 0o777;
@@ -92,6 +99,7 @@ impl Dial {
         let mut roots = RootCertStore::empty();
         let ca =
             CertificateDer::from_pem_slice(&read(&self.ca)?).map_err(|error| wrong(&self.ca, error.to_string()))?;
+        let authority = ContentDigest::of(&ca);
         roots.add(ca).map_err(|error| wrong(&self.ca, error.to_string()))?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(&self.cert)?).collect();
         let chain = chain.map_err(|error| wrong(&self.cert, error.to_string()))?;
@@ -103,19 +111,15 @@ impl Dial {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(|error| wrong(&self.cert, error.to_string()))?;
-        Ok(TlsConnector::from(Arc::new(config)))
+        Ok((TlsConnector::from(Arc::new(config)), authority))
     }
+}
 
-    async fn connect(&self, tls: &TlsConnector) -> io::Result<TlsStream<TcpStream>> {
-        let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
-        let connected = async {
-            let stream = TcpStream::connect(&self.address).await?;
-            let _ = stream.set_nodelay(true);
-            tls.connect(name, stream).await
-        };
-        let within = tokio::time::timeout(CONNECT_WITHIN, connected).await;
-        within.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out")))
-    }
+async fn connect(address: String, tls: TlsConnector) -> Result<TlsStream<TcpStream>, String> {
+    let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
+    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+    let _ = stream.set_nodelay(true);
+    tls.connect(name, stream).await.map_err(|error| error.to_string())
 }
 
 /// Dials the node and serves `backend` to it until `stop`.
@@ -137,28 +141,36 @@ pub(super) fn dial_out(
 ) -> BoxFuture<'_, Result<(), ServePluginError>> {
     Box::pin(async move {
         let mut wait = waits();
+        let mut record = Arc::new(NodeRecord::open(&dial.cert, dial.tls()?.1, &dial.address));
         loop {
             // Reread on every attempt, so that replacing the files renews the certificate.
-            let tls = dial.tls()?;
+            let (tls, authority) = dial.tls()?;
+            if authority != record.authority {
+                record = Arc::new(NodeRecord::open(&dial.cert, authority, &dial.address));
+            }
+            let addresses = lock(&record.nodes).addresses();
+            let connecting =
+                connect_any(addresses, CONNECT_WITHIN, move |address: String| connect(address, tls.clone()));
             let connected = tokio::select! {
-                connected = dial.connect(&tls) => connected,
+                connected = connecting => connected,
                 () = stop.cancelled() => return Ok(()),
             };
             match connected {
-                Ok(stream) => {
+                Ok((address, stream)) => {
                     let began = Instant::now();
-                    eprintln!("connected to {}", dial.address);
+                    eprintln!("connected to {address}");
+                    lock(&record.nodes).connected(&address);
                     let (stream, end) = Tether::new(stream, QUIET_MAX);
-                    serve_one(Arc::clone(&backend), stream, &end, &stop).await;
+                    serve_one(Arc::clone(&backend), Arc::clone(&record), stream, &end, &stop).await;
                     if stop.is_cancelled() {
                         return Ok(());
                     }
-                    eprintln!("the connection to {} is gone: {}", dial.address, end.why());
+                    eprintln!("the connection to {address} is gone: {}", end.why());
                     if began.elapsed() > GOOD_AFTER {
                         wait = waits();
                     }
                 }
-                Err(error) => eprintln!("{} cannot be reached: {error}", dial.address),
+                Err(error) => eprintln!("the node cannot be reached at {error}"),
             }
             tokio::select! {
                 () = tokio::time::sleep(wait.next().unwrap_or(WAIT_MAX)) => {}
@@ -177,6 +189,7 @@ fn waits() -> impl Iterator<Item = Duration> {
 
 async fn serve_one(
     backend: Arc<dyn Backend>,
+    record: Arc<NodeRecord>,
     stream: Tether<TlsStream<TcpStream>>,
     end: &TetherEnd,
     stop: &CancellationToken,
@@ -192,6 +205,7 @@ async fn serve_one(
         backend,
         over.clone(),
     );
+    let serving = serving.add_service(FailoverServer::new(FailoverService { record, close: over.clone() }));
     let serving = serving.serve_with_incoming_shutdown(incoming, over.clone().cancelled_owned());
     tokio::pin!(serving);
     tokio::select! {
@@ -226,6 +240,7 @@ mod tests {
         for wrong in [
             "--dial node:7491",
             "--dial node --ca a --cert c --key k",
+            "--dial a,b:1 --ca a --cert c --key k",
             "--ca a",
             "run",
             "--dial",

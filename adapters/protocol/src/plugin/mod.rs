@@ -9,6 +9,7 @@ mod files;
 mod folders;
 mod host;
 mod jobs;
+mod nodes;
 mod serve;
 mod server;
 mod service;

@@ -2,6 +2,7 @@
 
 use super::Setting;
 use super::checkpoints::Outgoing;
+use super::dial::{self, CONNECT_WITHIN};
 use super::job::{Job, JobControl, JobState};
 use super::spool::{Spool, read_piece};
 use super::transfers::{Progress, Transfer, input_path};
@@ -21,15 +22,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Uri};
+use tonic::transport::{Channel, Uri};
 use tonic::{Request, Status, Streaming};
 
-/// Timeout for connecting, and for the gateway's reply to Hello.
-const CONNECT_WITHIN: Duration = Duration::from_secs(15);
 /// How long a runner that the platform terminates waits for the gateway to read its last messages.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
-/// HTTP/2 keepalive interval and timeout.
-const KEEPALIVE: Duration = Duration::from_secs(15);
 /// Capacity of the outgoing message queue.
 const QUEUE: usize = 4;
 /// Maximum attempts to fetch an input that matches its digest.
@@ -66,12 +63,28 @@ pub(super) async fn attend(
     preparation: &mut Option<Preparation>,
     job: &mut Option<Job>,
 ) -> Result<SessionEnd, Lost> {
+    let mut gateway = dial::connect(setting).await.map_err(|why| Lost { why, spoke: false })?;
+    let (url, channel) = (gateway.url.clone(), gateway.channel.clone());
+    tokio::select! {
+        ended = serve(setting, &url, channel, preparation, job) => ended,
+        why = gateway.replaced(setting) => Err(Lost { why, spoke: true }),
+    }
+}
+
+/// Dropping this future is like losing the connection.
+async fn serve(
+    setting: &Setting,
+    url: &str,
+    channel: Channel,
+    preparation: &mut Option<Preparation>,
+    job: &mut Option<Job>,
+) -> Result<SessionEnd, Lost> {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let not_yet = |why: String| Lost { why, spoke: false };
-    let opening = open(setting, preparation.is_some() || job.is_some(), &sender, receiver);
+    let opening = open(setting, url, channel.clone(), preparation.is_some() || job.is_some(), &sender, receiver);
     let opened = tokio::time::timeout(CONNECT_WITHIN, opening).await;
-    let timed_out = |_| not_yet(format!("timed out connecting to the gateway at {}", setting.url));
-    let (mut inbound, channel) = opened.map_err(timed_out)?.map_err(not_yet)?;
+    let timed_out = |_| not_yet(format!("timed out connecting to the gateway at {url}"));
+    let mut inbound = opened.map_err(timed_out)?.map_err(not_yet)?;
     let mut spoke = false;
     let welcome = loop {
         let not_yet = move |why: String| Lost { why, spoke };
@@ -102,36 +115,15 @@ pub(super) async fn attend(
 
 async fn open(
     setting: &Setting,
+    url: &str,
+    channel: Channel,
     has_order: bool,
     sender: &mpsc::Sender<proto::RunnerSays>,
     receiver: mpsc::Receiver<proto::RunnerSays>,
-) -> Result<(Streaming<proto::DeskSays>, Channel), String> {
-    let mut endpoint = Endpoint::from_shared(setting.url.clone())
-        .map_err(|error| format!("{}: {error}", super::URL_VARIABLE))?
-        .connect_timeout(CONNECT_WITHIN)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE);
-    if setting.url.starts_with("https://") {
-        let ca = setting.ca_pem.as_ref().ok_or_else(|| format!("{} is not set", super::CA_VARIABLE))?;
-        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca));
-        endpoint = endpoint.tls_config(tls).map_err(|error| chain(&error))?;
-    }
-    let connected = match setting.proxy.clone() {
-        Some(proxy) => {
-            let connector = tower::service_fn(move |target: Uri| {
-                let proxy = proxy.clone();
-                async move { proxy.connect(&target).await.map(hyper_util::rt::TokioIo::new) }
-            });
-            endpoint.connect_with_connector(connector).await
-        }
-        None => endpoint.connect().await,
-    };
-    let channel =
-        connected.map_err(|error| format!("failed to connect to the gateway at {}: {}", setting.url, chain(&error)))?;
+) -> Result<Streaming<proto::DeskSays>, String> {
     setting.channel.replace(Some(channel.clone()));
     let address = match setting.rank {
-        Some(_) => own_address(setting, endpoint.uri()).await.unwrap_or_default(),
+        Some(_) => own_address(setting, url).await.unwrap_or_default(),
         None => String::new(),
     };
     let hello = proto::Hello {
@@ -156,14 +148,15 @@ async fn open(
     request
         .metadata_mut()
         .insert("authorization", bearer.map_err(|_| "the token is not a valid header value".to_owned())?);
-    let mut client = proto::run_desk_client::RunDeskClient::new(channel.clone())
+    let mut client = proto::run_desk_client::RunDeskClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Ok((client.attend(request).await.map_err(text)?.into_inner(), channel))
+    Ok(client.attend(request).await.map_err(text)?.into_inner())
 }
 
 /// Returns the local address that routes to the proxy, or else to the gateway. Connecting a UDP socket sends no packet.
-async fn own_address(setting: &Setting, gateway: &Uri) -> Option<String> {
+async fn own_address(setting: &Setting, url: &str) -> Option<String> {
+    let gateway: Uri = url.parse().ok()?;
     let next_hop = match &setting.proxy {
         Some(proxy) => proxy.address.clone(),
         None => format!("{}:{}", gateway.host()?, gateway.port_u16().unwrap_or(443)),
@@ -175,14 +168,7 @@ async fn own_address(setting: &Setting, gateway: &Uri) -> Option<String> {
     Some(socket.local_addr().ok()?.ip().to_string())
 }
 
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut causes: Vec<String> =
-        std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string).collect();
-    causes.dedup();
-    causes.join(": ")
-}
-
-fn text(status: Status) -> String {
+pub(super) fn text(status: Status) -> String {
     format!("gateway error: {:?}: {}", status.code(), status.message())
 }
 

@@ -2,6 +2,7 @@
 //! result, and exits with the command's exit code.
 
 mod checkpoints;
+mod dial;
 mod folder;
 mod job;
 mod link;
@@ -15,12 +16,13 @@ mod tunnel;
 mod volumes;
 
 use adapter_contract::ticket::{
-    CA_VARIABLE, DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE, URL_VARIABLE,
-    VOLUMES_VARIABLE,
+    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
+    URL_VARIABLE, VOLUMES_VARIABLE,
 };
+use adapter_protocol::failover::KnownNodes;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use job::Job;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -46,7 +48,9 @@ const EXIT_NOT_WANTED: u8 = 0;
 const EXIT_TERMINATED: u8 = 143;
 
 struct Setting {
+    /// The gateway in the ticket.
     url: String,
+    nodes: RefCell<KnownNodes>,
     token: String,
     ca_pem: Option<String>,
     proxy: Option<proxy::Proxy>,
@@ -62,7 +66,7 @@ struct Setting {
     has_started: Cell<bool>,
     has_chips: Cell<bool>,
     /// The latest connection to the gateway.
-    channel: std::cell::RefCell<Option<tonic::transport::Channel>>,
+    channel: RefCell<Option<tonic::transport::Channel>>,
     /// Serves streams into the run, once the command has started.
     entry: std::sync::Arc<std::sync::OnceLock<std::sync::Arc<adapter_entry::Entry>>>,
 }
@@ -123,8 +127,12 @@ fn setting() -> Result<Setting, String> {
     let base =
         std::env::var_os(DIR_VARIABLE).filter(|dir| !dir.is_empty()).map_or_else(std::env::temp_dir, PathBuf::from);
     let base = std::path::absolute(base).map_err(|error| format!("{DIR_VARIABLE}: {error}"))?;
+    let url = need(URL_VARIABLE)?;
+    let others = std::env::var(OTHER_URLS_VARIABLE).unwrap_or_default();
+    let urls = std::iter::once(url.as_str()).chain(others.split_whitespace()).map(str::to_owned).collect();
     Ok(Setting {
-        url: need(URL_VARIABLE)?,
+        url,
+        nodes: RefCell::new(KnownNodes::new(urls)),
         token: need(TOKEN_VARIABLE)?,
         ca_pem: std::env::var(CA_VARIABLE).ok(),
         proxy: proxy.as_deref().map(proxy::Proxy::parse).transpose()?,

@@ -21,7 +21,7 @@ pub mod shortcuts;
 pub(crate) mod show;
 mod status_line;
 pub(crate) mod submit;
-mod tickets;
+pub(crate) mod tickets;
 mod top;
 mod verbs;
 pub(crate) mod volume_copy;

@@ -114,7 +114,9 @@ impl OpenStackAdapter {
         let user_data = |disk: Disk| {
             let folder = if disk == Disk::Ephemeral { &config.ephemeral_dir } else { &config.run_dir };
             match runner {
-                Some((ticket, runner)) => script::with_runner(&tag.tag, folder, runner, ticket, attached),
+                Some((ticket, runner)) => {
+                    script::with_runner(&tag.tag, folder, runner, ticket.variables_for(&request), attached)
+                }
                 None => script::with_console(&tag.tag, folder, &request),
             }
         };

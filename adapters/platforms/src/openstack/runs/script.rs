@@ -3,7 +3,7 @@
 use super::console::marker;
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{RunRequest, RunVolume, chips};
-use adapter_contract::ticket::{DIR_VARIABLE, RunnerTicket, VOLUMES_VARIABLE};
+use adapter_contract::ticket::{DIR_VARIABLE, VOLUMES_VARIABLE};
 use cpi::resource::GIB;
 use std::fmt::Write as _;
 
@@ -109,11 +109,11 @@ pub(super) fn with_runner(
     tag: &str,
     folder: &str,
     runner: &str,
-    ticket: &RunnerTicket,
+    ticket: Vec<(String, String)>,
     volumes: &[RunVolume],
 ) -> String {
     let mut script = preamble(tag, folder);
-    for (name, value) in ticket.variables() {
+    for (name, value) in ticket {
         let _ = writeln!(script, "export {name}={}", quoted(&value));
     }
     if !volumes.is_empty() {

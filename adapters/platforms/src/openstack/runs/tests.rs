@@ -113,7 +113,8 @@ fn the_console_of_an_earlier_release_is_read() {
 #[test]
 fn a_failed_download_of_the_runner_is_the_runs_result() {
     let dir = tempfile::tempdir().unwrap();
-    let text = boot(dir.path(), &script::with_runner("tag", &scratch(dir.path()), "download", &ticket(), &[]));
+    let text =
+        boot(dir.path(), &script::with_runner("tag", &scratch(dir.path()), "download", ticket().variables(), &[]));
     let end = console::end("tag", &text).unwrap();
     assert!(end.exit_code == 1 && end.message.starts_with("cannot download causeway-runner"), "{text}");
 }
@@ -142,7 +143,7 @@ fn only_blank_disks_of_the_right_size_become_volumes() {
     stub(folder, "runner", "");
     let volume = |name: &str, size_bytes| RunVolume { name: name.to_owned(), path: name.to_owned(), size_bytes };
     let volumes = [volume("one", gib(2)), volume("two", gib(1) + 1), volume("three", 5), volume("four", gib(3))];
-    boot(folder, &script::with_runner("tag", &scratch(folder), "runner", &ticket(), &volumes));
+    boot(folder, &script::with_runner("tag", &scratch(folder), "runner", ticket().variables(), &volumes));
     let done = std::fs::read_to_string(folder.join("done")).unwrap();
     let mounted: Vec<(&str, &str)> = done
         .lines()

@@ -142,12 +142,12 @@ fn a_run_works_on_a_disk_and_powers_off_even_if_its_folder_cannot_be_made() {
         ca_pem: String::new(),
         linger_ms: 0,
     };
-    assert!(runner_script(TAG, &config(0, json!({})), &ticket).contains("mktemp -d '/var/tmp'/"));
+    assert!(runner_script(TAG, &config(0, json!({})), ticket.variables()).contains("mktemp -d '/var/tmp'/"));
     let folder = tempfile::tempdir().unwrap();
     let run = |name: &str| {
         let config = config(0, json!({ "runner": "pwd", "run_dir": folder.path().join(name) }));
         // The script must not reach the real `poweroff`.
-        let script = runner_script(TAG, &config, &ticket).replace("poweroff", "echo off");
+        let script = runner_script(TAG, &config, ticket.variables()).replace("poweroff", "echo off");
         String::from_utf8(std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap()
     };
     let output = run("it's new");

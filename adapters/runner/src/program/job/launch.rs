@@ -8,8 +8,8 @@ use adapter_builtin::command::port::Port;
 use adapter_builtin::command::variables::{Variables, add_defaults, add_task};
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::{
-    CA_VARIABLE, DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE, URL_VARIABLE,
-    VOLUMES_VARIABLE,
+    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
+    URL_VARIABLE, VOLUMES_VARIABLE,
 };
 use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
@@ -28,8 +28,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The runner's own variables, which the command does not inherit.
-const PRIVATE: [&str; 8] = [
+const PRIVATE: [&str; 9] = [
     URL_VARIABLE,
+    OTHER_URLS_VARIABLE,
     TOKEN_VARIABLE,
     CA_VARIABLE,
     PROXY_VARIABLE,
