@@ -192,6 +192,21 @@ test("the price list uses a server class's own price, and leaves out a pool with
   await expect(page.locator('tbody tr')).toHaveText([new RegExp(`77\\.00 ${pool.currency}`)]);
 });
 
+test('the price list prices the amounts that a task gets by default, as an offer does', async ({ page }) => {
+  const pool = (await call('GET', '/v1/pools')).items.find((one) => one.classes[0]?.chip_model);
+  const [first] = pool.classes;
+  const price = { chip_hour_micro: 20_000_000, cpu_core_hour_micro: 100_000, memory_gib_hour_micro: 0 };
+  // The smaller server has 12.5 cores for each chip, so a task gets 12 on either.
+  const classes = [100, 128].map((cores) => ({
+    ...first,
+    name: `c${cores}`,
+    per_server: { ...first.per_server, chip_milli: 8000, cpu_milli: cores * 1000 },
+  }));
+  await page.route('**/v1/pools?*', (route) => route.fulfill({ json: { items: [{ ...pool, ...price, classes }] } }));
+  await openAs(page, 'finance', '/resources');
+  await expect(page.getByText(`21.20 ${pool.currency} with cores and memory`, { exact: true })).toBeVisible();
+});
+
 test("the analysis exports the node's figures as CSV", async ({ page }) => {
   await openAs(page, 'finance', '/analysis?tab=spend&by=project&interval=month');
   const download = page.waitForEvent('download');

@@ -1,4 +1,4 @@
-import { expect, expectAccessible, fillDialog, MARKUP, openAs, test } from './fixtures';
+import { expect, expectAccessible, fillDialog, MARKUP, openAs, submit, test } from './fixtures';
 import { call, PASSWORD } from './ring';
 
 test('the manual needs no login, follows links to headings, and shows HTML as text', async ({ page }) => {
@@ -47,4 +47,22 @@ test('a machine is ordered from a manual pool, and released', async ({ page }) =
   await page.getByRole('button', { name: 'Release' }).click();
   await fillDialog(page, 'Release');
   await expect(page.getByText('There are no machines')).toBeVisible();
+});
+
+test.describe('in Chinese', () => {
+  test.use({ locale: 'zh-CN' });
+
+  test('a failed task and a refused request state their facts', async ({ page, expectedErrors }) => {
+    await openAs(page, 'admin', `/tasks/${await submit('exits', 'exit 3')}`);
+    await expect(page.getByRole('alert').first()).toContainText(/退出码：3；运行区域：\w+。/);
+    const resources = { cpu: 100_000, memory: '1Gi' };
+    await page.goto(`/tasks/${await submit('too-large', 'true', { resources })}`);
+    await expect(page.getByRole('alert').first()).toContainText('申请的资源：100,000 核、1 GiB 内存');
+
+    expectedErrors.push(/400.*v1\/tasks/);
+    const json = { code: 'invalid_parameter', detail: 'bad state', field_errors: [{ field: 'state', message: 'bad' }] };
+    await page.route('**/v1/tasks?*', (route) => route.fulfill({ status: 400, json }));
+    await page.goto('/tasks');
+    await expect(page.locator('.error-detail')).toContainText(/有误的字段：state。.*节点原文：bad state/);
+  });
 });

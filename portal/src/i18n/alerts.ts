@@ -1,5 +1,6 @@
 /** The kinds of alerts. */
 
+import type { Schema } from '@/api/client';
 import { labels, type Pair } from '.';
 
 export const ALERT_KINDS: Record<string, Pair> = {
@@ -45,3 +46,72 @@ export const ALERT_KINDS: Record<string, Pair> = {
 };
 
 export const alertKind = labels(ALERT_KINDS);
+
+const SUSPICIOUS = '请在审计日志中核查该用户或地址；如非正常使用，请吊销相关令牌或停用该用户。';
+const TOP_UP = '请充值或提高信用额度，否则相关任务将被停止。';
+const BUDGET = '请在“预算”页面核对支出，必要时调整预算。';
+const FAULT = '请在“工作机与主机”页面查看故障，修复后恢复服务。';
+const FREE_SPACE = '请删除不再需要的任务结果，或扩充磁盘；腾出空间后自动恢复。';
+const MAIL = '请检查节点的邮件配置，并用 causeway mail test 验证。';
+const ORDER = '请在“工单”页面联系处理人，或重新指派。';
+const RENEW = '请合作伙伴上传新的资质文件，并重新审核。';
+const PRICE = '请在“资费”页面为该资源池设置资费。';
+
+const CHINESE_STEPS: Partial<Record<string, string>> = {
+  adapter_down: '请在“适配器”页面查看健康状态和日志，并检查其平台。',
+  background_task_failed: '请在节点日志中查明原因，排除后重启节点；运行中的任务不受影响。',
+  balance_low: TOP_UP,
+  balance_used_up: TOP_UP,
+  budget_currency: BUDGET,
+  budget_used_up: BUDGET,
+  budget_warning: BUDGET,
+  chip_failed: FAULT,
+  credit_appeal: '请在“信用评分”页面支持或驳回该申诉。',
+  credit_appeal_decided: '可在“信用评分”页面查看结论。',
+  credit_note_rejected: '请查看驳回理由；如有异议，可再次申请。',
+  credit_note_requested: '请批准或驳回该费用减免申请。',
+  denial_burst: SUSPICIOUS,
+  disk_full: FREE_SPACE,
+  id_enumeration: SUSPICIOUS,
+  identifier_disputed: '请核对申报的芯片与平台上报的是否一致。',
+  invoice_overdue: '请核对账单，并登记或确认付款。',
+  machine_failed: FAULT,
+  mail_delayed: MAIL,
+  mail_dropped: MAIL,
+  new_network: SUSPICIOUS,
+  order_escalated: ORDER,
+  order_overdue: ORDER,
+  partner_expired: RENEW,
+  partner_expiring: RENEW,
+  password_guessing: SUSPICIOUS,
+  password_spraying: SUSPICIOUS,
+  pool_submitted: '请审核该资源池变更。',
+  pool_unpriced: PRICE,
+  probe_shortfall: '请在“信用评分”页面查看探测结果，并联系该提供方。',
+  quorum_lost: '请在“联邦成员”页面查看失联的投票节点；多数派恢复后自动追平。',
+  region_lost: '请联系该区域的运维人员；其任务会自动等待或迁移。',
+  row_damaged: '请运行 causeway doctor 查看损坏的记录，检查磁盘，必要时从备份恢复。',
+  statement_disputed: '请在“对账单”页面比较双方的数字。',
+  store_full: FREE_SPACE,
+  tariff_ending: PRICE,
+  token_guessing: SUSPICIOUS,
+  webhook_dropped: '请检查 Webhook 的地址和签名密钥，并用 causeway webhook test 验证。',
+  worker_lost: '请检查该机器的网络和 causeway-worker 服务。',
+};
+
+/** What to do about an alert. The node's own next step is in English. */
+export function chineseStep(kind: string): string | undefined {
+  return CHINESE_STEPS[kind];
+}
+
+/** What an alert's typed fields say about it; empty if it has none. */
+export function chineseSummary({ subject, user, address, tasks = [] }: Schema['AlertDetails']): string {
+  return [
+    subject && `对象：${subject}`,
+    user && `用户：${user}`,
+    address && `来源地址：${address}`,
+    tasks.length > 0 && `受影响的任务：${tasks.length} 个`,
+  ]
+    .filter(Boolean)
+    .join('；');
+}

@@ -1,5 +1,7 @@
 /** Titles of the API's error codes (docs/problems.md). */
 
+import type { Schema } from '@/api/client';
+import { duration } from '@/ui/format';
 import { labels } from '.';
 
 export const problemTitle = labels({
@@ -60,4 +62,15 @@ const HINTS: Partial<Record<string, string>> = {
 /** What to do about an error, for readers who may not understand the node's English detail. */
 export function chineseHint(code: string): string | undefined {
   return HINTS[code];
+}
+
+/** What an error's typed fields say: the fields that are wrong, and how long to wait. */
+export function chineseFacts({ field_errors = [], retry_after_s }: Partial<Schema['Problem']>): string[] {
+  const places = field_errors
+    .filter(({ field }) => field)
+    .map(({ field, offset }) => (offset == null ? field : `${field}（偏移 ${offset} 字节处）`));
+  return [
+    places.length > 0 ? `有误的字段：${[...new Set(places)].join('、')}。` : '',
+    retry_after_s ? `需等待 ${duration(retry_after_s * 1000)}。` : '',
+  ].filter(Boolean);
 }

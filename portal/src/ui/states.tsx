@@ -9,9 +9,10 @@ import { pageNamedIn } from '@/app/manual';
 import { language, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { advice } from '@/i18n/advice';
-import { chineseHint, problemTitle } from '@/i18n/problems';
+import { chineseFacts, chineseHint, problemTitle } from '@/i18n/problems';
 import { reasonTitle } from '@/i18n/reasons';
 import { ManualLink } from './ManualLink';
+import { NodeDetail } from './NodeDetail';
 import type { Tone } from './Status';
 
 const t = texts({
@@ -90,8 +91,9 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
   const next = advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
   return (
     <div className="error-detail">
+      {language.get() === 'zh' && chineseFacts(problem).map((line) => <div key={line}>{line}</div>)}
       {next && <div>{next}</div>}
-      <div lang="en">{detail}</div>
+      <NodeDetail>{detail}</NodeDetail>
       {fields.map(({ field, message }) => (
         <div key={field + message} lang="en">
           <code>{field}</code> {message}

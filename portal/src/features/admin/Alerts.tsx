@@ -6,8 +6,8 @@ import { Link } from 'react-router';
 import { choices } from '@/api/choices';
 import { api, http, POLL, type Schema } from '@/api/client';
 import { useAccess, type Permission } from '@/api/session';
-import { texts } from '@/i18n';
-import { ALERT_KINDS, alertKind } from '@/i18n/alerts';
+import { language, texts } from '@/i18n';
+import { ALERT_KINDS, alertKind, chineseStep, chineseSummary } from '@/i18n/alerts';
 import { common } from '@/i18n/common';
 import { useAction } from '@/ui/actions';
 import { DataTable } from '@/ui/DataTable';
@@ -15,6 +15,7 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { SelectFilter } from '@/ui/filters';
 import { dateTime, number } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
@@ -81,6 +82,16 @@ function Title({ kind }: { kind: string }): ReactNode {
 
 type Alert = Schema['AlertDetails'];
 
+function Summary({ alert }: { alert: Alert }): ReactNode {
+  const facts = language.get() === 'zh' && chineseSummary(alert);
+  return (
+    <>
+      {facts && `${facts}。`}
+      <NodeText text={alert.summary} />
+    </>
+  );
+}
+
 function Details({ alert }: { alert: Alert }): ReactNode {
   const { can } = useAccess();
   const { user, address, token } = alert;
@@ -89,9 +100,10 @@ function Details({ alert }: { alert: Alert }): ReactNode {
     <div className="stack alert-details">
       <div>
         <small className="muted">{t.next}</small>
-        <p>
+        {language.get() === 'zh' && <div>{chineseStep(alert.kind)}</div>}
+        <NodeDetail>
           <NodeText text={alert.next_step} />
-        </p>
+        </NodeDetail>
       </div>
       <AffectedTasks tasks={alert.tasks} />
       <Facts
@@ -184,9 +196,9 @@ export default function Alerts(): ReactNode {
             {
               title: t.alert,
               wrap: true,
-              cell: ({ kind, summary }) => (
-                <Described note={<NodeText text={summary} />}>
-                  <Title kind={kind} />
+              cell: (alert) => (
+                <Described note={<Summary alert={alert} />}>
+                  <Title kind={alert.kind} />
                 </Described>
               ),
             },

@@ -6,8 +6,8 @@ import { Link } from 'react-router';
 import { api, POLL } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { taskPath, TaskStatus } from '@/features/tasks/task';
-import { texts } from '@/i18n';
-import { alertKind } from '@/i18n/alerts';
+import { language, texts } from '@/i18n';
+import { alertKind, chineseSummary } from '@/i18n/alerts';
 import { reasonTitle } from '@/i18n/reasons';
 import { Panel } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
@@ -70,8 +70,8 @@ export function OpenAlerts(): ReactNode {
                 <small className="muted">
                   <Time value={alert.last_at} />
                 </small>
-                <small className="muted" lang="en" title={alert.summary}>
-                  {alert.summary}
+                <small className="muted" title={alert.summary}>
+                  {(language.get() === 'zh' && chineseSummary(alert)) || <span lang="en">{alert.summary}</span>}
                 </small>
               </Link>
             ))

@@ -76,13 +76,7 @@ export function PriceList({ offers, empty }: { offers: Offer[]; empty: ReactNode
         {
           title: t.price,
           cell: ({ model, prices, fullPrices, currency }) => {
-            const [price, full] = [
-              priceRange(prices, currency),
-              priceRange(
-                fullPrices.map((micro) => Math.ceil(micro / 10_000) * 10_000),
-                currency,
-              ),
-            ];
+            const [price, full] = [priceRange(prices, currency), priceRange(fullPrices, currency)];
             return (
               <span className="two-lines offer-text">
                 <strong>{price}</strong>

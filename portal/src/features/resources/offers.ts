@@ -2,7 +2,7 @@
 
 import { texts } from '@/i18n';
 import { duration, money } from '@/ui/format';
-import { fullChipPrice, unitPrice } from './prices';
+import { defaultSize, hourlyPrice, unitPrice } from './prices';
 import { acceptsWork, type Pool } from './usage';
 
 const t = texts({
@@ -24,7 +24,7 @@ export interface Offer {
   freeMilli: number;
   /** Of each server class, by the hour. */
   prices: number[];
-  /** The same, with a chip's share of its server's cores, memory and storage. */
+  /** The same, with the cores, memory and storage that a task gets with one chip. */
   fullPrices: number[];
 }
 
@@ -32,7 +32,12 @@ export interface Offer {
 export function offersOf(pools: Pool[]): Offer[] {
   const offers = new Map<string, Offer>();
   // A pool without a price is not on offer.
-  for (const pool of pools.filter(({ unpriced }) => !unpriced)) {
+  const priced = pools.filter(({ unpriced }) => !unpriced);
+  const withChips = priced.flatMap(({ classes }) => classes).filter(({ per_server }) => per_server.chip_milli > 0);
+  const serversOf = (model: string) => withChips.filter((it) => it.chip_model === model).map((it) => it.per_server);
+  const models = new Set(withChips.map(({ chip_model }) => chip_model ?? ''));
+  const sizes = new Map([...models].map((model) => [model, defaultSize(serversOf(model))]));
+  for (const pool of priced) {
     for (const serverClass of pool.classes) {
       const { chip_model, free, per_server: server } = serverClass;
       const terms = {
@@ -47,7 +52,8 @@ export function offersOf(pools: Pool[]): Offer[] {
       if (!offer.regions.includes(pool.region)) offer.regions.push(pool.region);
       if (offer.isOpen) offer.freeMilli += offer.model ? free.chip_milli : free.cpu_milli;
       offer.prices.push(unitPrice(pool, serverClass));
-      if (offer.model) offer.fullPrices.push(fullChipPrice(pool, serverClass));
+      const size = offer.model && sizes.get(offer.model);
+      if (size) offer.fullPrices.push(hourlyPrice(pool, serverClass, size));
     }
   }
   return [...offers.values()].sort(

@@ -1,19 +1,25 @@
 import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
+import { language } from '@/i18n';
 import { advice } from '@/i18n/advice';
 import { reasonTitle } from '@/i18n/reasons';
 import { ManualLink } from '@/ui/ManualLink';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { detailOf } from './advice';
+import { ChineseFacts } from './ChineseFacts';
+import type { Task } from './task';
 
 interface ReasonAlertProps {
   reason: Schema['ReasonView'];
+  /** The task that has this reason. A plan has none. */
+  task?: Task;
   failed?: boolean;
   children?: ReactNode;
 }
 
 /** Why a task failed or waits, and what to do about it. */
-export function ReasonAlert({ reason, failed, children }: ReasonAlertProps): ReactNode {
+export function ReasonAlert({ reason, task, failed, children }: ReasonAlertProps): ReactNode {
   return (
     <Alert
       showIcon
@@ -21,7 +27,8 @@ export function ReasonAlert({ reason, failed, children }: ReasonAlertProps): Rea
       title={<strong title={reason.code}>{reasonTitle(reason.code)}</strong>}
       description={
         <div className="error-detail">
-          <div lang="en">{detailOf(reason)}</div>
+          {language.get() === 'zh' && task && !task.array && <ChineseFacts task={task} code={reason.code} />}
+          <NodeDetail>{detailOf(reason)}</NodeDetail>
           {advice(reason.code)} {children}
           <div>
             <ManualLink page={`reasons/${reason.code}`} />

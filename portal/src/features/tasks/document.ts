@@ -2,7 +2,7 @@
 
 import { useQuery } from '@tanstack/react-query';
 import { stringify } from 'yaml';
-import { body, http, type Schema } from '@/api/client';
+import { api, body, http, type Schema } from '@/api/client';
 import type { Query } from '@/ui/states';
 
 /** Long values stay on one line. */
@@ -57,4 +57,8 @@ export function useSpec(id: string): Query<Schema['TaskSpec']> {
     queryFn: async () => (await body(http.GET('/v1/tasks/{id}/document', { params: { path: { id } } }))).document,
     staleTime: Infinity,
   });
+}
+
+export function usePurchase(id: string): Query<Schema['PurchaseView']> {
+  return api.useQuery('get', '/v1/tasks/{id}/purchase', { params: { path: { id } } });
 }

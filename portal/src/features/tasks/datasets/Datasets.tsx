@@ -12,12 +12,13 @@ import { CodeBlock, CopyButton } from '@/ui/Copy';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { bytes, number } from '@/ui/format';
-import { Facts, Page, Panel } from '@/ui/Page';
+import { Facts, Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
-import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { useProjects, useRegions } from '../choices';
+import { useRegions } from '../choices';
+import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
 
@@ -152,7 +153,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
   );
 }
 
-function DatasetList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+function DatasetList({ project }: InProject): ReactNode {
   const [{ name }, change] = useQueryParams();
   const paging = usePaging();
   const query = { ...paging.query, name };
@@ -163,18 +164,7 @@ function DatasetList({ projects, project }: { projects: string[]; project: strin
   });
   const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;
   return (
-    <Panel flush>
-      <div className="toolbar">
-        <Select
-          showSearch
-          aria-label={common.project}
-          popupMatchSelectWidth={false}
-          value={project}
-          options={projects.map((value) => ({ value }))}
-          onChange={(value) => change({ project: value, name: null })}
-        />
-        {name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}
-      </div>
+    <ProjectPanel project={project} actions={name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}>
       <DataTable<Dataset>
         label={t.title}
         query={datasets}
@@ -201,21 +191,15 @@ function DatasetList({ projects, project }: { projects: string[]; project: strin
           actionsColumn((dataset) => <Actions dataset={dataset} />),
         ]}
       />
-    </Panel>
+    </ProjectPanel>
   );
 }
 
 export default function Datasets(): ReactNode {
-  const [params] = useQueryParams();
   const { can } = useAccess();
   return (
     <Page title={t.title} description={t.about}>
-      <Loaded query={useProjects('view')}>
-        {(projects) => {
-          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-          return project ? <DatasetList projects={projects} project={project} /> : <NoPermission />;
-        }}
-      </Loaded>
+      <ChosenProject list={DatasetList} />
       {can('inspect') && <Cache />}
     </Page>
   );

@@ -2,7 +2,7 @@
 
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
-import { api, POLL, type Schema } from '@/api/client';
+import { api, POLL } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { Totals } from '@/features/billing/amounts';
 import { labels, texts } from '@/i18n';
@@ -10,9 +10,9 @@ import { common } from '@/i18n/common';
 import { CodeBlock } from '@/ui/Copy';
 import { bytes, dateTime, duration, MISSING, number } from '@/ui/format';
 import { Facts, Panel, Stat } from '@/ui/Page';
-import { Loaded, type Query } from '@/ui/states';
+import { Loaded } from '@/ui/states';
 import { Reason } from '@/ui/Status';
-import { scriptOf, useSpec } from '../document';
+import { scriptOf, usePurchase, useSpec } from '../document';
 import { LogTail } from '../logs/LogTail';
 import { Purchase } from '../Purchase';
 import { hasEnded, isDeferred, isUnreachable, PoolLink, taskPath, useNow, type Task } from '../task';
@@ -104,12 +104,8 @@ function Cost({ task }: { task: Task }): ReactNode {
   );
 }
 
-function usePurchase({ id }: Task): Query<Schema['PurchaseView']> {
-  return api.useQuery('get', '/v1/tasks/{id}/purchase', { params: { path: { id } } });
-}
-
 export function Program({ task }: { task: Task }): ReactNode {
-  const [spec, purchase] = [useSpec(task.id), usePurchase(task)];
+  const [spec, purchase] = [useSpec(task.id), usePurchase(task.id)];
   const command = spec.data && (scriptOf(spec.data)?.trimEnd() ?? joinWords(spec.data.command ?? []));
   return (
     <Panel title={t.program} description={spec.data?.image}>
@@ -123,7 +119,7 @@ export function Program({ task }: { task: Task }): ReactNode {
 
 /** Sums the times from the task's events, because it may wait and run several times. */
 function Times({ task }: { task: Task }): ReactNode {
-  const [events = [], limitS] = [useEvents(task.id).data, usePurchase(task).data?.max_runtime_s];
+  const [events = [], limitS] = [useEvents(task.id).data, usePurchase(task.id).data?.max_runtime_s];
   const now = useNow(!hasEnded(task));
   const show = (ms: number): string => duration(Math.max(0, ms < 1000 ? ms : Math.round(ms / 1000) * 1000));
   const timeIn = (...states: string[]): string => {

@@ -94,7 +94,7 @@ function Details({ task }: { task: Task }): ReactNode {
       actions={<Actions task={task} />}
     >
       {task.reason && ['failed', 'pending'].includes(task.state) && (
-        <ReasonAlert reason={task.reason} failed={task.state === 'failed'}>
+        <ReasonAlert reason={task.reason} task={task} failed={task.state === 'failed'}>
           {isUnplaced && tab !== 'placement' && (
             <Link className="underlined" to={taskPath(task.id, 'tab=placement')}>
               {t.why}

@@ -39,7 +39,7 @@ export function ReasonDrawer({ id, onClose }: { id: string; onClose: () => void 
           const isUnplaced = task.runs === 0 || task.state === 'pending';
           return (
             <div className="stack">
-              {task.reason && <ReasonAlert reason={task.reason} failed={task.state === 'failed'} />}
+              {task.reason && <ReasonAlert reason={task.reason} task={task} failed={task.state === 'failed'} />}
               {task.array && <p>{elementCounts(task.array)}</p>}
               {isUnplaced && !isDeferred(task) && <WhyNotPlaced task={task} />}
               {!isUnplaced &&

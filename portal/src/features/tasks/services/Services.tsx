@@ -1,7 +1,6 @@
 /** A project's services. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Select } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { body, http, POLL } from '@/api/client';
@@ -9,11 +8,11 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
 import { MISSING } from '@/ui/format';
-import { Page, Panel } from '@/ui/Page';
-import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Page } from '@/ui/Page';
+import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
-import { useProjects } from '../choices';
+import { usePaging } from '@/ui/url';
+import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { serviceStates, withDetail, words, type Service } from './service';
 
 const t = texts({
@@ -25,8 +24,7 @@ const t = texts({
   start: ['Start one with causeway service up FILE.', '使用 causeway service up FILE 启动服务。'],
 });
 
-function ServiceList({ projects, project }: { projects: string[]; project: string }): ReactNode {
-  const [, change] = useQueryParams();
+function ServiceList({ project }: InProject): ReactNode {
   const paging = usePaging();
   const services = useQuery({
     queryKey: ['services', project, paging.query],
@@ -36,17 +34,7 @@ function ServiceList({ projects, project }: { projects: string[]; project: strin
   });
   const address = (name: string): string => `/tasks/services/${name}?project=${encodeURIComponent(project)}`;
   return (
-    <Panel flush>
-      <div className="toolbar">
-        <Select
-          showSearch
-          aria-label={common.project}
-          popupMatchSelectWidth={false}
-          value={project}
-          options={projects.map((value) => ({ value }))}
-          onChange={(value) => change({ project: value })}
-        />
-      </div>
+    <ProjectPanel project={project}>
       <DataTable<Service>
         label={words.services}
         query={services}
@@ -63,20 +51,14 @@ function ServiceList({ projects, project }: { projects: string[]; project: strin
           { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
         ]}
       />
-    </Panel>
+    </ProjectPanel>
   );
 }
 
 export default function Services(): ReactNode {
-  const [params] = useQueryParams();
   return (
     <Page title={words.services} description={t.about}>
-      <Loaded query={useProjects('view')}>
-        {(projects) => {
-          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-          return project ? <ServiceList projects={projects} project={project} /> : <NoPermission />;
-        }}
-      </Loaded>
+      <ChosenProject list={ServiceList} />
     </Page>
   );
 }

@@ -12,12 +12,13 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { bytes, money } from '@/ui/format';
 import { required } from '@/ui/forms';
-import { Page, Panel } from '@/ui/Page';
+import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
-import { ErrorAlert, Loaded, NoPermission, Notice } from '@/ui/states';
+import { ErrorAlert, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
-import { useProjects, useRegions } from '../choices';
+import { usePaging } from '@/ui/url';
+import { useRegions } from '../choices';
+import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 
 const GIB = 2 ** 30;
 const NAME = /^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$/;
@@ -149,9 +150,8 @@ function Actions({ volume }: { volume: Volume }): ReactNode {
   );
 }
 
-function VolumeList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+function VolumeList({ project }: InProject): ReactNode {
   const { can } = useAccess();
-  const [, change] = useQueryParams();
   const paging = usePaging();
   const headers = { 'X-Project': project };
   const volumes = useQuery({
@@ -160,18 +160,10 @@ function VolumeList({ projects, project }: { projects: string[]; project: string
     ...POLL,
   });
   return (
-    <Panel flush>
-      <div className="toolbar">
-        <Select
-          showSearch
-          aria-label={common.project}
-          popupMatchSelectWidth={false}
-          value={project}
-          options={projects.map((value) => ({ value }))}
-          onChange={(value) => change({ project: value })}
-        />
-        <span className="spacer" />
-        {can('submit', project) && (
+    <ProjectPanel
+      project={project}
+      actions={
+        can('submit', project) && (
           <DialogButton<Draft, unknown>
             label={t.create}
             title={t.create}
@@ -181,8 +173,9 @@ function VolumeList({ projects, project }: { projects: string[]; project: string
           >
             <DraftFields project={project} />
           </DialogButton>
-        )}
-      </div>
+        )
+      }
+    >
       <DataTable<Volume>
         label={t.title}
         query={volumes}
@@ -208,20 +201,14 @@ function VolumeList({ projects, project }: { projects: string[]; project: string
           actionsColumn((volume) => <Actions volume={volume} />),
         ]}
       />
-    </Panel>
+    </ProjectPanel>
   );
 }
 
 export default function Volumes(): ReactNode {
-  const [params] = useQueryParams();
   return (
     <Page title={t.title} description={t.about}>
-      <Loaded query={useProjects('view')}>
-        {(projects) => {
-          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-          return project ? <VolumeList projects={projects} project={project} /> : <NoPermission />;
-        }}
-      </Loaded>
+      <ChosenProject list={VolumeList} />
     </Page>
   );
 }

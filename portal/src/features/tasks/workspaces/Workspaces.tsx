@@ -13,12 +13,13 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
-import { Page, Panel } from '@/ui/Page';
+import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
-import { Loaded, NoPermission, Notice } from '@/ui/states';
+import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
-import { useProjects, useRegions } from '../choices';
+import { usePaging } from '@/ui/url';
+import { useRegions } from '../choices';
+import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 
 const GIB = 2 ** 30;
@@ -197,9 +198,8 @@ function chips({ spec, state, without_chips }: Workspace): string {
   return spec.gpus && without_chips && state !== 'stopped' ? t.withoutChips : (spec.gpus ?? common.none);
 }
 
-function WorkspaceList({ projects, project }: { projects: string[]; project: string }): ReactNode {
+function WorkspaceList({ project }: InProject): ReactNode {
   const { can } = useAccess();
-  const [, change] = useQueryParams();
   const paging = usePaging();
   const headers = { 'X-Project': project };
   const workspaces = useQuery({
@@ -213,18 +213,10 @@ function WorkspaceList({ projects, project }: { projects: string[]; project: str
     return http.POST('/v1/workspaces', { headers, body: created });
   };
   return (
-    <Panel flush>
-      <div className="toolbar">
-        <Select
-          showSearch
-          aria-label={common.project}
-          popupMatchSelectWidth={false}
-          value={project}
-          options={projects.map((value) => ({ value }))}
-          onChange={(value) => change({ project: value })}
-        />
-        <span className="spacer" />
-        {can('submit', project) && (
+    <ProjectPanel
+      project={project}
+      actions={
+        can('submit', project) && (
           <DialogButton<Draft, unknown>
             label={t.create}
             title={t.create}
@@ -234,8 +226,9 @@ function WorkspaceList({ projects, project }: { projects: string[]; project: str
           >
             <DraftFields />
           </DialogButton>
-        )}
-      </div>
+        )
+      }
+    >
       <DataTable<Workspace>
         label={t.title}
         query={workspaces}
@@ -252,20 +245,14 @@ function WorkspaceList({ projects, project }: { projects: string[]; project: str
           actionsColumn((workspace) => <Actions workspace={workspace} />),
         ]}
       />
-    </Panel>
+    </ProjectPanel>
   );
 }
 
 export default function Workspaces(): ReactNode {
-  const [params] = useQueryParams();
   return (
     <Page title={t.title} description={t.about}>
-      <Loaded query={useProjects('view')}>
-        {(projects) => {
-          const project = [params.project, 'default', projects[0]].find((name) => name && projects.includes(name));
-          return project ? <WorkspaceList projects={projects} project={project} /> : <NoPermission />;
-        }}
-      </Loaded>
+      <ChosenProject list={WorkspaceList} />
     </Page>
   );
 }
