@@ -2,6 +2,7 @@
 
 import sys
 import time
+from pathlib import Path
 
 from hyperqueue import Job, LocalCluster
 from hyperqueue.cluster import WorkerConfig
@@ -16,10 +17,10 @@ def main() -> None:
             job = Job()
             for _ in range(tasks):
                 job.program(["/bin/true"])
-            begin = time.monotonic()
+            begin = time.time()
             client.wait_for_jobs([client.submit(job)])
-            seconds = time.monotonic() - begin
-        print(seconds)
+        # The client polls only once a second, so the time ends when the last task's log was created.
+        print(max(log.stat().st_mtime for log in Path().glob("*.stdout")) - begin)
 
 
 if __name__ == "__main__":
