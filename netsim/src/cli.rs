@@ -285,6 +285,9 @@ pub fn run() -> anyhow::Result<bool> {
             for scenario in credit::ALL {
                 println!("{:<34} {:<8} {}", scenario.name, "credit", scenario.about);
             }
+            for scenario in crate::standby::ALL {
+                println!("{:<34} {:<8} {}", scenario.name, "standby", scenario.about);
+            }
             Ok(true)
         }
         Verb::Mishaps { seed } => {

@@ -42,6 +42,7 @@ pub mod registry;
 pub mod report;
 mod runs;
 pub mod scenario;
+pub mod standby;
 mod steps;
 pub mod story;
 pub mod testing;

@@ -9,6 +9,7 @@ use crate::invariants::Fact;
 use crate::node::{Misbehaviour, Node};
 use crate::registry;
 use crate::scenario;
+use crate::standby;
 use crate::testing::{gpu_task, place, pool, task};
 use crate::wan::Wan;
 use crate::world::World;
@@ -43,7 +44,8 @@ pub type StoryError = ScenarioError;
 
 /// The names of the catalogue and credit scenarios.
 pub fn names() -> Vec<String> {
-    catalogue::all().into_iter().map(|s| s.name).chain(credit::ALL.map(|s| s.name.to_owned())).collect()
+    let coded = credit::ALL.map(|s| s.name).into_iter().chain(standby::ALL.map(|s| s.name));
+    catalogue::all().into_iter().map(|s| s.name).chain(coded.map(str::to_owned)).collect()
 }
 
 /// Runs the named scenario, or a random scenario if `name` is `random` or `random_spot`.
@@ -58,6 +60,9 @@ pub fn live_named(name: &str, seed: u64, lines: bool) -> Result<Lived, ScenarioE
     }
     if let Some(scenario) = credit::find(name) {
         return Ok(scenario.live(seed, None, lines).0);
+    }
+    if let Some(scenario) = standby::ALL.iter().find(|scenario| scenario.name == name) {
+        return Ok(scenario.live(seed, None, lines));
     }
     let Some(found) = catalogue::find(name) else {
         let nearest = names().into_iter().max_by_key(|s| common(s, name)).unwrap_or_default();

@@ -17,4 +17,5 @@ mod placing;
 mod provider;
 mod registry;
 mod running;
+mod standby;
 mod start_failures;

@@ -99,7 +99,8 @@ impl State {
     pub fn joining(me: NodeId, active: &Heartbeat) -> Self {
         let mut state = Self { lineage: active.lineage, ..Self::first(me) };
         state.begin(active.generation, active.from, active.origin);
-        state
+        // A grant of an earlier revision was its predecessor's.
+        Self { revision: active.revision, ..state }
     }
 
     /// This node.
