@@ -1,5 +1,7 @@
 //! Remote plugins as real processes: authentication, and recovery from a lost connection, plugin or node.
 
+mod takeover;
+
 use crate::common::{TIMEOUT, eventually, pool, request};
 use adapters::conformance::{self, Options, programs};
 use adapters::contract::{Adapter as _, RunState};

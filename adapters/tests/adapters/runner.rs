@@ -4,6 +4,7 @@ mod entering;
 mod environment;
 mod jobs;
 mod network;
+mod takeover;
 
 use crate::common;
 use adapters::contract::RunInput;

@@ -328,6 +328,10 @@ impl Unit {
             from.retain(|instance| {
                 newest.as_ref().is_none_or(|newest| Version::of(&instance.hello.version) == *newest)
             });
+            // A process keeps the inputs that it receives until the run is submitted, so such calls cannot take turns.
+            if from.iter().any(|instance| instance.jobs().is_some_and(|jobs| jobs.transfers_files)) {
+                return from.into_iter().min_by_key(|instance| instance.number).cloned();
+            }
         }
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         from.get(turn % from.len().max(1)).map(|instance| Arc::clone(instance))

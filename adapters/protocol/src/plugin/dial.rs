@@ -22,6 +22,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -131,12 +132,14 @@ pub fn serve_dialled(
     dial: &Dial,
     stop: CancellationToken,
 ) -> BoxFuture<'_, Result<(), ServePluginError>> {
-    dial_out(Arc::new(backend), dial, stop)
+    dial_out(Arc::new(backend), dial, Arc::default(), stop)
 }
 
+/// `is_ready` is set while a node of the current generation uses the connection.
 pub(super) fn dial_out(
     backend: Arc<dyn Backend>,
     dial: &Dial,
+    is_ready: Arc<AtomicBool>,
     stop: CancellationToken,
 ) -> BoxFuture<'_, Result<(), ServePluginError>> {
     Box::pin(async move {
@@ -161,7 +164,9 @@ pub(super) fn dial_out(
                     eprintln!("connected to {address}");
                     lock(&record.nodes).connected(&address);
                     let (stream, end) = Tether::new(stream, QUIET_MAX);
-                    serve_one(Arc::clone(&backend), Arc::clone(&record), stream, &end, &stop).await;
+                    serve_one(Arc::clone(&backend), Arc::clone(&record), Arc::clone(&is_ready), stream, &end, &stop)
+                        .await;
+                    is_ready.store(false, Ordering::Relaxed);
                     if stop.is_cancelled() {
                         return Ok(());
                     }
@@ -190,6 +195,7 @@ fn waits() -> impl Iterator<Item = Duration> {
 async fn serve_one(
     backend: Arc<dyn Backend>,
     record: Arc<NodeRecord>,
+    is_ready: Arc<AtomicBool>,
     stream: Tether<TlsStream<TcpStream>>,
     end: &TetherEnd,
     stop: &CancellationToken,
@@ -205,7 +211,7 @@ async fn serve_one(
         backend,
         over.clone(),
     );
-    let serving = serving.add_service(FailoverServer::new(FailoverService { record, close: over.clone() }));
+    let serving = serving.add_service(FailoverServer::new(FailoverService { record, is_ready, close: over.clone() }));
     let serving = serving.serve_with_incoming_shutdown(incoming, over.clone().cancelled_owned());
     tokio::pin!(serving);
     tokio::select! {

@@ -10,6 +10,7 @@ mod folders;
 mod host;
 mod jobs;
 mod nodes;
+mod probes;
 mod serve;
 mod server;
 mod service;

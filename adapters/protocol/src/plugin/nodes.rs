@@ -11,6 +11,7 @@ use adapter_contract::vault::replace_file;
 use cpi::ids::ContentDigest;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -67,6 +68,8 @@ fn read(path: &Path, authority: ContentDigest) -> Option<Announcement> {
 /// The service on one connection.
 pub(super) struct FailoverService {
     pub record: Arc<NodeRecord>,
+    /// Set once an announcement is accepted.
+    pub is_ready: Arc<AtomicBool>,
     /// Ends the connection.
     pub close: CancellationToken,
 }
@@ -81,6 +84,7 @@ impl proto::failover_server::Failover for FailoverService {
             self.close.cancel();
             return Err(Status::failed_precondition(why));
         }
+        self.is_ready.store(true, Ordering::Relaxed);
         Ok(Response::new(proto::AnnounceReply {}))
     }
 }

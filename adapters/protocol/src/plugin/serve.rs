@@ -10,6 +10,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -71,7 +72,9 @@ async fn run(backend: Arc<dyn Backend>, dial: Option<Dial>) -> Result<(), ServeP
             }
             stop_trigger.cancel();
         });
-        return dial_out(backend, &dial, stop).await;
+        let is_ready = Arc::new(AtomicBool::new(false));
+        super::probes::serve(Arc::clone(&is_ready)).await?;
+        return dial_out(backend, &dial, is_ready, stop).await;
     }
     let path = std::env::var_os(SOCKET_VARIABLE).map(PathBuf::from).ok_or(ServePluginError::NoSocket)?;
     let node_gone = stop.clone();
