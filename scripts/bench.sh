@@ -47,7 +47,7 @@ run() {
       "$CARGO_TARGET_DIR/release/causeway" lab up --delay 0 --keep 0 --data "$data" | tee "$out/ring.txt"; rm -rf "$data" ;;
     place | spread | decide | flood | thirty)
       "$CARGO_TARGET_DIR/release/bench" "$1" ${DURABILITY:+--durability "$DURABILITY"} | tee "$out/$1${DURABILITY:+-$DURABILITY}.json" ;;
-    overload | overload-apart | access | billing | lists | million | resolve | idle | swap | plugins | inventory | gossip | predict | available | fifty) "$CARGO_TARGET_DIR/release/bench" "$1" | tee "$out/$1.json" ;;
+    overload | overload-apart | access | billing | lists | million | resolve | idle | workers | swap | plugins | inventory | gossip | predict | available | fifty) "$CARGO_TARGET_DIR/release/bench" "$1" | tee "$out/$1.json" ;;
     *) echo "bench.sh: no measurement is named $1" >&2; exit 2 ;;
   esac
 }

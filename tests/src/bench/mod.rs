@@ -28,6 +28,7 @@ pub mod receipts;
 pub mod resolve;
 pub mod thirty;
 pub mod transfers;
+pub mod workers;
 pub mod writes;
 
 use serde_json::{Value, json};
