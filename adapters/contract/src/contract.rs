@@ -347,6 +347,17 @@ pub trait Adapter: Send + Sync + 'static {
     /// Extends a run's lease to `ttl_ms` from now, and resumes the run if it is frozen.
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError>;
 
+    /// Renews several leases to `until`, and returns the failures. By default it calls [`Self::renew`] for each in turn.
+    async fn renew_all(&self, keys: Vec<RunKey>, until: tokio::time::Instant) -> Vec<(RunKey, AdapterError)> {
+        let mut failures = Vec::new();
+        for key in keys {
+            // Recompute the TTL for each run, so a slow backend does not lengthen later leases.
+            let ttl_ms = until.saturating_duration_since(tokio::time::Instant::now()).as_millis() as u64;
+            failures.extend(self.renew(key, ttl_ms.max(1)).await.err().map(|error| (key, error)));
+        }
+        failures
+    }
+
     /// Asks a run to terminate, and after `grace_ms` kills everything that it started. Idempotent.
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError>;
 

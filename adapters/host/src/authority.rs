@@ -31,7 +31,7 @@ use std::time::{Duration, SystemTime};
 /// Maximum validity of a client certificate, in days.
 pub const PASS_DAYS_MAX: u16 = 3650;
 /// Maximum stored certificates, including expired ones.
-const PASSES_MAX: usize = 1024;
+const PASSES_MAX: usize = 3072;
 /// Validity of the CA certificate, in seconds.
 const AUTHORITY_LASTS_S: u64 = 20 * 365 * 86_400;
 /// Tolerated clock skew, in seconds.
@@ -287,13 +287,12 @@ impl Authority {
     /// Returns the plugin name if the certificate is currently valid.
     pub(super) fn admits(&self, fingerprint: &ContentDigest) -> Result<String, CertificateRejection> {
         // Fail closed if the file is unreadable.
-        let passes = self.read().map_err(|error| {
+        let find = |passes: &[ClientCertificate]| passes.iter().find(|pass| pass.fingerprint == *fingerprint).cloned();
+        let pass = self.with_passes(find).map_err(|error| {
             tracing::error!(%error, "failed to read the plugin client certificates");
             CertificateRejection::Unknown
         })?;
-        let pass =
-            passes.into_iter().find(|pass| pass.fingerprint == *fingerprint).ok_or(CertificateRejection::Unknown)?;
-        match pass {
+        match pass.ok_or(CertificateRejection::Unknown)? {
             ClientCertificate { revoked_at: Some(_), .. } => Err(CertificateRejection::Revoked),
             ClientCertificate { expires_at, .. } if expires_at <= now() => Err(CertificateRejection::Expired),
             ClientCertificate { plugin, .. } => Ok(plugin),
@@ -346,13 +345,17 @@ impl Authority {
     }
 
     fn read(&self) -> Result<Vec<ClientCertificate>, AuthorityError> {
+        self.with_passes(<[ClientCertificate]>::to_vec)
+    }
+
+    fn with_passes<T>(&self, read: impl FnOnce(&[ClientCertificate]) -> T) -> Result<T, AuthorityError> {
         let mut held = lock(&self.held);
         let path = self.path();
         let mark = std::fs::metadata(&path).ok().map(|meta| (meta.ino(), meta.mtime(), meta.mtime_nsec()));
         if mark.is_none() || held.0 != mark {
             *held = (mark, read_passes(&path)?);
         }
-        Ok(held.1.clone())
+        Ok(read(&held.1))
     }
 
     fn change(

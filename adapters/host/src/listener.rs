@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum concurrent handshakes.
 const HANDSHAKES_MAX: usize = 32;
-/// Connections of all plugins.
-const CONNECTIONS_MAX: usize = 256;
+/// Connections of all plugins and workers.
+const CONNECTIONS_MAX: usize = 2_560;
 /// Idle timeout. Heartbeat responses arrive far more often than this.
 const QUIET_MAX: Duration = Duration::from_secs(30);
 /// Interval for rechecking that a connection's certificate is still valid.

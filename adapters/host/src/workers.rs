@@ -1,20 +1,25 @@
 //! The host's part in workers: plain machines that run the `local` plugin and dial in, each as a plugin of its own.
 
 use crate::authority::Authority;
+use crate::client::{Client, or_default};
 use crate::config::{Launch, Limits, PluginSpec};
 use crate::enrolment::{Enrolment, worker_plugin};
 use crate::plugins::{PluginHost, UnknownPlugin};
 use crate::remote::PluginAdapter;
 use adapter_contract::contract::{Adapter as _, RunEvent, RunKey};
 use adapter_contract::sync::lock;
+use adapter_protocol::wire::proto;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{broadcast, mpsc};
+use tokio::time::Instant;
 
 /// Maximum number of workers per node.
-pub const WORKERS_MAX: usize = 200;
+pub const WORKERS_MAX: usize = 2_000;
 /// The name of the only pool, and of the only class, that a worker reports and that its runs name.
 pub const WORKER_POOL: &str = "worker";
+/// The most runs in one `RenewRuns` call.
+const RENEWALS_MAX: usize = 1024;
 
 impl PluginHost {
     /// Accepts connections from the worker `name`. Its run events go to `events`.
@@ -59,6 +64,32 @@ impl PluginHost {
 }
 
 impl PluginAdapter {
+    /// Renews the leases of a worker's runs to `until`, with one call if it is able to. Returns those that it renewed.
+    pub async fn renew_on_worker(&self, keys: &[RunKey], until: Instant) -> Vec<RunKey> {
+        let ttl_ms = || (until.saturating_duration_since(Instant::now()).as_millis() as u64).max(1);
+        let mut renewed = Vec::new();
+        for keys in keys.chunks(RENEWALS_MAX) {
+            let wire: Vec<proto::RunKey> = keys.iter().copied().map(proto::RunKey::from).collect();
+            let request = proto::RenewRunsRequest { keys: wire, ttl_ms: ttl_ms() };
+            let call = |mut client: Client, request| async move { or_default(client.host.renew_runs(request).await) };
+            let reply: proto::RenewRunsReply = match self.call("renew_runs", request, call).await {
+                Ok(reply) => reply,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to renew the leases of a worker's runs");
+                    continue;
+                }
+            };
+            let mut results = reply.renewed;
+            // A worker of an earlier release lacks the call.
+            if results.is_empty() {
+                let renewals: Vec<_> = keys.iter().map(|key| self.renew(*key, ttl_ms())).collect();
+                results = futures::future::join_all(renewals).await.iter().map(Result::is_ok).collect();
+            }
+            renewed.extend(keys.iter().zip(results).filter_map(|(key, is_renewed)| is_renewed.then_some(*key)));
+        }
+        renewed
+    }
+
     /// The number of a process or connection that takes calls. A reconnection gets a new number.
     pub fn connection(&self) -> Option<u64> {
         self.unit.live().iter().find(|instance| !instance.is_gone()).map(|instance| instance.number)

@@ -19,6 +19,8 @@ pub(super) const ACTIVITY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval for a running task, which may still be transferring files, or fail to save its checkpoints.
 const RUNNING_POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// With thousands of runs, that interval is this much for each.
+const INTERVAL_PER_RUN: Duration = Duration::from_millis(3);
 /// A starting run is polled at a tenth of the time since its last report, up to this.
 const STARTING_POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Reports are not acknowledged, so an unchanged one is repeated at this interval.
@@ -112,6 +114,7 @@ impl RunExecutor {
 
     /// Reports a backend's description of a run if it is new, or gives the run up.
     pub(super) fn note_activity(&mut self, key: RunKey, observation: Observation) {
+        let running_interval = RUNNING_POLL_INTERVAL.max(INTERVAL_PER_RUN * self.jobs.len() as u32);
         let Some(job) = self.jobs.get_mut(&key) else { return };
         let (activity, now) = (&mut job.activity, Instant::now());
         activity.is_polling = false;
@@ -134,7 +137,7 @@ impl RunExecutor {
                 activity.reported = Some((text.clone(), now));
                 self.waiting.push_back(RunReport { key, state: RunReportState::Activity(text) });
             }
-            None if job.phase == Phase::Running => activity.next_at = Some(now + RUNNING_POLL_INTERVAL),
+            None if job.phase == Phase::Running => activity.next_at = Some(now + running_interval),
             None => {
                 let unchanged_for = activity.reported.as_ref().map_or(activity.pending_for, |(_, at)| now - *at);
                 activity.next_at = Some(now + (unchanged_for / 10).min(STARTING_POLL_INTERVAL_MAX));

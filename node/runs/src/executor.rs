@@ -153,6 +153,7 @@ impl RunExecutor {
         };
         let mut poll_timer = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut round = 0;
         let mut activity_timer = tokio::time::interval(ACTIVITY_POLL_INTERVAL);
         activity_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -166,7 +167,7 @@ impl RunExecutor {
                 Some(done) = done_in.recv() => executor.take(done),
                 Some(event_tx) = event_rx.recv() => match event_tx {
                     BackendEvent::Event(event) => executor.apply_state(event.key, event.state),
-                    BackendEvent::Gap => executor.poll_runs(),
+                    BackendEvent::Gap => executor.poll_runs(None),
                 },
                 command = commands.recv() => match command {
                     Some(command) => executor.handle_command(command),
@@ -174,7 +175,8 @@ impl RunExecutor {
                 },
                 _ = activity_timer.tick(), if !executor.jobs.is_empty() => executor.poll_activity(),
                 _ = poll_timer.tick() => {
-                    executor.poll_runs();
+                    round += 1;
+                    executor.poll_runs(Some(round));
                     executor.report_fetches();
                     executor.sweep();
                 }
@@ -425,10 +427,14 @@ impl RunExecutor {
             }
         }
         for runs in living.into_values() {
+            // A pool's earlier runs keep their backend if it is replaced.
+            let backends: Vec<(Arc<dyn Adapter>, Vec<RunKey>)> = runs
+                .chunk_by(|one, next| Arc::ptr_eq(&one.1, &next.1))
+                .map(|runs| (Arc::clone(&runs[0].1), runs.iter().map(|run| run.0).collect()))
+                .collect();
             tokio::spawn(async move {
-                for (key, adapter) in runs {
-                    // Recompute the TTL for each run, so a slow backend does not lengthen later leases.
-                    if let Err(error) = adapter.renew(key, millis_left(until)).await {
+                for (adapter, keys) in backends {
+                    for (key, error) in adapter.renew_all(keys, until).await {
                         tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
                     }
                 }

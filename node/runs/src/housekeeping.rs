@@ -14,6 +14,14 @@ const UNCLAIMED_KEPT: Duration = Duration::from_secs(600);
 const CANCEL_POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 /// A run still alive this long after cancellation is left to the platform's operator. It exceeds any grace period.
 const ENDING_MAX: Duration = Duration::from_secs(2 * 3600);
+/// Running runs that one round polls, on average.
+const POLLS_PER_ROUND_MAX: usize = 1_000;
+
+/// The turn follows from the end of the task's id, so it does not shift as other runs come and go.
+fn is_turn_of(key: &RunKey, round: usize, runs: usize) -> bool {
+    let [.., high, low] = key.task.0;
+    (usize::from(u16::from_be_bytes([high, low])) + round).is_multiple_of(runs.div_ceil(POLLS_PER_ROUND_MAX))
+}
 
 impl RunExecutor {
     /// Like [`Self::forget`], but tries every backend because the run's backend is unknown.
@@ -73,9 +81,12 @@ impl RunExecutor {
     }
 
     /// Polls runs whose events may have been lost, and resends cancellations that have not taken effect.
-    pub(super) fn poll_runs(&self) {
+    /// In a periodic `round`, a large number of running ones take turns.
+    pub(super) fn poll_runs(&self, round: Option<usize>) {
+        let has_turn = |key: &RunKey| round.is_none_or(|round| is_turn_of(key, round, self.jobs.len()));
         for (key, job) in &self.jobs {
             match job.phase {
+                Phase::Running if !job.cancel && !has_turn(key) => continue,
                 Phase::Running | Phase::Frozen => self.find(*key),
                 // Our submit is in flight and will report its own result.
                 Phase::Starting if job.start => self.find_if_there(*key),
@@ -163,4 +174,19 @@ async fn end_and_remove(adapter: Arc<dyn Adapter>, key: RunKey, grace_ms: u64) {
         wait = (wait * 2).min(CANCEL_POLL_INTERVAL.1);
     }
     tracing::warn!(task_id = %key.task, fence = %key.fence, "gave up removing run; check whether it is still in its backend");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cpi::ids::{Epoch, Fence, MemberId, TaskId};
+
+    #[test]
+    fn many_runs_are_polled_in_turns_and_few_in_every_round() {
+        let fence = Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 };
+        let keys: Vec<_> = (0..10_000_u128).map(|id| RunKey { task: TaskId(id.to_be_bytes()), fence }).collect();
+        assert_eq!(keys.iter().filter(|key| is_turn_of(key, 7, keys.len())).count(), POLLS_PER_ROUND_MAX);
+        assert!(keys.iter().all(|key| (0..10).any(|round| is_turn_of(key, round, keys.len()))));
+        assert!(keys.iter().all(|key| is_turn_of(key, 7, POLLS_PER_ROUND_MAX)));
+    }
 }

@@ -19,6 +19,16 @@ impl proto::host_server::Host for Service {
         Ok(Response::new(proto::BarrierReply { reached }))
     }
 
+    async fn renew_runs(&self, request: Request<proto::RenewRunsRequest>) -> Answer<proto::RenewRunsReply> {
+        let (adapter, asked) = (self.adapter()?, request.into_inner());
+        let mut renewals = Vec::new();
+        for wire in asked.keys {
+            renewals.push(adapter.renew(key(Some(wire))?, asked.ttl_ms));
+        }
+        let renewed = futures::future::join_all(renewals).await.iter().map(Result::is_ok).collect();
+        Ok(Response::new(proto::RenewRunsReply { renewed }))
+    }
+
     async fn get_rank_checkpoint(&self, request: Request<proto::RunKey>) -> Answer<proto::RankCheckpoint> {
         let (adapter, key) = (self.adapter()?, key(Some(request.into_inner()))?);
         let RankCheckpoint { sequence, saves, is_behind, has_ended, .. } =

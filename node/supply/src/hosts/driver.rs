@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// With more hosts than this, those without a fault take turns.
+const CHECKS_PER_POLL_MAX: usize = 250;
 /// A worker that is back within this time, as after a restart of its process or of the node, is not reported to origins.
 const RECONNECT_TIME: Duration = Duration::from_secs(20);
 /// A worker that is offline for longer after its shutdown counts as lost.
@@ -25,6 +27,7 @@ struct Driver {
     unreachable: BTreeSet<Attempt>,
     workers: BTreeMap<String, (String, String, u32)>,
     had_faults: bool,
+    polls: usize,
     /// When the node's machine last had a run that had not ended, during a fault.
     busy_at: Option<Instant>,
 }
@@ -54,8 +57,18 @@ impl Driver {
         let leases = if has_faults { hosts.leases().await? } else { Vec::new() };
         self.checks.retain(|_, check| !check.is_finished());
         let mut unreachable = BTreeSet::new();
-        for machine in &machines {
-            let own = leases.iter().map(Arc::as_ref).filter(|lease| machine.has(lease));
+        let mut by_server = BTreeMap::<Option<u32>, Vec<&LeaseRecord>>::new();
+        for lease in &leases {
+            // The node's own machine has no number.
+            for server in lease.servers().map(Some).chain([None]).collect::<BTreeSet<_>>() {
+                by_server.entry(server).or_default().push(lease);
+            }
+        }
+        let turns = machines.len().div_ceil(CHECKS_PER_POLL_MAX);
+        self.polls += 1;
+        for (position, machine) in machines.iter().enumerate() {
+            let near = by_server.get(&machine.server.as_ref().map(|(_, server)| *server));
+            let own = near.into_iter().flatten().copied().filter(|lease| machine.has(lease));
             let (ended, active): (Vec<_>, Vec<_>) = own.partition(|lease| lease.phase == LeasePhase::Ended);
             for lease in &active {
                 let cause = hosts.table.with(&machine.name, |host| {
@@ -76,7 +89,9 @@ impl Driver {
                 self.busy_at = request.is_collecting.then(Instant::now).or(self.busy_at);
                 request.is_collecting |= !ended.is_empty() && self.busy_at.is_some_and(|at| at.elapsed() < FETCH_TIME);
             }
-            if machine.offline_for.is_none() {
+            let is_due =
+                (position + self.polls).is_multiple_of(turns) || !hosts.table.faults_of(&machine.name).is_empty();
+            if machine.offline_for.is_none() && is_due {
                 // In the background, so that a slow worker does not delay the others. Its monitor reports failed calls.
                 let (table, name, adapter) =
                     (Arc::clone(&hosts.table), machine.name.clone(), Arc::clone(&machine.adapter));

@@ -46,9 +46,8 @@ impl Hosts {
         ) {
             return Ok(());
         }
-        let lease = self.negotiation.inspect(move |machine| {
-            machine.provider().leases().map(|lease| &lease.record).find(|lease| key_of(lease) == key).cloned()
-        });
+        let attempt = Attempt { task: key.task, fence: key.fence };
+        let lease = self.negotiation.inspect(move |machine| machine.provider().lease_record(attempt).cloned());
         let Some(lease) = lease.await?.filter(|lease| lease.outcome.is_none()) else { return Ok(()) };
         let (machine, mut request) = (self.machine(&name)?, HostRequest::default());
         (request.recheck_disk, request.recheck_chips) = (true, lease.quantity.chip_milli > 0);

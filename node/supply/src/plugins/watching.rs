@@ -27,14 +27,15 @@ impl Plugins {
                 () = stop.cancelled() => return,
                 polled = self.poll_pools(&negotiation) => if polled.is_err() && stop.is_cancelled() { return },
             }
-            let is_idle = self.host.last_health().is_empty() && lock(&self.seen).worker_slots.is_empty();
-            // A poll compares every pool, so with hundreds of them it runs less often.
-            let scaled = Duration::from_millis(lock(&self.seen).pools.len() as u64);
+            let plugins = self.host.last_health().len();
+            let is_idle = plugins == 0 && lock(&self.seen).worker_slots.is_empty();
+            // A poll compares every pool and worker, so with hundreds of them it runs less often.
+            let scaled = Duration::from_millis((lock(&self.seen).pools.len() + plugins) as u64);
             let pause = if is_idle { IDLE_POLL_INTERVAL } else { scaled.clamp(POLL_INTERVAL, IDLE_POLL_INTERVAL) };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.registered.notified() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = node_telemetry::background::pause(pause) => {}
             }
         }
     }

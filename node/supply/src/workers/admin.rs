@@ -10,6 +10,7 @@ use node_api::hosts::{HostPart, HostState};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::workers::{NetworkedWorker, WorkerNetwork, WorkerState, WorkerView};
 use node_tasks::negotiation::ProviderRun;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 impl Workers {
@@ -26,8 +27,15 @@ impl Workers {
 
     /// All workers, by name.
     pub(crate) async fn views(&self) -> Result<Vec<WorkerView>, ApiError> {
-        let leases = self.active_leases().await?;
-        Ok(self.all().iter().map(|worker| self.view_of(worker, &leases)).collect())
+        let mut by_server = BTreeMap::<u32, Vec<ProviderRun>>::new();
+        for lease in self.active_leases().await? {
+            by_server.entry(lease.server).or_default().push(lease);
+        }
+        let view = |worker: &Worker| {
+            let leases = worker.record.slot.as_ref().and_then(|slot| by_server.get(&slot.server));
+            self.view_of(worker, leases.map(Vec::as_slice).unwrap_or_default())
+        };
+        Ok(self.all().iter().map(view).collect())
     }
 
     pub(crate) async fn view(&self, name: &str) -> Result<WorkerView, ApiError> {

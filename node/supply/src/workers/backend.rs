@@ -1,6 +1,7 @@
 //! The adapter of the worker pools. A run goes to the workers that its lease names, and so do all later calls.
 
-use super::{Worker, Workers, key_of};
+use super::roster::Record;
+use super::{Worker, Workers};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -17,7 +18,7 @@ use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast;
@@ -31,7 +32,7 @@ impl Workers {
     /// The names of the workers that have the run, or that its lease names, by rank.
     pub(super) async fn names_of(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
         let known = self.names_for(key);
-        if known.is_empty() { Ok(self.remember(key, &self.leases().await?)) } else { Ok(known) }
+        if known.is_empty() { Ok(self.remember(key, &self.leases_of(key).await?)) } else { Ok(known) }
     }
 
     /// Those of the run's workers that are still enrolled.
@@ -60,9 +61,11 @@ impl Workers {
         Ok(worker)
     }
 
-    /// The workers that have connected at least once.
-    fn placed(&self) -> impl Iterator<Item = Worker> {
-        self.all().into_iter().filter(|worker| worker.record.slot.is_some())
+    /// Reads a value from the record of each worker that has connected at least once.
+    fn placed<T>(&self, read: impl Fn(&Record) -> T) -> std::vec::IntoIter<T> {
+        let workers = lock(&self.workers);
+        let placed = workers.values().filter(|worker| worker.record.slot.is_some());
+        placed.map(|worker| read(&worker.record)).collect::<Vec<_>>().into_iter()
     }
 
     /// Fails at once if the run's worker is offline. The error is final if the run is not worth a longer wait.
@@ -112,19 +115,19 @@ impl Adapter for Workers {
             backend: WORKERS_BACKEND.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             runs_commands: true,
-            runs_images: self.placed().all(|worker| worker.record.runs_images),
+            runs_images: self.placed(|record| record.runs_images).all(|runs_images| runs_images),
             stops_on_lapse: true,
             firmness: Firmness::Held,
         }
     }
 
     fn capabilities(&self) -> Capabilities {
-        let gangs = self.placed().any(|worker| worker.record.features.contains(JobFeatures::RANKS));
+        let gangs = self.placed(|record| record.features).any(|features| features.contains(JobFeatures::RANKS));
         Capabilities { volumes: VolumePlace::Server, gangs, ..Capabilities::default() }
     }
 
     fn job_features(&self) -> JobFeatures {
-        let common = self.placed().map(|worker| worker.record.features.0).reduce(|a, b| a & b);
+        let common = self.placed(|record| record.features.0).reduce(|a, b| a & b);
         JobFeatures(common.unwrap_or_default())
     }
 
@@ -155,7 +158,7 @@ impl Adapter for Workers {
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
-        let names: BTreeSet<String> = self.placed().map(|worker| worker.record.pool).collect();
+        let names: BTreeSet<String> = self.placed(|record| record.pool.clone()).collect();
         let pool = |name: String| {
             let classes = self.classes(&name).into_iter().map(|class| class.enrolled).collect();
             node_api::pool_definitions::PoolDefinition::new(WORKERS_BACKEND.to_owned(), classes).to_spec(&name)
@@ -178,7 +181,7 @@ impl Adapter for Workers {
         }
         let worker = match self.worker_of(request.key).await? {
             Some(worker) => worker,
-            None if self.leases().await?.iter().any(|lease| key_of(lease) == request.key) => {
+            None if !self.leases_of(request.key).await?.is_empty() => {
                 return Err(AdapterError::fatal(ReasonCode::AdapterDown, "the run's worker was removed"));
             }
             None => self.any_worker_for(&request)?,
@@ -267,6 +270,37 @@ impl Adapter for Workers {
             });
         }
         Ok(())
+    }
+
+    /// One call for each worker. Gangs, and runs whose worker is not known, go through [`Self::renew`].
+    async fn renew_all(&self, keys: Vec<RunKey>, until: tokio::time::Instant) -> Vec<(RunKey, AdapterError)> {
+        let (mut by_worker, mut others) = (BTreeMap::<String, Vec<RunKey>>::new(), Vec::new());
+        for key in keys {
+            match <[String; 1]>::try_from(self.names_for(key)) {
+                Ok([name]) => by_worker.entry(name).or_default().push(key),
+                Err(_) => others.push(key),
+            }
+        }
+        for (name, keys) in by_worker {
+            match self.get(&name) {
+                None => others.extend(keys),
+                Some(worker) if worker.adapter.connection().is_none() => {}
+                Some(worker) => {
+                    let lapses = Arc::clone(&self.lapses);
+                    tokio::spawn(async move {
+                        for key in worker.adapter.renew_on_worker(&keys, until).await {
+                            lock(&lapses).entry(key).and_modify(|lapse| *lapse = until.into_std());
+                        }
+                    });
+                }
+            }
+        }
+        let mut failures = Vec::new();
+        for key in others {
+            let ttl_ms = until.saturating_duration_since(tokio::time::Instant::now()).as_millis() as u64;
+            failures.extend(self.renew(key, ttl_ms.max(1)).await.err().map(|error| (key, error)));
+        }
+        failures
     }
 
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {

@@ -23,6 +23,7 @@ use adapter_contract::contract::{AdapterError, RunEvent, RunKey};
 use adapter_contract::sync::lock;
 use adapter_host::enrolment::worker_plugin;
 use adapter_host::{PluginAdapter, PluginHost};
+use consensus_core::negotiation::{Attempt, LeaseRecord, Negotiator};
 use cpi::reason::ReasonCode;
 use cpi::task::job::JobFeatures;
 use node_storage::{Table, tables};
@@ -181,11 +182,31 @@ impl Workers {
 
     /// All leases of this region, each once for every rank, in their order.
     async fn leases(&self) -> Result<Vec<ProviderRun>, AdapterError> {
+        self.read_leases(|machine| machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect()).await
+    }
+
+    /// Like [`Self::leases`], for one run.
+    async fn leases_of(&self, key: RunKey) -> Result<Vec<ProviderRun>, AdapterError> {
+        let attempt = Attempt { task: key.task, fence: key.fence };
+        self.read_leases(move |machine| machine.provider().lease_record(attempt).cloned().into_iter().collect()).await
+    }
+
+    /// Like [`Self::leases`], for the runs that have a rank on a server with the number of this worker's.
+    async fn leases_near(&self, worker: &Worker) -> Result<Vec<ProviderRun>, AdapterError> {
+        let server = worker.record.slot.as_ref().map(|slot| slot.server);
+        self.read_leases(move |machine| {
+            let records = machine.provider().leases().map(|lease| &lease.record);
+            records.filter(|lease| lease.servers().any(|it| Some(it) == server)).cloned().collect()
+        })
+        .await
+    }
+
+    async fn read_leases(
+        &self,
+        read: impl FnOnce(&Negotiator) -> Vec<Arc<LeaseRecord>> + Send + 'static,
+    ) -> Result<Vec<ProviderRun>, AdapterError> {
         let busy = || AdapterError::passing(ReasonCode::Busy, "the negotiator is not available");
-        let records =
-            self.negotiation.get().ok_or_else(busy)?.inspect(|machine| {
-                machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect::<Vec<_>>()
-            });
+        let records = self.negotiation.get().ok_or_else(busy)?.inspect(read);
         let mut runs = Vec::new();
         for lease in records.await.map_err(|_| busy())? {
             runs.extend(lease.servers().map(|server| ProviderRun {
@@ -224,9 +245,9 @@ impl Workers {
 
     /// Records the workers that `leases` name for a run, and returns them by rank. A removed one has an empty name.
     fn remember(&self, key: RunKey, leases: &[ProviderRun]) -> Vec<String> {
-        let all = self.all();
         let name = |lease: &ProviderRun| {
-            let worker = all.iter().find(|worker| worker.record.is_server(&lease.pool, &lease.class, lease.server));
+            let all = lock(&self.workers);
+            let worker = all.values().find(|worker| worker.record.is_server(&lease.pool, &lease.class, lease.server));
             worker.map(|worker| worker.record.name.clone()).unwrap_or_default()
         };
         let names: Vec<String> = leases.iter().filter(|lease| key_of(lease) == key).map(name).collect();
@@ -247,11 +268,11 @@ impl Workers {
     /// For each class of a pool, the sets of servers within which a gang may be placed.
     pub(crate) fn domains(&self, pool: &str) -> BTreeMap<String, Vec<BTreeSet<u32>>> {
         let mut classes: BTreeMap<String, BTreeMap<Option<String>, BTreeSet<u32>>> = BTreeMap::new();
-        for Worker { record, .. } in self.all().into_iter().filter(|worker| worker.record.pool == pool) {
-            let Some(slot) = record.slot else { continue };
-            let domains = classes.entry(slot.class).or_default();
+        for Worker { record, .. } in lock(&self.workers).values().filter(|worker| worker.record.pool == pool) {
+            let Some(slot) = &record.slot else { continue };
+            let domains = classes.entry(slot.class.clone()).or_default();
             if record.features.contains(JobFeatures::RANKS) {
-                domains.entry(record.domain).or_default().insert(slot.server);
+                domains.entry(record.domain.clone()).or_default().insert(slot.server);
             }
         }
         classes.into_iter().map(|(class, domains)| (class, domains.into_values().collect())).collect()

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval while there are no workers.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before a failed check is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval for repeating a check that passed. Accelerators appear late if their driver was still loading.
@@ -31,7 +33,8 @@ impl Workers {
                     checks.entry(name.clone()).or_insert_with(check);
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let is_idle = lock(&self.workers).is_empty();
+            node_telemetry::background::pause(if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         }
     }
 
@@ -56,7 +59,7 @@ impl Workers {
         let adapter = &worker.adapter;
         let runs = adapter.list().await.map_err(|error| error.to_string())?;
         // Read after the runs, so that each of them that has a lease is recognized.
-        let leases = self.leases().await.map_err(|error| error.to_string())?;
+        let leases = self.leases_near(worker).await.map_err(|error| error.to_string())?;
         let mut orphans = 0;
         for run in runs {
             if worker.leases(&leases).any(|lease| key_of(lease) == run.key) {
@@ -100,9 +103,10 @@ impl Workers {
                 return Err("its hardware has changed; it gets a new class when its runs have ended".to_owned());
             }
             _ => {
-                let records = self.all().into_iter().map(|other| other.record);
+                let workers = lock(&self.workers);
+                let records = workers.values().map(|other| &other.record);
                 let others = records.filter(|other| other.pool == worker.record.pool && other.name != name);
-                assign(hardware, &others.filter_map(|other| other.slot).collect::<Vec<Slot>>())
+                assign(hardware, &others.filter_map(|other| other.slot.clone()).collect::<Vec<Slot>>())
             }
         };
         let (features, runs_images) = (worker.adapter.job_features(), worker.adapter.describe().runs_images);

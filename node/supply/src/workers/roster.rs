@@ -82,8 +82,8 @@ pub(super) fn assign(hardware: Hardware, others: &[Slot]) -> Slot {
             names.find(|name| others.iter().all(|slot| slot.class != *name)).unwrap_or_default()
         }
     };
-    let is_free = |server: &u32| others.iter().all(|slot| slot.class != class || slot.server != *server);
-    let server = (0..u32::MAX).find(is_free).unwrap_or_default();
+    let taken: BTreeSet<u32> = others.iter().filter(|slot| slot.class == class).map(|slot| slot.server).collect();
+    let server = (0..u32::MAX).find(|server| !taken.contains(server)).unwrap_or_default();
     Slot { class, server, hardware }
 }
 
@@ -102,12 +102,12 @@ pub(super) fn classes<'a>(slots: impl IntoIterator<Item = (&'a Slot, bool)>) -> 
     let class = |(name, members): (&str, Vec<(&Slot, bool)>)| {
         let Hardware { capacity: per_server, chip } = members[0].0.hardware.clone();
         let slots = members.iter().map(|(slot, _)| slot.server + 1).max().unwrap_or(0);
-        let is_open = |server: u32| members.iter().any(|(slot, is_open)| *is_open && slot.server == server);
+        let open: BTreeSet<u32> = members.iter().filter(|(_, is_open)| *is_open).map(|(slot, _)| slot.server).collect();
         let (name, servers) = (name.to_owned(), members.len() as u32);
         WorkerClass {
             enrolled: ServerClass { name, cpu_model: String::new(), chip, per_server, servers },
             slots,
-            closed: (0..slots).filter(|server| !is_open(*server)).collect(),
+            closed: (0..slots).filter(|server| !open.contains(server)).collect(),
         }
     };
     by_class.into_iter().map(class).collect()

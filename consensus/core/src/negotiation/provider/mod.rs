@@ -321,6 +321,11 @@ impl Provider {
         self.leases.values()
     }
 
+    /// The record of one lease.
+    pub fn lease_record(&self, attempt: Attempt) -> Option<&Arc<LeaseRecord>> {
+        self.leases.get(&attempt).map(|lease| &lease.record)
+    }
+
     /// How many holds there are.
     pub fn holds(&self) -> usize {
         self.holds.len()

@@ -24,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 /// A run is polled at a twentieth of its age, within these bounds. A shorter run costs no request and no write.
 const INTERVAL: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(30));
+/// With thousands of runs, the lower bound is this much for each.
+const INTERVAL_PER_RUN: Duration = Duration::from_millis(3);
 /// A reader gets a new sample if the last request is older than this.
 const FRESH_FOR: Duration = Duration::from_secs(2);
 /// How long a reader waits for it.
@@ -69,10 +71,11 @@ impl TaskService {
             }
         }
         self.save_usage(Some(&running)).await;
+        let shortest = (INTERVAL_PER_RUN * running.len() as u32).clamp(INTERVAL.0, INTERVAL.1);
         let mut due = BTreeMap::<MemberId, Vec<RunKey>>::new();
         for (task, (provider, fence)) in running {
             let key = RunKey { task, fence };
-            if self.claim_sample(key, |age| (age / 20).clamp(INTERVAL.0, INTERVAL.1)) {
+            if self.claim_sample(key, |age| (age / 20).clamp(shortest, INTERVAL.1)) {
                 due.entry(provider).or_default().push(key);
             }
         }
