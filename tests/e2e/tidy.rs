@@ -89,7 +89,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     supply/src/hosts/driver.rs:1
     gateway/src/link.rs:1 gateway/src/routes/listener.rs:1 mesh/src/direct.rs:1 supply/src/workers/gang/mod.rs:1
     supply/src/additions/mod.rs:1 supply/src/operations/driver.rs:2 supply/src/operations/webhook.rs:1
-    supply/src/workers/backend.rs:1 supply/src/workers/monitor.rs:1 tasks/src/checkpoints/custodian.rs:1
+    supply/src/workers/backend.rs:2 supply/src/workers/monitor.rs:1 tasks/src/checkpoints/custodian.rs:1
     tasks/src/negotiation/copies.rs:1 tasks/src/negotiation/performing.rs:1 tasks/src/quotas/mod.rs:1
     tasks/src/routes/retry.rs:1 tasks/src/service/arrivals.rs:1 tasks/src/service/deferred/driver.rs:1
     tasks/src/service/mod.rs:1 tasks/src/service/storage.rs:1";
