@@ -5,16 +5,19 @@
 //! before any task that is submitted because of it. Never take this lock while holding the read model's.
 
 mod indices;
+mod loaded;
 mod task;
 
 pub(crate) use task::{DeferredTask, Row};
 
 use crate::negotiation::TaskReadModel;
+use crate::negotiation::labels::Labels;
 use crate::records::{TaskRecords, TaskRecordsError};
 use consensus_core::negotiation::{TaskEvent, TaskState};
 use consensus_core::schedule::{Action, Snapshot};
-use consensus_store::{RecordBatch, StoreError};
+use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
+use loaded::Loaded;
 use node_api::access::Owner;
 use node_storage::{Table, tables};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +35,8 @@ impl Written {
     }
 }
 
-#[derive(Default)]
 struct Inner {
-    tasks: BTreeMap<TaskId, DeferredTask>,
+    tasks: Loaded,
     open: BTreeSet<TaskId>,
     /// For each unmet dependency, the tasks that wait for it.
     waiters: BTreeMap<TaskId, BTreeSet<TaskId>>,
@@ -56,7 +58,6 @@ impl IdRanges {
 }
 
 /// All deferred tasks of this node.
-#[derive(Default)]
 pub(crate) struct DeferredTasks {
     inner: Mutex<Inner>,
     /// Wakes the driver.
@@ -64,6 +65,17 @@ pub(crate) struct DeferredTasks {
 }
 
 impl DeferredTasks {
+    pub fn new(records: Records) -> Self {
+        let inner = Inner {
+            tasks: Loaded::new(records),
+            open: BTreeSet::new(),
+            waiters: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            events: Vec::new(),
+        };
+        Self { inner: Mutex::new(inner), has_work: Notify::new() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,7 +92,7 @@ impl DeferredTasks {
                 return Err(error);
             }
             let (id, inner) = (task.row.id, &mut *self.lock());
-            inner.tasks.insert(id, task);
+            inner.tasks.insert(task);
             inner.watch_dependencies(id);
             self.settle(inner, read_model, id, None, |_| ());
             Ok(())
@@ -92,7 +104,7 @@ impl DeferredTasks {
         let (id, inner) = (task.row.id, &mut *self.lock());
         DEFERRED.put(&mut batch, &id, &task.stored());
         inner.events.extend(task.row.events.iter().cloned());
-        inner.tasks.insert(id, task);
+        inner.tasks.insert(task);
         inner.watch_dependencies(id);
         inner.open.insert(id);
         inner.changed.insert(id);
@@ -127,7 +139,7 @@ impl DeferredTasks {
         done: Option<oneshot::Sender<Result<(), StoreError>>>,
         change: impl FnOnce(&mut DeferredTask) -> T,
     ) -> Option<T> {
-        let task = inner.tasks.get_mut(&id)?;
+        let task = inner.tasks.load(id)?;
         let seq = task.last_seq();
         let result = change(task);
         task.record_progress(read_model);
@@ -148,7 +160,9 @@ impl DeferredTasks {
             inner.changed.insert(id);
         }
         if is_over {
-            inner.tasks.remove(&id);
+            inner.tasks.remove(id);
+        } else {
+            inner.tasks.note_change(id);
         }
         if !batch.is_empty() {
             read_model.records().records().write_then(batch, move |result| match (done, result) {
@@ -163,29 +177,37 @@ impl DeferredTasks {
 
     /// Reads a task, unless it has become an ordinary one.
     pub fn read<T>(&self, id: TaskId, read: impl FnOnce(&DeferredTask) -> T) -> Option<T> {
-        self.lock().tasks.get(&id).filter(|task| !task.is_released()).map(read)
+        self.lock().tasks.load(id).map(|task| &*task).filter(|task| !task.is_released()).map(read)
     }
 
     /// Whether `id` is a deferred task.
     pub fn contains(&self, id: TaskId) -> bool {
-        self.read(id, |_| ()).is_some()
+        self.state(id).is_some()
     }
 
     /// Reads the task of which `id` is an element, with the element's position.
     pub fn read_parent<T>(&self, id: TaskId, read: impl FnOnce(&DeferredTask, u32) -> T) -> Option<T> {
-        let inner = self.lock();
-        let (_, task) = inner.tasks.range(..=id).next_back()?;
+        let tasks = &mut self.lock().tasks;
+        let (&parent, _) = tasks.outlines.range(..=id).next_back().filter(|(_, outline)| id <= outline.last_element)?;
+        let task = &*tasks.load(parent)?;
         task.position_of(id).map(|position| read(task, position))
     }
 
     /// Visits the tasks that have not become ordinary ones, newest first. `visit` runs under the lock.
-    pub fn each(&self, visit: impl FnMut(&DeferredTask)) {
-        self.lock().tasks.values().rev().filter(|task| !task.is_released()).for_each(visit);
+    pub fn each(&self, mut visit: impl FnMut(TaskId, TaskState, &Labels)) {
+        for (id, outline) in self.lock().tasks.outlines.iter().rev().filter(|(_, outline)| !outline.is_released) {
+            visit(*id, outline.state, &outline.labels);
+        }
+    }
+
+    /// Like [`Self::each`], for those that have not ended.
+    pub fn each_open(&self, visit: impl FnMut(&DeferredTask)) {
+        self.lock().open_tasks().rev().filter(|task| !task.is_released()).for_each(visit);
     }
 
     /// Whether there are no deferred tasks.
     pub fn is_empty(&self) -> bool {
-        self.lock().tasks.is_empty()
+        self.lock().tasks.outlines.is_empty()
     }
 
     /// Whether any has not ended.
@@ -196,23 +218,23 @@ impl DeferredTasks {
     /// The number of tasks that have not ended: in all, and in `project`.
     pub fn count_open(&self, project: &str) -> (usize, usize) {
         let inner = self.lock();
-        let open = inner.open.iter().filter_map(|id| inner.tasks.get(id));
+        let open = inner.open_tasks();
         (inner.open.len(), open.filter(|task| Owner::parse(&task.row.principal).project == project).count())
     }
 
     /// The ids of all arrays' elements.
     pub fn elements(&self) -> IdRanges {
         let inner = self.lock();
-        let arrays = inner.tasks.values().filter(|task| task.array.is_some());
+        let arrays = inner.tasks.outlines.iter().filter(|(_, outline)| outline.is_array);
         let first = |id: TaskId| TaskId((u128::from_be_bytes(id.0) + 1).to_be_bytes());
-        IdRanges(arrays.map(|task| (first(task.row.id), task.last_element_id())).collect())
+        IdRanges(arrays.map(|(id, outline)| (first(*id), outline.last_element)).collect())
     }
 
     /// Takes the new events, and the actions of all schedules.
     pub fn take_work(&self) -> (Vec<TaskEvent>, Vec<(TaskId, Action)>) {
         let (inner, mut actions) = (&mut *self.lock(), Vec::new());
         for id in std::mem::take(&mut inner.changed) {
-            let Some(task) = inner.tasks.get_mut(&id) else { continue };
+            let Some(task) = inner.tasks.load(id) else { continue };
             actions.extend(std::iter::from_fn(|| task.schedule.poll_action()).map(|action| (id, action)));
         }
         (std::mem::take(&mut inner.events), actions)
@@ -234,7 +256,7 @@ impl DeferredTasks {
         let Inner { tasks, open, waiters, changed, .. } = &mut *self.lock();
         let mut watched: Vec<TaskId> = waiters.keys().copied().collect();
         for id in open.iter() {
-            let Some(task) = tasks.get_mut(id) else { continue };
+            let Some(task) = tasks.load(*id) else { continue };
             task.schedule.resume();
             changed.insert(*id);
             watched.extend(task.schedule.live().map(|position| task.element_id(position)));
@@ -247,14 +269,15 @@ impl DeferredTasks {
     pub fn needed(&self, since_ms: u64) -> IdRanges {
         let inner = self.lock();
         let mut ranges = BTreeSet::new();
-        let range = |id| inner.range(id);
-        for task in inner.tasks.values().filter(|task| task.row.ended.is_none_or(|at| at.0 > since_ms)) {
-            ranges.insert(range(task.row.id));
-            // One that failed may be retried.
-            if task.schedule.state() != TaskState::Succeeded {
-                ranges.extend(task.unread_sources().map(range));
-            }
-            if task.row.ended.is_none() && !task.schedule.snapshot().is_prepared {
+        let range = |id| inner.tasks.range(id);
+        for (id, outline) in inner.tasks.outlines.iter().filter(|(_, it)| it.ended.is_none_or(|at| at.0 > since_ms)) {
+            ranges.insert(range(*id));
+            let Some(task) = inner.tasks.open(*id) else {
+                ranges.extend(outline.sources.iter().copied().map(range));
+                continue;
+            };
+            ranges.extend(task.unread_sources().map(range));
+            if !task.schedule.snapshot().is_prepared {
                 ranges.extend(task.row.after.iter().copied().map(range));
             }
         }
@@ -267,8 +290,8 @@ impl DeferredTasks {
     /// The id and name of an open task that has yet to take the outputs of `id`, its elements or its array.
     pub fn reader_of(&self, id: TaskId) -> Option<(TaskId, String)> {
         let inner = self.lock();
-        let overlaps = |source: TaskId| source <= inner.range(id).1 && id <= inner.range(source).1;
-        let mut open = inner.open.iter().filter_map(|id| inner.tasks.get(id));
+        let overlaps = |source: TaskId| source <= inner.tasks.range(id).1 && id <= inner.tasks.range(source).1;
+        let mut open = inner.open_tasks();
         open.find(|task| task.unread_sources().any(overlaps)).map(|task| (task.row.id, task.row.name.clone()))
     }
 
@@ -277,14 +300,14 @@ impl DeferredTasks {
     pub fn forget(&self, records: &TaskRecords, before_ms: u64, ended_max: usize) -> Vec<TaskId> {
         let needed = self.needed(u64::MAX);
         let inner = &mut *self.lock();
-        let excess = (inner.tasks.len() - inner.open.len()).saturating_sub(ended_max);
-        let ended = inner.tasks.values().filter_map(|task| Some((task.row.id, task.row.ended?)));
+        let excess = (inner.tasks.outlines.len() - inner.open.len()).saturating_sub(ended_max);
+        let ended = inner.tasks.outlines.iter().filter_map(|(id, outline)| Some((*id, outline.ended?)));
         let expired =
             ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
         let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).collect();
         let mut batch = RecordBatch::default();
         for id in &expired {
-            inner.tasks.remove(id);
+            inner.tasks.remove(*id);
             DEFERRED.delete(&mut batch, id);
         }
         drop(records.records().commit(batch));
@@ -293,18 +316,17 @@ impl DeferredTasks {
 
     /// The state of a deferred task.
     pub fn state(&self, id: TaskId) -> Option<TaskState> {
-        self.read(id, |task| task.schedule.state())
+        self.lock().tasks.outlines.get(&id).filter(|outline| !outline.is_released).map(|outline| outline.state)
     }
 }
 
 impl Inner {
-    /// The first and last id of a task and its elements.
-    fn range(&self, id: TaskId) -> (TaskId, TaskId) {
-        (id, self.tasks.get(&id).map_or(id, DeferredTask::last_element_id))
+    fn open_tasks(&self) -> impl DoubleEndedIterator<Item = &DeferredTask> {
+        self.open.iter().filter_map(|id| self.tasks.open(*id))
     }
 
     fn watch_dependencies(&mut self, id: TaskId) {
-        let Some(task) = self.tasks.get(&id).filter(|task| task.row.ended.is_none()) else { return };
+        let Some(task) = self.tasks.open(id) else { return };
         for dependency in &task.schedule.snapshot().after {
             self.waiters.entry(*dependency).or_default().insert(id);
         }

@@ -136,7 +136,7 @@ impl TaskReadModel {
     pub fn new(records: TaskRecords) -> Self {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64);
         let inner = Inner { next_index: started, ..Inner::default() };
-        let deferred = DeferredTasks::default();
+        let deferred = DeferredTasks::new(records.records().clone());
         Self { inner: RwLock::new(inner), records, deferred, watchers: broadcast::channel(WATCHERS_LAG_MAX).0 }
     }
 

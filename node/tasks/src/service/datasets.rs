@@ -169,8 +169,8 @@ impl TaskService {
     /// The open tasks of `project` that read a dataset, each with that dataset's `from`. Blocking.
     pub fn dataset_readers(&self, project: &str) -> Result<Vec<(TaskId, String)>, TaskError> {
         let mut documents = Vec::new();
-        self.deferred().each(|task| {
-            if task.row.ended.is_none() && Owner::parse(&task.row.principal).project == project {
+        self.deferred().each_open(|task| {
+            if Owner::parse(&task.row.principal).project == project {
                 documents.push((task.row.id, task.row.prepared.as_ref().unwrap_or(&task.row.document).clone()));
             }
         });

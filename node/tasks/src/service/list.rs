@@ -106,11 +106,9 @@ impl TaskService {
             });
             return Ok(());
         }
-        self.deferred().each(|task| {
-            let (row, state) = (&task.row, task.schedule.state());
+        self.deferred().each(|id, state, labels| {
             if wanted(state) {
-                let (name, principal) = (row.name.as_str().into(), row.principal.as_str().into());
-                visit(row.id, state, &Labels { name, principal, submitted: row.submitted, provider: None });
+                visit(id, state, labels);
             }
         });
         let elements = self.deferred().elements();

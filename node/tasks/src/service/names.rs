@@ -136,8 +136,8 @@ impl Search<'_> {
             }
             false
         };
-        self.read_model.deferred().each(|task| {
-            visit(task.row.id, &task.row.name, &task.row.principal);
+        self.read_model.deferred().each(|id, _, labels| {
+            visit(id, &labels.name, &labels.principal);
         });
         // The search goes from the newest task on, and ends once no state is wanted.
         let is_done = Cell::new(false);
