@@ -10,7 +10,7 @@ mod folders;
 mod host;
 mod jobs;
 mod nodes;
-mod probes;
+mod routes;
 mod serve;
 mod server;
 mod service;

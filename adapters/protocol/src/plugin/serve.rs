@@ -73,7 +73,7 @@ async fn run(backend: Arc<dyn Backend>, dial: Option<Dial>) -> Result<(), ServeP
             stop_trigger.cancel();
         });
         let is_ready = Arc::new(AtomicBool::new(false));
-        super::probes::serve(Arc::clone(&is_ready)).await?;
+        super::routes::serve(Arc::clone(&is_ready)).await?;
         return dial_out(backend, &dial, is_ready, stop).await;
     }
     let path = std::env::var_os(SOCKET_VARIABLE).map(PathBuf::from).ok_or(ServePluginError::NoSocket)?;

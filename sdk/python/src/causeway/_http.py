@@ -6,6 +6,7 @@ import os
 import ssl
 import time
 import tomllib
+import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,11 +14,13 @@ from typing import Any
 
 import httpx
 
+from ._nodes import LOOPBACK, STANDBY_HEADER, Nodes
 from .errors import ApiError, CausewayError, Unreachable
 from .models import Json
 
 RETRY_SECONDS = 30.0
-LOOPBACK = ("127.0.0.1", "localhost", "::1")
+# With a standby, a read that is silent for this long is tried again. Streams have heartbeats, and long polls end sooner.
+SILENCE = httpx.Timeout(40, connect=10)
 
 
 def _url(address: str) -> httpx.URL:
@@ -64,7 +67,7 @@ class Outage:
 
 
 class Connection:
-    """An authenticated connection to one node."""
+    """An authenticated connection to one node, and to its standby."""
 
     def __init__(self, address: str | None, token: str | None, project: str | None, ca_file: str | None) -> None:
         address = address or os.environ.get("CAUSEWAY_ADDR") or None
@@ -79,6 +82,7 @@ class Connection:
         ca_file = ca_file or os.environ.get("CAUSEWAY_CA_FILE") or login.get("ca_file")
         url = _url(address)
         self.has_responded = False
+        self.nodes = Nodes(url)
         self.http = httpx.Client(
             base_url=url,
             headers=headers,
@@ -92,28 +96,43 @@ class Connection:
     @contextmanager
     def open(self, method: str, path: str, **options: Any) -> Iterator[httpx.Response]:
         """Yields a successful response with an unread body. The request must be safe to repeat."""
-        request = self.http.build_request(method, path, **options)
         deadline = time.monotonic() + RETRY_SECONDS
         try:
-            while (response := self.http.send(request, stream=True)).is_error:
+            while (response := self._send(method, path, deadline, options)).is_error:
                 is_json = "json" in response.headers.get("content-type", "")
                 body = response.read()
                 problem: Json = json.loads(body) if is_json else {}
                 delay = problem.get("retry_after_s")
                 if response.status_code not in (429, 503) or delay is None or time.monotonic() + delay > deadline:
                     raise ApiError(response.status_code, problem)
-                time.sleep(delay)
+                time.sleep(0.2 if STANDBY_HEADER in response.headers and self.nodes.urls else delay)
             self.has_responded = True
             try:
                 yield response
             finally:
                 response.close()
         except httpx.TransportError as error:
+            self.nodes.lost()
             raise Unreachable(f"the connection to {self.http.base_url} failed: {error}") from error
+
+    def _send(self, method: str, path: str, deadline: float, options: Mapping[str, Any]) -> httpx.Response:
+        """Sends a request to the active node."""
+        url = self.nodes.active(self.http, deadline)
+        if self.nodes.urls and method == "GET":
+            options = {"timeout": SILENCE, **options}
+        target = path if url == self.nodes.selected else url + path
+        response = self.http.send(self.http.build_request(method, target, **options), stream=True)
+        self.nodes.learn(url, response)
+        if STANDBY_HEADER in response.headers:
+            self.nodes.lost()
+        return response
 
     def call(self, method: str, path: str, **options: Any) -> Json:
         """Returns the JSON response. Tries again, a few times, if the connection fails."""
         delays = [2.0, 1.0, 0.5]
+        if method == "POST":
+            # Every route that is not safe to repeat takes a key.
+            options["headers"] = {"Idempotency-Key": uuid.uuid4().hex, **options.get("headers", {})}
         while True:
             try:
                 with self.open(method, path, **options) as response:
