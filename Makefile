@@ -42,7 +42,7 @@ PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-rust test-simulator test-soak test-browser
 
@@ -180,6 +180,10 @@ chaos: release ## kill -9 nodes at POINTS seeded points of a working federation
 soak: release ## five nodes under load and seeded faults for MINUTES minutes, 30 by default (needs root)
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --minutes $(if $(filter file,$(origin MINUTES)),30,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
+
+soak-standby: release ## both nodes of a region under seeded faults for MINUTES minutes (needs root)
+	@scripts/setup.sh soak
+	$(RELEASE)/soak --standby --minutes $(MINUTES) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \

@@ -8,3 +8,4 @@ pub mod ports;
 pub mod registry;
 pub mod ring;
 pub mod soak;
+pub mod standby;

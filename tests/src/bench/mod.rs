@@ -26,6 +26,7 @@ pub mod predict;
 pub mod reads;
 pub mod receipts;
 pub mod resolve;
+pub mod standby;
 pub mod thirty;
 pub mod transfers;
 pub mod workers;

@@ -4,7 +4,7 @@ use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
     access, array, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, million, overload,
-    place, plugins, predict, reads, receipts, resolve, thirty, transfers, workers, writes,
+    place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
 };
 use std::process::ExitCode;
 
@@ -19,6 +19,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench overload-apart [SECONDS] [SERVERS]  the same, with the load generator on a core that the nodes do not use
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
        bench billing [TASKS] [ROUNDS]         the throughput of flood with billing, compared with that without
+       bench standby [TASKS] [ROUNDS]         submissions with and without a standby node; planned switches and takeovers
        bench lists [COUNT] [KEEP_SECONDS]     list times with COUNT tasks and identifiers; then keeps the node for a browser
        bench receipts [COUNT]                 filtered lists of receipts and invoices with COUNT receipts
        bench million [IDENTIFIERS] [POOL_PERCENT]  resolve, search, restart and new replicas with a large registry
@@ -104,6 +105,7 @@ fn main() -> ExitCode {
             }
             Some("access") => access::run(or(1, 10_000).max(1) as usize, or(2, 11).max(1) as usize).await.map(Some),
             Some("billing") => billing::run(or(1, 10_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
+            Some("standby") => standby::run(or(1, 4_000).max(1), or(2, 5).max(1) as usize).await.map(Some),
             Some("lists") => lists::run(or(1, 100_000).max(1), or(2, 0)).await.map(Some),
             Some("receipts") => receipts::run(or(1, 300_000)).await.map(Some),
             Some("million") => million::run(or(1, 1_000_000), or(2, 20)).await.map(Some),

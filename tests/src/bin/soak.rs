@@ -25,6 +25,9 @@ struct Arguments {
     /// Reads per second. The other calls are in proportion.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
+    /// Tests a region with a standby node instead: both of its nodes get faults, and `--rate` counts its submissions.
+    #[arg(long, conflicts_with = "interval")]
+    standby: bool,
     /// Where to create the folder for this run's report and logs [default: the temporary folder]
     #[arg(long)]
     output: Option<PathBuf>,
@@ -80,8 +83,10 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         rate: arguments.rate,
         folder: arguments.folder.context("no --folder")?,
     };
+    let standby = arguments.standby;
+    let test = async { if standby { e2e::soak::pair::run(&options).await } else { e2e::soak::run(&options).await } };
     tokio::select! {
-        passed = e2e::soak::run(&options) => Ok(if passed? { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
+        passed = Box::pin(test) => Ok(if passed? { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
         () = isolation::interrupted() => Ok(ExitCode::from(INTERRUPTED)),
     }
 }

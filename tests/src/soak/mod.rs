@@ -10,6 +10,7 @@
 //! long_runs  the runs that last for the whole test
 //! verify     the final checks
 //! report     availability and growth
+//! pair       a test of its own, for a region with a standby node
 //! ```
 
 mod calls;
@@ -19,6 +20,7 @@ pub mod isolation;
 mod links;
 mod load;
 mod long_runs;
+pub mod pair;
 mod report;
 mod verify;
 
