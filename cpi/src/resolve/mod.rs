@@ -10,7 +10,7 @@ pub use description::{
 };
 
 use crate::dictionary::{Code, Dictionary};
-use crate::identifier::{Cpi, CpiError, CpiPath, Extension, extension};
+use crate::identifier::{Cpi, CpiError, Extension, extension};
 use crate::ids::StableKey;
 use crate::measures::{CapacityCheck, Measures, Precision, check_capacity};
 use crate::resource::ComputeClass;
@@ -105,7 +105,7 @@ pub fn describe_keyed(cpi: &Cpi, key: StableKey, dictionary: &Dictionary) -> Res
         attributes,
         capabilities,
         status: None,
-        endpoint: endpoint(cpi.path()),
+        endpoint: endpoint_of(cpi),
     })
 }
 
@@ -151,8 +151,9 @@ fn computed(chips: &[ChipAttributes]) -> Measures {
     }
 }
 
-fn endpoint(path: Option<CpiPath<'_>>) -> Endpoint {
-    let Some(path) = path else {
+/// The [`Description::endpoint`] of an identifier.
+pub fn endpoint_of(cpi: &Cpi) -> Endpoint {
+    let Some(path) = cpi.path() else {
         return Endpoint { scope: Scope::Pool, address: None, chip_type: None, chip_model: None, chip_uid: None };
     };
     let given = |text: &str| (text != "ANY").then(|| text.to_owned());

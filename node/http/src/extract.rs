@@ -68,12 +68,17 @@ impl<T: Serialize> IntoResponse for Json<T> {
             return ApiError::new(Code::Internal, format!("failed to encode the response: {error}")).into_response();
         }
         crate::audited::note_body(&body, false);
-        let mut response = Response::new(Body::from(body));
-        let headers = response.headers_mut();
-        headers.reserve(RESPONSE_HEADERS);
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        response
+        json_response(body)
     }
+}
+
+/// A response whose body is already encoded as JSON. Nothing of it is copied to the audit log.
+pub fn json_response(body: Vec<u8>) -> Response {
+    let mut response = Response::new(Body::from(body));
+    let headers = response.headers_mut();
+    headers.reserve(RESPONSE_HEADERS);
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }
 
 fn json_error(rejection: JsonRejection) -> ApiError {

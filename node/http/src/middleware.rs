@@ -20,6 +20,7 @@ use node_api::problem::{ApiError, Code};
 use node_telemetry::metrics::RouteCode;
 use node_telemetry::trace::TraceId;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -59,7 +60,8 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
             let limit = time_limit(&state, request.method(), template);
             // Applied here to save a layer. A route can override the limit with an inner layer.
             DefaultBodyLimit::max(state.limits().body_bytes_max).apply(&mut request);
-            let handled = async {
+            // Pinned in place, or each wrapper would copy the whole future.
+            let handled = pin!(async {
                 let Some(caller) = &caller else {
                     audited.before_change().await?;
                     return Ok(next.run(request).await);
@@ -78,7 +80,7 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
                 limit_writes(&state, &method, template)?;
                 audited.before_change().await?;
                 Ok(end_on_revocation(&state, caller, next.run(request).await))
-            };
+            });
             let served = AssertUnwindSafe(trace.scope(CURRENT.scope(caller.clone(), handled))).catch_unwind();
             match tokio::time::timeout(limit, audited.scope(served)).await {
                 Ok(Ok(result)) => result,

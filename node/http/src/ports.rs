@@ -70,6 +70,10 @@ pub trait IdentifierPort: Send + Sync {
     async fn catch_up(&self) -> Result<(), ApiError>;
     /// Returns the revision that was current at `at_ms` (default: now), with its description.
     fn resolve(&self, selector: &Selector, at_ms: Option<u64>) -> Result<ResolvedView, ApiError>;
+    /// Like [`Self::resolve`], encoded as JSON.
+    fn resolve_json(&self, selector: &Selector, at_ms: Option<u64>) -> Result<Vec<u8>, ApiError> {
+        Ok(serde_json::to_vec(&self.resolve(selector, at_ms)?).expect("a view has only plain fields"))
+    }
     /// Returns the revision that was current at `at_ms` (default: now).
     fn get(&self, key: StableKey, at_ms: Option<u64>) -> Result<IdentifierView, ApiError>;
     /// Returns the committed identifier for `key`, or else a pending registration.

@@ -73,6 +73,14 @@ impl IdentifierPort for IdentifierService {
         })
     }
 
+    fn resolve_json(&self, selector: &Selector, at_ms: Option<u64>) -> Result<Vec<u8>, ApiError> {
+        let (key, asked) = match selector {
+            Selector::Key(key) => (*key, None),
+            Selector::Text(text) => self.parse_asked(text)?,
+        };
+        Ok(self.resolve_to_json(key, asked, at_ms)?)
+    }
+
     fn get(&self, key: StableKey, at_ms: Option<u64>) -> Result<IdentifierView, ApiError> {
         Ok(IdentifierService::get(self, key, at_ms)?)
     }

@@ -1,6 +1,7 @@
 //! Resolves, searches and counts identifiers on the local replica. Writes are in `writes`.
 
 mod error;
+mod json;
 mod render;
 mod sums;
 mod writes;
@@ -87,6 +88,7 @@ pub struct IdentifierService {
     pub(crate) dictionary: DictionaryService,
     status: Option<Arc<dyn StatusSource>>,
     disputes: Option<Arc<DisputeLookup>>,
+    encoded_pools: Arc<json::EncodedPools>,
 }
 
 impl IdentifierService {
@@ -96,7 +98,7 @@ impl IdentifierService {
         dictionary: DictionaryService,
         status: Option<Arc<dyn StatusSource>>,
     ) -> Self {
-        Self { registry, dictionary, status, disputes: None }
+        Self { registry, dictionary, status, disputes: None, encoded_pools: Arc::default() }
     }
 
     /// Makes reads of the present show the disputes that `lookup` returns.
@@ -168,38 +170,72 @@ impl IdentifierService {
     /// # Errors
     /// As [`Self::key_of`] and [`Self::resolve`].
     pub fn resolve_text(&self, text: &str, at_ms: Option<u64>) -> Result<ResolvedView, IdentifierError> {
+        let (key, asked) = self.parse_asked(text)?;
+        self.resolve_asked(key, asked, at_ms)
+    }
+
+    /// The key of `text`, and the identifier if this release can decode it.
+    pub(crate) fn parse_asked(&self, text: &str) -> Result<(StableKey, Option<Cpi>), IdentifierError> {
         match Cpi::parse(text) {
-            Ok(cpi) => self.resolve_asked(cpi.stable_key(), Some(cpi), at_ms),
-            Err(_) => self.resolve(self.key_of(text)?, at_ms),
+            Ok(cpi) => Ok((cpi.stable_key(), Some(cpi))),
+            Err(_) => Ok((self.key_of(text)?, None)),
         }
     }
 
-    /// Resolves `key`. `asked` is the caller's parsed identifier. It usually equals the registered text, which then
-    /// need not be parsed and hashed again.
     fn resolve_asked(
         &self,
         key: StableKey,
         asked: Option<Cpi>,
         at_ms: Option<u64>,
     ) -> Result<ResolvedView, IdentifierError> {
+        let (identifier, known) = self.find_asked(key, asked, at_ms)?;
+        let Some((cpi, key_of_text)) = known else { return Ok(ResolvedView { identifier, description: None }) };
+        let mut description = describe_keyed(&cpi, key_of_text, &self.dictionary.current())?;
+        description.status = self.status_at(&key, at_ms);
+        Ok(ResolvedView { identifier, description: Some(description) })
+    }
+
+    /// Like [`Self::resolve_asked`], encoded as JSON.
+    pub(crate) fn resolve_to_json(
+        &self,
+        key: StableKey,
+        asked: Option<Cpi>,
+        at_ms: Option<u64>,
+    ) -> Result<Vec<u8>, IdentifierError> {
+        let (identifier, known) = self.find_asked(key, asked, at_ms)?;
+        let Some((cpi, key_of_text)) = known else {
+            return Ok(json::encode(&ResolvedView { identifier, description: None }));
+        };
+        let (status, dictionary) = (self.status_at(&key, at_ms), self.dictionary.current());
+        Ok(self.encoded_pools.resolved(&identifier, (&cpi, key_of_text), status, &dictionary)?)
+    }
+
+    /// Reads the record under `key`, with its parsed text and that text's key if it can be decoded. `asked` is the
+    /// caller's parsed identifier. It usually equals the registered text, which then need not be parsed and hashed again.
+    fn find_asked(
+        &self,
+        key: StableKey,
+        asked: Option<Cpi>,
+        at_ms: Option<u64>,
+    ) -> Result<(IdentifierView, Option<(Cpi, StableKey)>), IdentifierError> {
         let reader = self.registry.reader();
         let record = record(&reader, key, at_ms)?;
-        let (relayed, key_of_text) = match asked.filter(|cpi| cpi.as_str() == record.text) {
-            Some(cpi) => (Relayed::Known(cpi), Some(key)),
-            None => (Relayed::parse(&record.text)?, None),
+        let known = match asked.filter(|cpi| cpi.as_str() == record.text) {
+            Some(cpi) => Some((cpi, key)),
+            None => match Relayed::parse(&record.text)? {
+                Relayed::Known(cpi) => {
+                    let key_of_text = cpi.stable_key();
+                    Some((cpi, key_of_text))
+                }
+                Relayed::Newer(_) => None,
+            },
         };
-        let description = match relayed {
-            Relayed::Known(cpi) => {
-                let key_of_text = key_of_text.unwrap_or_else(|| cpi.stable_key());
-                let mut description = describe_keyed(&cpi, key_of_text, &self.dictionary.current())?;
-                // Status is always current, so omit it from historical reads.
-                let source = self.status.as_ref().filter(|_| at_ms.is_none());
-                description.status = source.and_then(|source| source.status_of(&key));
-                Some(description)
-            }
-            Relayed::Newer(_) => None,
-        };
-        Ok(ResolvedView { identifier: self.view_at(&reader, &record, at_ms), description })
+        Ok((self.view_at(&reader, &record, at_ms), known))
+    }
+
+    /// Status is always current, so historical reads have none.
+    fn status_at(&self, key: &StableKey, at_ms: Option<u64>) -> Option<Status> {
+        self.status.as_ref().filter(|_| at_ms.is_none())?.status_of(key)
     }
 
     /// Derives the key of `text`. If the text cannot be decoded, looks up the key registered for exactly this text.

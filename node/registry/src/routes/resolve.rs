@@ -2,11 +2,12 @@
 
 use super::identifiers::{instant, key, scan};
 use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
 use node_api::codec::{Decoded, Encoded};
 use node_api::identifiers::requests::{Batch, BatchResult, DecodeRequest, ResolveAnswer, ResolveItem, ResolveRequest};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_http::extract::Json;
+use node_http::extract::{Json, json_response};
 use node_http::fresh::{Fresh, reach};
 use node_http::ports::{IdentifierPort, Search, Selector};
 use node_http::state::AppState;
@@ -29,7 +30,7 @@ fn selector(cpi: Option<String>, text: Option<&str>) -> Result<Selector, ApiErro
 pub async fn resolve(
     State(state): State<AppState>,
     Json(request): Json<ResolveRequest>,
-) -> Result<Fresh<Json<ResolveAnswer>>, ApiError> {
+) -> Result<Fresh<Response>, ApiError> {
     let started = Instant::now();
     let given = [
         request.cpi.is_some(),
@@ -47,21 +48,21 @@ pub async fn resolve(
     let service = state.services().identifiers()?;
     let freshness = service.freshness();
     let response = if let Some(batch) = request.batch {
-        resolve_batch(service.clone(), batch, at).await?
+        Json(resolve_batch(service.clone(), batch, at).await?).into_response()
     } else if request.prefix.is_some() || request.path.is_some() {
         let filter = request.path.as_deref().map(path_filter).transpose()?;
         let list = format!("resolve\n{:?}\n{filter:?}\n{at:?}", request.prefix);
         let page = PageRequest::new(request.limit, request.page_token.as_deref(), &list)?;
         // An identifier that is retired now may have been active at that time.
         let search = Search { prefix: request.prefix, filter, state: at.map(|_| "all".to_owned()) };
-        resolve_page(service.clone(), search, page, at).await?
+        Json(resolve_page(service.clone(), search, page, at).await?).into_response()
     } else {
         let selector = selector(request.cpi, request.key.as_deref())?;
-        ResolveAnswer::One(Box::new(service.resolve(&selector, at)?))
+        json_response(service.resolve_json(&selector, at)?)
     };
     let source = Source { source: "local" };
     state.metrics().resolve_duration.get_or_create(&source).observe(started.elapsed().as_secs_f64());
-    Ok(Fresh(freshness, Json(response)))
+    Ok(Fresh(freshness, response))
 }
 
 /// Builds a filter from a computing path: address, chip type, model and id. `ANY` is a wildcard.
