@@ -16,7 +16,12 @@ pub async fn run(seconds: u64) -> anyhow::Result<Value> {
     let mut nodes = Vec::new();
     for (pid, before) in pids.iter().zip(before) {
         let share = (cpu_seconds(*pid)? - before) / seconds as f64;
-        nodes.push(json!({ "resident_mib": resident_mib(*pid)?, "core_percent": share * 100.0 }));
+        nodes.push(json!({
+            "resident_mib": resident_mib(*pid)?,
+            // The rest is pages of the program, which the kernel shares between processes and can drop.
+            "anonymous_mib": status_mib(*pid, "RssAnon:")?,
+            "core_percent": share * 100.0,
+        }));
     }
     Ok(json!({ "seconds": seconds, "nodes": nodes }))
 }

@@ -18,10 +18,14 @@ const BATCH: u64 = 5_000;
 const REPEATS: usize = 11;
 const FILL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+const PROJECT_LIST: &str = "/v1/tasks?project=speech";
+/// Matches nothing, so it reads the whole log.
+const AUDIT_SEARCH: &str = "/v1/audit?principal=nobody";
 const LISTS: &[&str] = &[
     "/v1/tasks",
     "/v1/tasks?limit=1000",
     "/v1/tasks?state=failed,cancelled",
+    PROJECT_LIST,
     "/v1/tasks?project=speech&region=r0",
     "/v1/tasks?q=FORECAST-12",
     "/v1/tasks?q=nothing",
@@ -34,6 +38,9 @@ const LISTS: &[&str] = &[
     "/v1/identifiers?filter=fp16_pflops%20%3E%3D%205000",
     "/v1/identifiers:statistics",
     "/v1/receipts",
+    AUDIT_SEARCH,
+    "/v1/audit?outcome=denied",
+    "/v1/audit?until=2020-01-01T00:00:00Z",
 ];
 
 /// Fills a node with `count` tasks and `count` identifiers and times its lists. Then keeps it running for `keep_s`.
@@ -56,12 +63,24 @@ pub async fn run(count: u64, keep_s: u64) -> anyhow::Result<Value> {
         lists.insert((*path).to_owned(), row);
     }
 
+    let begun = Instant::now();
     ring.kill_and_restart(0).await?;
-    let client = ring.client(0)?;
-    let (first_us, page) = timed(&client, "/v1/tasks?q=-").await?;
+    let (restart_s, client) = (begun.elapsed().as_secs_f64(), ring.client(0)?);
+    let (project_us, _) = timed(&client, PROJECT_LIST).await?;
+    let (audit_us, page) = timed(&client, AUDIT_SEARCH).await?;
+    ensure!(page["next_page_token"].is_null(), "one request did not search the whole audit log");
+    let (search_us, page) = timed(&client, "/v1/tasks?q=-").await?;
     ensure!(page["total"] == count, "{} of {count} tasks are found after a restart", page["total"]);
-    let first_ms = f64::from(first_us) / 1000.0;
-    let result = json!({ "count": count, "fill_s": fill_s, "lists": lists, "first_search_after_restart_ms": first_ms });
+    let ms = |us: u32| f64::from(us) / 1000.0;
+    let result = json!({
+        "count": count,
+        "fill_s": fill_s,
+        "lists": lists,
+        "restart_s": restart_s,
+        "first_project_list_after_restart_ms": ms(project_us),
+        "first_audit_search_after_restart_ms": ms(audit_us),
+        "first_search_after_restart_ms": ms(search_us),
+    });
     if keep_s > 0 {
         let link = client.post("/v1/login-links", json!({ "ttl_s": keep_s.min(86_400) })).await?;
         eprintln!("{result:#}\nthe node stays up for {keep_s} s or until Ctrl-C");
