@@ -152,7 +152,8 @@ impl Estimates {
                 .agreed()
                 .map_or((0, 0), |receipt| (receipt.amount.micro(), receipt.usage.billed_ms()));
             let unsigned_ms = tally.running_ms.min(longest_ms).saturating_sub(signed_ms);
-            let mut checked_micro = signed_micro.saturating_add(price_of(price_hour_micro, unsigned_ms));
+            let unsigned_micro = price_of(price_hour_micro, unsigned_ms).saturating_add(purchase.streams_micro());
+            let mut checked_micro = signed_micro.saturating_add(unsigned_micro);
             if activity == Activity::Ended {
                 checked_micro =
                     checked_micro.max(cost.micro().saturating_sub(price_of(price_hour_micro, tally.unknown_ms)));

@@ -5,12 +5,15 @@
 //! because the files stay.
 
 use crate::allocation::Subject;
+use crate::charging::Fact;
 use crate::machine::Billing;
 use crate::money::Currency;
 use crate::observation::{Award, Ending, Observation, Outcome};
 use crate::rating::Terms;
 use crate::run::Side;
 use crate::store::{ReadError, Store};
+use consensus_core::custody::Binding;
+use consensus_core::negotiation::{ChargedRun, ChargingTerms, RunEnding, Target};
 use consensus_core::time::Timestamp;
 use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::Quantity;
@@ -50,6 +53,9 @@ pub struct RentalPeriod {
     pub began_at: Timestamp,
     /// When it ended, or when the buyer learned of that.
     pub ended_at: Option<Timestamp>,
+    /// If it is not 0, the period is one transfer of `size_bytes` out of the region, at this price for a GiB.
+    #[serde(default)]
+    pub egress_gib_micro: u64,
 }
 
 /// The other party of a rental.
@@ -77,11 +83,28 @@ impl<S: Store> Billing<S> {
             currency: Currency::new(&period.currency),
         };
         let (book, at) = (&mut self.book, period.began_at);
+        let egress = (period.egress_gib_micro > 0)
+            .then(|| ChargingTerms::new(at).with_egress(period.egress_gib_micro, period.size_bytes));
+        let result_bytes = egress.as_ref().map_or(0, ChargingTerms::egress_bytes_max);
         if let Rental::From(provider, project) = rental {
             book.load((run, Side::Buyer))?;
             if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
                 self.buyer.ensure(book, run, *provider, None);
                 if let Some(purchase) = book.purchase_mut(run) {
+                    purchase.charging = egress.map(|egress| {
+                        let binding = Binding {
+                            fence: run.fence,
+                            provider: *provider,
+                            lease: terms.lease,
+                            target: Target { variant: 0, pool: terms.pool.clone(), class: terms.class.clone() },
+                            price_hour_micro: period.price_hour_micro,
+                            currency: period.currency.as_str().into(),
+                            at,
+                        };
+                        let mut charged = ChargedRun::new(binding, egress);
+                        charged.end = Some((at, RunEnding::Collected { result_bytes }));
+                        Box::new(charged)
+                    });
                     purchase.award = Some(Award { provider: *provider, terms, quantity: Some(quantity), at });
                     (purchase.project, purchase.started_at) = (project.as_str().into(), Some(at));
                 }
@@ -96,13 +119,17 @@ impl<S: Store> Billing<S> {
         }
         book.load((run, Side::Provider))?;
         if book.sale(run).is_none() {
+            if let Some(egress) = egress {
+                self.seller.note(book, Fact::Terms(run, egress));
+            }
             self.seller.observe(book, at, Observation::Leased { run, terms, quantity, freezes: false })?;
             self.seller.observe(book, at, Observation::Running(run))?;
         }
         if let Some(at) = period.ended_at
             && book.sale(run).is_some_and(|sale| !sale.is_settled)
         {
-            self.seller.observe(book, at, Observation::Ended(run, Outcome::default()))?;
+            self.seller.observe(book, at, Observation::Sent(run, result_bytes))?;
+            self.seller.observe(book, at, Observation::Ended(run, Outcome { result_bytes, ..Outcome::default() }))?;
             self.seller.observe(book, at, Observation::Settled(run))?;
         }
         Ok(())

@@ -106,7 +106,7 @@ pub struct Sale {
     pub(crate) charging: Option<Box<crate::charging::SaleCharging>>,
     /// What its streams have sent to the buyer, if that has a price. It has a row of its own.
     #[serde(skip)]
-    pub(crate) streamed_bytes: u64,
+    pub(crate) streamed: crate::charging::streams::Streamed,
 }
 
 impl Sale {
@@ -172,9 +172,9 @@ pub struct Purchase {
     /// Present if the run has charging terms. It has a row of its own.
     #[serde(skip)]
     pub(crate) charging: Option<Box<consensus_core::negotiation::ChargedRun>>,
-    /// The most that its streams can have sent, if that has a price. It has a row of its own.
+    /// What its streams have received, if that has a price. It has a row of its own.
     #[serde(skip)]
-    pub(crate) streamed_bytes: u64,
+    pub(crate) streamed: crate::charging::streams::Streamed,
 }
 
 impl Purchase {
@@ -191,7 +191,7 @@ impl Purchase {
             limit: None,
             is_approved: false,
             charging: None,
-            streamed_bytes: 0,
+            streamed: Default::default(),
         }
     }
 

@@ -17,6 +17,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Interval between checkpoints of the meters.
 const CHECKPOINT_MS: u64 = 1_000;
@@ -31,6 +32,8 @@ const GATHER_MS: u64 = 5_000;
 const PROMPT_BATCHES: (u64, u64) = (16, 1_000);
 /// A batch with this many receipts is not small.
 const GATHERED_ENOUGH: usize = 16;
+/// A cancellation that waited for this node arrives within this time of its start.
+const RECONNECT_MS: u64 = 30_000;
 
 /// The retransmission state for one buyer. A pass reads its outbox one batch at a time.
 struct Retry {
@@ -67,6 +70,10 @@ pub(crate) struct Seller {
     terms: BTreeMap<RunId, ChargingTerms>,
     /// When this node started, and the runs whose backends have not reported on them since.
     unreported: (Timestamp, BTreeSet<RunId>),
+    /// When this node was last down.
+    pub downtime: Range<Timestamp>,
+    /// The cancelled runs whose end is observed next, and the time that each had to stop.
+    cancelled: BTreeMap<RunId, u64>,
 }
 
 impl Seller {
@@ -83,6 +90,8 @@ impl Seller {
             extended: BTreeMap::new(),
             terms: BTreeMap::new(),
             unreported: Default::default(),
+            downtime: Timestamp(0)..Timestamp(0),
+            cancelled: BTreeMap::new(),
         }
     }
 
@@ -177,7 +186,11 @@ impl Seller {
                 }
             }
             Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
-            Fact::Requested(run, bytes) => crate::charging::streams::note_requested(book, run, bytes),
+            Fact::Requested(run, bytes) => crate::charging::streams::note_received(book, run, 0, bytes),
+            Fact::Received(run, bytes) => crate::charging::streams::note_received(book, run, bytes, 0),
+            Fact::Cancelled(run, stop_ms) => {
+                self.cancelled.insert(run, stop_ms);
+            }
         }
     }
 
@@ -189,7 +202,8 @@ impl Seller {
             let Some(sale) = book.sale_mut(run) else { continue };
             sale.missed_outcome = !sale.is_ended();
             sale.meter.enter(at, Phase::Stopped);
-            (sale.is_settled, sale.may_be_lost) = (true, true);
+            sale.settle();
+            sale.may_be_lost = true;
             self.issue(run, sale, Kind::Final, at);
         }
     }
@@ -215,7 +229,7 @@ impl Seller {
                         period: self.current(book, at),
                         marks: Vec::new(),
                         charging: None,
-                        streamed_bytes: 0,
+                        streamed: Default::default(),
                     };
                     // A meter that starts in a month which has ended must be moved too.
                     self.period.take_if(|period| *period != sale.period);
@@ -245,7 +259,11 @@ impl Seller {
                 }
             }
             Observation::Ended(run, outcome) => {
+                let cancelled = self.cancelled.remove(&run);
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_ended()) {
+                    if let Some(stop_ms) = cancelled {
+                        self.waive_downtime(sale, at, stop_ms);
+                    }
                     sale.finish(at, &outcome);
                 }
             }
@@ -253,10 +271,10 @@ impl Seller {
             Observation::Settled(run) => {
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled) {
                     if !sale.is_ended() {
+                        self.waive_downtime(sale, at, 0);
                         sale.supersede(at);
                     }
-                    sale.is_settled = true;
-                    sale.add_streams_to_results();
+                    sale.settle();
                     // A region has no reason to doubt its own record as the buyer.
                     sale.may_be_lost = sale.buyer == self.me
                         || sale.meter.was_interrupted()
@@ -270,6 +288,14 @@ impl Seller {
             | Observation::Allocation(_) => {}
         }
         Ok(())
+    }
+
+    /// A buyer cannot stop a run while this node is down. If a run is stopped as soon as the node is back, it is charged
+    /// only until the node went down.
+    fn waive_downtime(&self, sale: &mut Sale, at: Timestamp, stop_ms: u64) {
+        if self.downtime.end.0.saturating_add(RECONNECT_MS).saturating_add(stop_ms) >= at.0 {
+            sale.unmeter(self.downtime.start, at);
+        }
     }
 
     /// Rates the meter's reading and queues it as the run's next receipt.
@@ -414,7 +440,7 @@ impl Seller {
                 marks: receipt.earlier.clone(),
                 // Its terms are lost with the lease. The meter has stopped, so the receipt's amount is all that is needed.
                 charging: Some(SaleCharging::new(ChargingTerms::default())),
-                streamed_bytes: 0,
+                streamed: Default::default(),
             };
             sale.continue_from(&receipt);
             book.insert((run, Side::Provider), Run::Sale(Box::new(sale)));

@@ -1,7 +1,7 @@
 //! Meters the streams into runs.
 
 use crate::Accounts;
-use consensus_billing::charging::{self, Fact};
+use consensus_billing::charging::Fact;
 use cpi::run::RunId;
 
 impl Accounts {
@@ -10,13 +10,13 @@ impl Accounts {
         self.inbox.note([Fact::Streamed(run, bytes)].into_iter());
     }
 
-    /// Agrees to pay for up to `bytes` more from the streams of a run in another region.
+    /// Agrees to pay for up to `bytes` that a run in another region sends through a stream, but that never arrive.
     pub fn note_requested(&self, run: RunId, bytes: u64) {
         self.inbox.note([Fact::Requested(run, bytes)].into_iter());
     }
 
-    /// The egress that the origin of a run in this region has agreed to pay for, if its streams have sent as much.
-    pub fn spent_egress(&self, run: RunId) -> Option<u64> {
-        charging::spent_egress(&self.store, run).ok().flatten()
+    /// Counts bytes that a stream has received from a run in another region.
+    pub fn note_received(&self, run: RunId, bytes: u64) {
+        self.inbox.note([Fact::Received(run, bytes)].into_iter());
     }
 }

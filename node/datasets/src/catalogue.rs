@@ -230,18 +230,19 @@ impl Datasets {
     /// Lets `reader` fetch a version. There are no sources if no other copy is left.
     pub(crate) async fn access(
         &self,
-        project: &str,
+        key: &VersionKey,
         version: &Version,
         content: Content,
         reader: MemberId,
     ) -> Result<Access, Reason> {
+        self.buy_egress(key, version, reader).await?;
         let (sources, may_recover) = self.grant_all(version, reader, reader).await;
         if sources.is_empty() && may_recover {
             let regions: Vec<String> = version.stored_in.iter().map(|member| self.region(*member)).collect();
             let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
             return Err(Reason::new(ReasonCode::PeerUnreachable, why));
         }
-        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources, project: project.to_owned() })
+        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources, project: key.0.clone() })
     }
 
     /// Lets a region that takes part in a task read one of the task's datasets.
@@ -272,7 +273,7 @@ impl Datasets {
         if !version.readers.contains(&from) {
             self.update(&key, |version, _| version.readers.push(from)).await?;
         }
-        let access = self.access(project, &version, content, from).await?;
+        let access = self.access(&key, &version, content, from).await?;
         // After an adoption, a region that stores the only copy asks too.
         let is_own_copy = version.stored_in.contains(&from) && open.origin != self.me;
         if access.sources.is_empty() && !is_own_copy {

@@ -5,6 +5,7 @@ use crate::rows::{COPIES, Content, StoredCopy};
 use crate::transfer::stored_artifacts;
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
+use consensus_billing::rental::Rental;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
@@ -197,6 +198,9 @@ impl Datasets {
         if !copy.readers.contains(&reader) {
             if !self.parts.members.load().contains_key(&reader) {
                 return Err(Reason::new(ReasonCode::NotPermitted, format!("{reader} is no member")));
+            }
+            if let Some(period) = copy.egress.take_if(|_| reader != self.me) {
+                self.report_egress(id, Rental::To(home), period).await?;
             }
             copy.readers.push(reader);
             COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;

@@ -4,7 +4,6 @@
 use crate::protocol::{AWAITED, CLAIM};
 use crate::rows::{COPIES, Content, StoredCopy, Version, WRITERS, Writer, Written};
 use crate::{Datasets, failed, id_of};
-use adapter_contract::contract::RunKey;
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use adapter_files::outputs::is_result_of;
 use consensus_core::negotiation::{RunOutcome, TaskState};
@@ -14,6 +13,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DatasetRef, TaskDocument};
 use node_api::access::Owner;
 use node_api::time::now_ms;
+use node_runs::channel::RunLease;
 use node_tasks::service::datasets::restrictions_of;
 
 /// A task that is not stored this long after its submission was refused.
@@ -31,13 +31,14 @@ impl Datasets {
     pub(crate) async fn keep_written(
         &self,
         home: MemberId,
-        run: RunKey,
+        lease: &RunLease,
         spec: &TaskDocument,
         outcome: &mut RunOutcome,
     ) -> Result<(), Reason> {
         if !outcome.is_success() {
             return Ok(());
         }
+        let run = lease.key;
         for output in &spec.job.dataset_outputs {
             let Some(declared) = spec.outputs.get(output.index).map(|declared| &declared.path) else { continue };
             let Ok(dataset) = output.to.parse::<DatasetRef>() else { continue };
@@ -55,6 +56,7 @@ impl Datasets {
             let project = if home == self.me { self.project_of(run.task)? } else { None };
             let mut copy = StoredCopy::new(content, format!("data:{dataset}"), project);
             copy.unclaimed = Some(run.task);
+            copy.egress = self.egress_price(home, &lease.pool, size_bytes).await?;
             if !self.add_copy(home, output_id(run.task, run.fence, output.index as u32), copy).await? {
                 return Err(failed(format!("output {declared} is not in the store")));
             }

@@ -4,7 +4,7 @@
 //! have begun. It ends when the copy is deleted, which the home learns at its next call.
 
 use crate::catalogue::reference;
-use crate::protocol::{PRICE, RENT, Rent};
+use crate::protocol::{EGRESS, PRICE, RENT, Rent};
 use crate::rows::{PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
 use consensus_billing::rental::{Rental, RentalPeriod};
@@ -30,6 +30,11 @@ const SYNCS_AT_ONCE: usize = 8;
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
 /// A hard budget or a prepaid balance must cover this many hours of a new copy.
 const COVERED_HOURS: u64 = 24;
+
+/// Names the receipt for the transfer of an output.
+fn egress_id(version: TaskId) -> TaskId {
+    crate::id_of(&format!("dataset egress {version}"))
+}
 
 impl Purchase {
     fn new(dataset: VersionKey) -> Self {
@@ -73,6 +78,50 @@ impl Datasets {
         (period.number, period.began_at, period.pool, period.size_bytes) = (1, now(), pool, size_bytes);
         (period.price_hour_micro, period.currency) = (price_hour_micro, currency);
         Ok(period)
+    }
+
+    /// What it costs to send an output of a run in `pool` to another region. `None` if that is free.
+    pub(crate) async fn egress_price(
+        &self,
+        home: MemberId,
+        pool: &str,
+        size_bytes: u64,
+    ) -> Result<Option<RentalPeriod>, Reason> {
+        let name = pool.to_owned();
+        let price = move |machine: &Negotiator| machine.provider().egress_price(home, &name, now());
+        let Some(price) = self.parts.negotiation.inspect(price).await.map_err(failed)? else { return Ok(None) };
+        let mut period = RentalPeriod::default();
+        (period.number, period.pool, period.size_bytes) = (1, pool.to_owned(), size_bytes);
+        (period.egress_gib_micro, period.currency) = price;
+        Ok(Some(period))
+    }
+
+    /// Charges the transfer of an output. Repeating it changes nothing.
+    pub(crate) async fn report_egress(
+        &self,
+        version: TaskId,
+        rental: Rental,
+        mut period: RentalPeriod,
+    ) -> Result<(), Reason> {
+        period.began_at = now();
+        period.ended_at = Some(period.began_at);
+        self.report(egress_id(version), rental, &period).await
+    }
+
+    /// At the home: agrees to the charge for an output that is about to leave the region that wrote it.
+    pub(crate) async fn buy_egress(&self, key: &VersionKey, version: &Version, reader: MemberId) -> Result<(), Reason> {
+        // Once it has a second copy, it has left.
+        let &[writer] = version.stored_in.as_slice() else { return Ok(()) };
+        if version.task.is_none() || writer == reader || writer == self.me || !self.is_reachable(writer) {
+            return Ok(());
+        }
+        let due = self.parts.mesh.call(EGRESS, writer, &version.id).await;
+        let due = due.map_err(|error| Reason::new(ReasonCode::PeerUnreachable, error.to_string()))?;
+        let (Some(period), Some(accounts)) = (due, self.accounts()?) else { return Ok(()) };
+        let name = format!("data:{} (egress)", reference(key));
+        let labelled = accounts.label_volume(egress_id(version.id), &name, &version.created_by).await;
+        labelled.map_err(|error| failed(error.detail))?;
+        self.report_egress(version.id, Rental::From(writer, key.0.clone()), period).await
     }
 
     /// Begins a rental, or returns its state. `None` if there is no such copy or rental.

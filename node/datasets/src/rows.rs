@@ -102,13 +102,26 @@ pub(crate) struct StoredCopy {
     /// The regions that have a ticket for it.
     pub readers: Vec<MemberId>,
     pub made_ms: u64,
+    /// For an output: the charge that is due when it first leaves this region.
+    #[serde(default)]
+    pub egress: Option<RentalPeriod>,
 }
 
 impl StoredCopy {
     /// An incomplete copy.
     pub fn new(content: Content, label: String, project: Option<String>) -> Self {
         let (pin, made_ms) = (crate::random_id(), node_api::time::now_ms());
-        Self { content, label, pin, project, is_complete: false, unclaimed: None, readers: Vec::new(), made_ms }
+        Self {
+            content,
+            label,
+            pin,
+            project,
+            is_complete: false,
+            unclaimed: None,
+            readers: Vec::new(),
+            made_ms,
+            egress: None,
+        }
     }
 }
 

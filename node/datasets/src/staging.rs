@@ -234,7 +234,7 @@ impl FolderSource for Datasets {
         spec: &TaskDocument,
         outcome: &mut RunOutcome,
     ) -> std::io::Result<()> {
-        self.keep_written(home_of(lease), lease.key, spec, outcome).await.map_err(|it| std::io::Error::other(it.detail))
+        self.keep_written(home_of(lease), lease, spec, outcome).await.map_err(|it| std::io::Error::other(it.detail))
     }
 }
 

@@ -98,7 +98,7 @@ impl Datasets {
             Some(CopyStatus::Fetching(_)) => {
                 Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project: order.project.clone() })
             }
-            _ => self.access(&order.project, &version, content, member).await.map_err(|reason| reason.detail),
+            _ => self.access(&key, &version, content, member).await.map_err(|reason| reason.detail),
         };
         let status = match access {
             Err(why) => CopyStatus::Waiting(why),

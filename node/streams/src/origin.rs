@@ -87,10 +87,7 @@ impl Streams {
         let dial = async { Box::pin(self.dial(member, is_direct)).await };
         let stream =
             if waits { carriers.open(&request, dial).await? } else { carriers.open_at_once(&request, dial).await? };
-        let received: Report = Box::new(move |bytes| {
-            accounts.note_requested(run, bytes);
-            Ok(())
-        });
+        let received: Report = Box::new(move |bytes| accounts.note_received(run, bytes));
         Ok(Box::new(Watched::new(stream, std::future::pending().boxed(), received)))
     }
 

@@ -2,12 +2,10 @@
 
 use crate::watched::{Report, Watched};
 use crate::{Request, describe};
-use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
-use adapter_contract::contract::RunKey;
+use adapter_contract::attach::{AttachError, Refusal, RunStream};
 use adapter_contract::sync::lock;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
-use cpi::units::ByteSize;
 use futures::FutureExt as _;
 use node_api::audit::{AuditEntry, AuditOutcome};
 use node_billing::Accounts;
@@ -82,16 +80,6 @@ impl Provider {
         &self.0.accounts
     }
 
-    /// Fails if further output of the run would not be paid for.
-    fn check_egress(&self, key: RunKey) -> Result<(), String> {
-        let Some(bytes) = self.0.accounts.spent_egress(key) else { return Ok(()) };
-        Err(format!(
-            "the run has sent all the egress that it can be charged, {}, which is its storage; only exec still works, \
-             with short output. Start it again, or with more storage",
-            ByteSize(bytes)
-        ))
-    }
-
     pub(crate) fn allows(&self, pool: &str) -> bool {
         !self.0.closed_pools.borrow().contains(pool)
     }
@@ -135,24 +123,17 @@ impl Provider {
         if !self.allows(&pool) {
             return Err(Refusal::Denied.because(refused));
         }
-        let is_remote = from != self.0.me;
-        // A user can always get in to save the work.
-        if is_remote && matches!(request.target, Target::Ssh | Target::Port { .. } | Target::File { .. }) {
-            self.check_egress(key).map_err(|why| Refusal::Denied.because(why))?;
-        }
         let stream = adapter.attach(key, request.rank, request.target.clone()).await?;
         let mut pools = self.0.closed_pools.subscribe();
         let closed = async move {
             let _ = pools.wait_for(|closed| closed.contains(&pool)).await;
             refused
         };
-        let provider = self.clone();
+        let (accounts, is_remote) = (self.0.accounts.clone(), from != self.0.me);
         let sent: Report = Box::new(move |bytes| {
-            if !is_remote {
-                return Ok(());
+            if is_remote {
+                accounts.note_streamed(key, bytes);
             }
-            provider.0.accounts.note_streamed(key, bytes);
-            provider.check_egress(key)
         });
         Ok(Box::new(Watched::new(stream, closed.boxed(), sent)))
     }

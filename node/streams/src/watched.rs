@@ -11,8 +11,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Output is reported in steps of this size, and at the end.
 pub(crate) const REPORT_BYTES: u64 = 4 << 20;
 
-/// Counts output. An error closes the stream.
-pub(crate) type Report = Box<dyn Fn(u64) -> Result<(), String> + Send>;
+/// Counts output.
+pub(crate) type Report = Box<dyn Fn(u64) + Send>;
 
 /// Reports its output, and can be closed from outside.
 pub(crate) struct Watched {
@@ -44,7 +44,7 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if self.unreported > 0 {
-            let _ = (self.report)(self.unreported);
+            (self.report)(self.unreported);
         }
     }
 }
@@ -55,10 +55,8 @@ impl AsyncRead for Watched {
         this.check(context)?;
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
         this.unreported += (buffer.filled().len() - before) as u64;
-        if this.unreported >= REPORT_BYTES
-            && let Err(why) = (this.report)(std::mem::take(&mut this.unreported))
-        {
-            this.closed = Err(why);
+        if this.unreported >= REPORT_BYTES {
+            (this.report)(std::mem::take(&mut this.unreported));
         }
         Poll::Ready(Ok(()))
     }

@@ -16,15 +16,16 @@ pub(crate) mod streams;
 
 pub use closed::invoiced_excess;
 pub(crate) use sale::SaleCharging;
-pub use streams::spent_egress;
 
 use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use consensus_core::extension::Extensions;
 use consensus_core::negotiation::{
-    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding,
+    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding, RunTime,
+    read_document,
 };
 use consensus_core::time::Timestamp;
+use cpi::reason::ReasonCode;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 
@@ -38,22 +39,33 @@ pub enum Fact {
     Saved(RunId, CheckpointMark),
     /// Provider: the run has sent this many more bytes to its buyer through exec, SSH, ports or files.
     Streamed(RunId, u64),
-    /// Buyer: its streams may receive this many more bytes of the run.
+    /// Buyer: it has opened a stream, of which this many bytes may be sent but never received.
     Requested(RunId, u64),
+    /// Buyer: its streams have received this many more bytes of the run.
+    Received(RunId, u64),
+    /// Provider: the run has ended through a cancellation, and had this many ms to stop. It precedes the end.
+    Cancelled(RunId, u64),
 }
 
 impl Fact {
     /// The facts in records that have become durable.
     pub fn of_records(records: &[Record], rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        records.iter().filter_map(|record| match record {
-            Record::Lease(lease) => Self::of_lease(lease, &rows.of(record)),
-            _ => None,
-        })
+        let facts = records.iter().flat_map(|record| match record {
+            Record::Lease(lease) => [Self::of_lease(lease, &rows.of(record)), Self::of_cancellation(lease)],
+            _ => [None, None],
+        });
+        facts.flatten()
     }
 
     /// The facts in the state that a node loaded at its start.
     pub fn of_restart(restored: &Restored, rows: &RowExtensions) -> impl Iterator<Item = Self> {
         restored.leases.iter().filter_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt))))
+    }
+
+    fn of_cancellation(lease: &LeaseRecord) -> Option<Self> {
+        let reason = lease.outcome.as_ref().filter(|_| lease.phase == LeasePhase::Ended)?.reason.as_ref()?;
+        let task = (reason.code == ReasonCode::Cancelled).then(|| read_document(&lease.document).ok())??;
+        Some(Self::Cancelled(lease.attempt, RunTime::of(&task).stop_ms))
     }
 
     fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Option<Self> {
@@ -72,18 +84,20 @@ pub struct Explanation {
     pub interrupted_at: Option<Timestamp>,
     /// Whether it was lost through a cancellation or an outage of the buyer's side.
     pub is_ended_by_buyer: bool,
-    /// The bytes of results that its latest receipt charges.
+    /// The bytes of egress that its latest receipt charges.
     pub egress_bytes: u64,
 }
 
 /// Explains the charge of `run`, which is stored under `key`. `None` if it has no charging terms.
 pub fn explain(store: &impl Store, key: Key, mut run: Run) -> Result<Option<Explanation>, ReadError> {
     attach(store, key, &mut run)?;
+    let streamed_bytes = streams::stored(store, key)?.bytes_max();
     let last = run.receipts().latest().map(|latest| &latest.receipt);
     let last = last.filter(|receipt| receipt.is_closing() && !receipt.is_correction());
     let explanation = |terms: &ChargingTerms, interrupted_at: Option<Timestamp>, is_ended_by_buyer: bool| {
-        let charged = last.filter(|_| interrupted_at.is_none() && terms.egress_gib_micro() > 0);
-        let egress_bytes = charged.map_or(0, |it| it.usage.sent_result_bytes().min(terms.egress_bytes_max()));
+        let charged = last.filter(|_| terms.egress_gib_micro() > 0);
+        let egress_bytes =
+            charged.map_or(0, |it| it.usage.charged_bytes(terms, interrupted_at.is_some(), streamed_bytes));
         Explanation { terms: terms.clone(), interrupted_at, is_ended_by_buyer, egress_bytes }
     };
     Ok(match &run {
@@ -113,7 +127,12 @@ fn attach(store: &impl Store, key: Key, run: &mut Run) -> Result<(), ReadError> 
 
 /// A sale with its charging record, which is otherwise left out once a final receipt is agreed.
 pub(crate) fn with_record(store: &impl Store, run: RunId, sale: &Sale) -> Result<Sale, ReadError> {
-    Ok(Sale { charging: store::get(store, Table::State, &row_key((run, Side::Provider)))?, ..sale.clone() })
+    let key = (run, Side::Provider);
+    Ok(Sale {
+        charging: store::get(store, Table::State, &row_key(key))?,
+        streamed: streams::stored(store, key)?,
+        ..sale.clone()
+    })
 }
 
 /// Completes a run that was read from its row. Once a final receipt is agreed, no amount depends on the rule any more.

@@ -39,11 +39,13 @@ impl Purchase {
         self.charged().and_then(span).unwrap_or(0)
     }
 
-    /// The cost of `ms` without a pause from the run's start, and of its results. `None` without charging terms.
+    /// The cost of `ms` without a pause from the run's start, and of its egress. `None` without charging terms.
     pub fn rated(&self, ms: u64) -> Option<Money> {
         let (award, charged) = self.charged()?;
         let rates = Rates(&award.terms, &charged.terms);
         let bytes = if let Some((_, RunEnding::Collected { result_bytes })) = charged.end { result_bytes } else { 0 };
+        let streamed_bytes = if ms > 0 { self.streamed.bytes } else { 0 };
+        let bytes = bytes.min(charged.terms.egress_bytes_max()).saturating_add(streamed_bytes);
         rates.amount(rates.sum(self.start_at_provider(award, charged), ms), ms, bytes).ok()
     }
 
@@ -53,12 +55,14 @@ impl Purchase {
         let (award, charged) = self.charged()?;
         let (rates, from, ms) =
             (Rates(&award.terms, &charged.terms), charged.terms.offered_at().0, receipt.usage.billed_ms());
+        let streamed_bytes = self.streamed.bytes_max();
+        let claimed_bytes = receipt.usage.charged_bytes(&charged.terms, self.is_interrupted(), streamed_bytes);
         let egress_bytes = match charged.end {
-            _ if !receipt.is_closing() || self.is_interrupted() => 0,
+            _ if !receipt.is_closing() => 0,
             Some((_, RunEnding::Collected { result_bytes })) => {
-                receipt.usage.sent_result_bytes().min(result_bytes.saturating_add(self.streamed_bytes))
+                claimed_bytes.min(result_bytes.saturating_add(streamed_bytes))
             }
-            _ => receipt.usage.sent_result_bytes(),
+            _ => claimed_bytes,
         };
         let span = from..from.saturating_add(span_ms).saturating_add(OFFER_AGE_MS_MAX);
         // One more millisecond covers the rounding of a provider that continues from a receipt.

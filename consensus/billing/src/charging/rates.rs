@@ -44,8 +44,11 @@ impl Rates<'_> {
 }
 
 impl Usage {
-    /// The bytes of results that left the region. What was sent twice counts once.
-    pub(super) fn sent_result_bytes(&self) -> u64 {
-        self.egress_bytes.min(self.result_bytes)
+    /// The egress that is charged, of which streams sent at most `streamed_bytes`. What was sent twice counts once, and
+    /// the results of an interrupted run are free.
+    pub(super) fn charged_bytes(&self, terms: &ChargingTerms, is_interrupted: bool, streamed_bytes: u64) -> u64 {
+        let results_max = if is_interrupted { 0 } else { terms.egress_bytes_max() };
+        let bytes_max = if self.waived.is_some() { 0 } else { results_max.saturating_add(streamed_bytes) };
+        self.egress_bytes.min(self.result_bytes).min(bytes_max)
     }
 }

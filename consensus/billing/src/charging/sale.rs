@@ -87,7 +87,7 @@ impl Sale {
     pub fn rate(&self, usage: &Usage) -> Result<Money, MoneyError> {
         let Some(charging) = &self.charging else { return self.terms.rate(usage) };
         let (rates, ms) = (Rates(&self.terms, &charging.terms), usage.billed_ms());
-        let egress_bytes = if charging.interrupted_at.is_none() { usage.sent_result_bytes() } else { 0 };
+        let egress_bytes = usage.charged_bytes(&charging.terms, charging.interrupted_at.is_some(), self.streamed.bytes);
         rates.amount(charging.sum(rates, ms), ms, egress_bytes)
     }
 
@@ -127,6 +127,20 @@ impl Sale {
             charging.is_stopped_by_outage = true;
         }
         self.note_span();
+    }
+
+    /// Makes the running time since `from` free, if the run had started by then. Call it just before the meter stops.
+    pub(crate) fn unmeter(&mut self, from: Timestamp, now: Timestamp) {
+        let (Some(charging), meter) = (&mut self.charging, &mut self.meter) else { return };
+        let phase = meter.phase;
+        meter.enter(now, phase);
+        let has_started = charging.spans.first().is_some_and(|first| first.at < from);
+        if has_started {
+            let kept_ms = charging.reading(from, meter.usage.running_ms).running_ms;
+            meter.usage.unmetered_ms += meter.usage.running_ms - kept_ms;
+            meter.usage.running_ms = kept_ms;
+            charging.spans.retain(|span| span.at <= from);
+        }
     }
 
     /// Begins a span if the meter is running, but has not been since the last one began.

@@ -1,58 +1,74 @@
-//! The output of a run's streams is egress, like its results and within the same signed limit.
+//! The output of a run's streams is egress. Unlike its results, it has no signed limit: the buyer decides what it reads,
+//! and its budgets follow its own count.
 //!
-//! The provider counts it, and adds it to the results in the final receipt. The buyer counts ahead of what it receives,
-//! so that bytes in flight never cause a dispute, and accepts no more than that. Nothing is stored if egress is free.
+//! The provider counts it, and adds it to the results in the final receipt. The buyer accepts its own count, and what may
+//! have been in flight when a stream ended. Nothing is stored if egress is free.
 
 use crate::book::Book;
-use crate::run::{Purchase, Run, Sale, Side};
+use crate::run::{Purchase, Run, Sale};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
-use consensus_core::negotiation::ChargingTerms;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
+use serde::{Deserialize, Serialize};
 
-/// The most bytes that are charged, if they have a price.
-fn limit(terms: &ChargingTerms) -> Option<u64> {
-    (terms.egress_gib_micro() > 0).then(|| terms.egress_bytes_max())
+/// One party's count of the output of a run's streams.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Streamed {
+    pub bytes: u64,
+    /// At the buyer: how much more the provider may have counted.
+    in_flight_bytes: u64,
+}
+
+impl Streamed {
+    pub fn bytes_max(self) -> u64 {
+        self.bytes.saturating_add(self.in_flight_bytes)
+    }
 }
 
 impl Sale {
-    fn egress_limit(&self) -> Option<u64> {
-        limit(&self.charging.as_ref()?.terms)
+    fn prices_egress(&self) -> bool {
+        self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
     }
 
-    /// Call it once, before the final receipt.
-    pub(crate) fn add_streams_to_results(&mut self) {
-        self.meter.usage.result_bytes = self.meter.usage.result_bytes.saturating_add(self.streamed_bytes);
+    /// Ends the lease. Call it before the final receipt.
+    pub(crate) fn settle(&mut self) {
+        if !std::mem::replace(&mut self.is_settled, true) {
+            self.meter.usage.result_bytes = self.meter.usage.result_bytes.saturating_add(self.streamed.bytes);
+        }
+    }
+
+    /// What the streams have cost so far, in millionths.
+    pub(crate) fn streams_micro(&self) -> u64 {
+        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(self.streamed.bytes))
     }
 }
 
 impl Purchase {
-    fn egress_limit(&self) -> Option<u64> {
-        limit(&self.charging.as_ref()?.terms)
+    fn prices_egress(&self) -> bool {
+        self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
+    }
+
+    /// What the streams have cost so far, in millionths.
+    pub(crate) fn streams_micro(&self) -> u64 {
+        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(self.streamed.bytes))
     }
 }
 
 pub(crate) fn note_sent(book: &mut Book<impl Store>, me: MemberId, run: RunId, bytes: u64) {
     let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled && sale.buyer != me) else { return };
     sale.meter.usage.egress_bytes = sale.meter.usage.egress_bytes.saturating_add(bytes);
-    if sale.egress_limit().is_some() {
-        sale.streamed_bytes = sale.streamed_bytes.saturating_add(bytes);
+    if sale.prices_egress() {
+        sale.streamed.bytes = sale.streamed.bytes.saturating_add(bytes);
     }
 }
 
-pub(crate) fn note_requested(book: &mut Book<impl Store>, run: RunId, bytes: u64) {
-    let counts = |purchase: &Purchase| purchase.egress_limit().is_some_and(|limit| purchase.streamed_bytes < limit);
-    if book.purchase(run).is_some_and(counts)
+pub(crate) fn note_received(book: &mut Book<impl Store>, run: RunId, bytes: u64, in_flight_bytes: u64) {
+    if book.purchase(run).is_some_and(Purchase::prices_egress)
         && let Some(purchase) = book.purchase_mut(run)
     {
-        purchase.streamed_bytes = purchase.streamed_bytes.saturating_add(bytes);
+        purchase.streamed.bytes = purchase.streamed.bytes.saturating_add(bytes);
+        purchase.streamed.in_flight_bytes = purchase.streamed.in_flight_bytes.saturating_add(in_flight_bytes);
     }
-}
-
-/// At the provider: the egress that the buyer has agreed to pay for, if the run's streams have sent as much.
-pub fn spent_egress(store: &impl Store, run: RunId) -> Result<Option<u64>, ReadError> {
-    let Some(Run::Sale(sale)) = store::run(store, (run, Side::Provider))? else { return Ok(None) };
-    Ok(sale.egress_limit().filter(|limit| sale.streamed_bytes >= *limit))
 }
 
 fn row_key(key: Key) -> Vec<u8> {
@@ -61,21 +77,27 @@ fn row_key(key: Key) -> Vec<u8> {
 
 /// Completes a run whose charging terms are attached.
 pub(super) fn attach(store: &impl Store, key: Key, run: &mut Run) -> Result<(), ReadError> {
-    let (limit, bytes) = match run {
-        Run::Sale(sale) => (sale.egress_limit(), &mut sale.streamed_bytes),
-        Run::Purchase(purchase) => (purchase.egress_limit(), &mut purchase.streamed_bytes),
+    let (is_priced, streamed) = match run {
+        Run::Sale(sale) => (sale.prices_egress(), &mut sale.streamed),
+        Run::Purchase(purchase) => (purchase.prices_egress(), &mut purchase.streamed),
     };
-    if limit.is_some() {
-        *bytes = store::get(store, Table::State, &row_key(key))?.unwrap_or(0);
+    if is_priced {
+        *streamed = stored(store, key)?;
     }
     Ok(())
 }
 
+pub(super) fn stored(store: &impl Store, key: Key) -> Result<Streamed, ReadError> {
+    let row: Option<Streamed> = store::get(store, Table::State, &row_key(key))?;
+    Ok(row.unwrap_or_default())
+}
+
 /// The write that goes with that of a run's row.
 pub(crate) fn write(key: Key, run: &Run) -> Option<Write> {
-    let bytes = match run {
-        Run::Sale(sale) => sale.streamed_bytes,
-        Run::Purchase(purchase) => purchase.streamed_bytes,
+    let streamed = match run {
+        Run::Sale(sale) => sale.streamed,
+        Run::Purchase(purchase) => purchase.streamed,
     };
-    (bytes > 0).then(|| Write { table: Table::State, key: row_key(key), value: Some(store::encode(&bytes)) })
+    let write = || Write { table: Table::State, key: row_key(key), value: Some(store::encode(&streamed)) };
+    (streamed.bytes_max() > 0).then(write)
 }

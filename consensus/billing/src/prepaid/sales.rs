@@ -172,7 +172,9 @@ impl<S: Store> Billing<S> {
             let latest = sale.receipts.latest().map(|signed| &signed.receipt);
             let (signed_micro, signed_ms) = latest.map_or((0, 0), |it| (it.amount.micro(), it.usage.billed_ms()));
             let metered_ms = if sale.is_settled { 0 } else { usage.billed_ms().saturating_sub(signed_ms) };
-            let micro = signed_micro.saturating_add(price_of(price_hour_micro, metered_ms));
+            let streams_micro = if sale.is_settled { 0 } else { sale.streams_micro() };
+            let micro =
+                signed_micro.saturating_add(price_of(price_hour_micro, metered_ms)).saturating_add(streams_micro);
             total += i128::from(micro.saturating_sub(sale.receipts.agreed().map_or(0, |it| it.amount.micro())));
             if price_hour_micro > 0 && !sale.is_ended() {
                 open.push(OpenSale { run, price_hour_micro, running_ms: usage.running_ms });

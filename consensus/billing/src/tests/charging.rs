@@ -9,6 +9,7 @@ use crate::observation::{Observation, Outcome};
 use crate::proof::{Role, Tree};
 use crate::rating::FreeReason;
 use crate::receipt::{Batch, Ground, Message, Receipt};
+use crate::rental::{Rental, RentalPeriod, VOLUME_COUNTER};
 use crate::run::{Run, Side};
 use consensus_core::custody::Binding;
 use consensus_core::negotiation::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding, Target};
@@ -178,17 +179,20 @@ fn egress_is_charged_once_for_at_most_the_storage() {
 }
 
 #[test]
-fn streams_are_charged_like_results_if_the_buyer_has_requested_them() {
-    for (streamed, requested, expected) in [(4, 4, Some(5_000)), (12, 12, Some(10_000)), (4, 2, None)] {
+fn streams_that_the_buyer_has_received_are_charged_beyond_the_limit_for_results() {
+    for (streamed, received, expected) in [(4, 4, Some(5_000)), (12, 12, Some(13_000)), (4, 2, None)] {
         let mut world = World::new(0);
         let deal = start(&mut world, &[]);
         world.pass(30_000);
-        world.nodes[0].billing.note(Fact::Requested(deal.run, requested * GIB));
+        world.nodes[0].billing.note(Fact::Requested(deal.run, GIB));
+        world.nodes[0].billing.note(Fact::Received(deal.run, (received - 1) * GIB));
         world.nodes[1].billing.note(Fact::Streamed(deal.run, streamed * GIB));
         world.pass(1_000);
         (0..2).for_each(|node| world.restart(node));
-        let spent = crate::charging::spent_egress(&world.nodes[1].disk, deal.run).unwrap();
-        assert_eq!(spent, (streamed > 10).then_some(10 * GIB));
+        let mut estimates = crate::estimate::Estimates::default();
+        let (_, costs) = estimates.check(&mut world.nodes[0].billing, world.now, &Default::default()).unwrap();
+        let signed = world.receipts(deal)[1].agreed().map_or(0, |receipt| receipt.amount.micro());
+        assert_eq!(costs[0].checked_micro, signed + (received - 1) * 1_000, "budgets follow the streams");
         // The results are sent twice, and count once.
         world.observe(1, Observation::Sent(deal.run, 2 * GIB));
         succeed(&mut world, deal, 31_000, GIB);
@@ -196,6 +200,60 @@ fn streams_are_charged_like_results_if_the_buyer_has_requested_them() {
             Some(expected) => assert_eq!(world.agreed(deal), 31_000 + expected),
             None => assert!(world.disputes.iter().any(|dispute| dispute.ground == Ground::Amount)),
         }
+    }
+}
+
+#[test]
+fn the_streams_of_an_interrupted_run_are_charged_unless_it_is_free() {
+    for (has_checkpoint, outcome) in [(true, evicted(70_000)), (true, None), (false, evicted(70_000)), (false, None)] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        world.pass(40_000);
+        world.nodes[0].billing.note(Fact::Received(deal.run, 20 * GIB));
+        world.nodes[1].billing.note(Fact::Streamed(deal.run, 20 * GIB));
+        if has_checkpoint {
+            save(&mut world, deal, true);
+        }
+        world.pass(30_000);
+        end(&mut world, deal, RunEnding::Interrupted, outcome);
+        assert_eq!(world.agreed(deal), if has_checkpoint { 40_000 + 20_000 } else { 0 });
+    }
+}
+
+#[test]
+fn a_transfer_of_a_stored_output_is_charged_once() {
+    let (mut world, volume, mut period) = (World::new(0), cpi::ids::TaskId([7; 16]), RentalPeriod::default());
+    (period.number, period.size_bytes, period.egress_gib_micro) = (1, 3 * GIB, 1_000);
+    (period.pool, period.currency) = ("main".into(), "CNY".into());
+    for _ in 0..2 {
+        (period.began_at, period.ended_at) = (world.now, Some(world.now));
+        world.nodes[0].billing.rent(volume, &Rental::From(member(1), "vision".into()), &period).unwrap();
+        world.nodes[1].billing.rent(volume, &Rental::To(member(0)), &period).unwrap();
+        world.pass(5_000);
+    }
+    let epoch = cpi::ids::Epoch { counter: VOLUME_COUNTER, member: member(0) };
+    let run = cpi::run::RunId { task: volume, fence: cpi::ids::Fence { epoch, attempt: 1 } };
+    assert_eq!(world.agreed(Deal { run, buyer: 0, provider: 1 }), 3_000);
+    world.audit();
+}
+
+#[test]
+fn a_run_whose_cancellation_waited_for_its_provider_is_charged_until_that_went_down() {
+    for (is_cancelled, later_ms, expected) in [(true, 2_000, 8_000), (true, 50_000, 78_000), (false, 2_000, 30_000)] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        world.pass(8_000);
+        let until = consensus_core::time::Timestamp(world.now.0 + 1_800_000);
+        world.nodes[1].is_down = true;
+        world.pass(20_000);
+        world.restart_extended(1, Some((deal.run, until)));
+        world.pass(later_ms);
+        if is_cancelled {
+            world.nodes[1].billing.note(Fact::Cancelled(deal.run, 10_000));
+        }
+        succeed(&mut world, deal, 28_000 + later_ms, 0);
+        // Meters are stored once a second.
+        assert!((expected - 1_000..=expected).contains(&world.agreed(deal)), "{}", world.agreed(deal));
     }
 }
 

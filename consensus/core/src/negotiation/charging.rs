@@ -110,9 +110,9 @@ impl ChargingTerms {
         self.egress_micro(self.egress_bytes_max)
     }
 
-    /// The charge for sending `bytes` of results, rounded up to a millionth.
+    /// The charge for sending `bytes`, rounded up to a millionth.
     pub fn egress_micro(&self, bytes: u64) -> u64 {
-        let product = u128::from(bytes.min(self.egress_bytes_max)) * u128::from(self.egress_gib_micro);
+        let product = u128::from(bytes) * u128::from(self.egress_gib_micro);
         u64::try_from(product.div_ceil(GIB.into())).unwrap_or(u64::MAX)
     }
 }

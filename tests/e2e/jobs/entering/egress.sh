@@ -18,12 +18,30 @@ start little --in r1 --storage 64MiB
 [ "$(causeway ssh little -- -F /dev/null head -c 21M /dev/zero | wc -c)" = $((21 << 20)) ]
 causeway cancel little --yes
 
-# A run sends no more than its origin has agreed to pay for, and a command can still rescue its work.
-start much --in r1 --storage 8MiB
-causeway ssh much -- -F /dev/null cat /dev/zero > /dev/null && false
-fails 255 'has sent all the egress that it can be charged, 8 MiB' causeway ssh much -- -F /dev/null true
-prints here causeway exec much -- echo here
-causeway cancel much --yes
+# Streams have no limit, and leave that of the results to them.
+causeway run --name much --in r1 --storage 8MiB --no-workdir --detach --output out -- \
+  sh -c 'head -c 3M /dev/urandom > out; until test -e done; do sleep 0.1; done'
+[ "$(causeway ssh much -- -F /dev/null head -c 20M /dev/zero | wc -c)" = $((20 << 20)) ]
+causeway exec much -- touch "done" || true
 
 eventually prints 'confirmed 21' charged little
-eventually prints 'confirmed 8' charged much
+eventually prints 'confirmed 23' charged much
+
+# An output that is kept as a dataset is charged when it first leaves its region.
+cat > writer.yaml <<'END'
+name: writer
+run: head -c 5M /dev/urandom > out
+outputs: [{ path: out, to: "data:kept" }]
+resources: { storage: 16MiB }
+placement: { regions: [r1] }
+END
+causeway task run writer.yaml --wait
+eventually prints 'confirmed 0' charged writer
+eventually causeway data get kept
+causeway data delete kept --from r0 --yes
+causeway data copy kept --to r0
+transfers() {
+  causeway receipt list --side buyer -o json | python3 -c 'import json, sys
+print([(it["state"], it["amount_micro"] // 10**6) for it in json.load(sys.stdin)["items"] if it.get("kind") == "volume" and it["amount_micro"]])'
+}
+eventually prints "[('confirmed', 5)]" transfers

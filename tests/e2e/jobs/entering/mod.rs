@@ -46,7 +46,7 @@ async fn streams_pass_a_forward_proxy_and_nginx() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_streams_send_is_charged_as_egress_up_to_the_agreed_limit() {
+async fn what_streams_send_and_a_fetched_dataset_are_charged_as_egress() {
     scenario(&ring(2).await, "egress", &[]);
 }
 
@@ -68,6 +68,14 @@ async fn ranks_on_workers_are_entered_and_reach_each_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workspace_keeps_its_home_and_stops_when_idle() {
     scenario(&ring(1).await, "workspace", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_workspace_that_is_stopped_while_its_provider_is_down_is_not_charged_for_that() {
+    let mut ring = ring(2).await;
+    scenario(&ring, "outage", &[]);
+    ring.kill_and_restart(1).await.unwrap();
+    scenario(&ring, "returned", &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

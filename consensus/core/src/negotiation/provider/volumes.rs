@@ -56,6 +56,14 @@ impl Provider {
         Ok((price, currency.clone()))
     }
 
+    /// What `buyer` pays for one GiB that leaves `pool`, and the currency. `None` if that is free.
+    pub fn egress_price(&self, buyer: MemberId, pool: &str, at: Timestamp) -> Option<(u64, String)> {
+        let place = self.accounts.get(&buyer).and_then(|account| account.place.as_ref());
+        let price = self.schedule_of(pool)?.egress_gib_micro(place.map_or("", |place| place.region.as_str()), at);
+        let spec = self.capacity.specs().find(|spec| spec.name == pool)?;
+        (price > 0 && buyer != self.me).then(|| (price, spec.price.currency.clone()))
+    }
+
     /// The task of a run that uses `volume` and has not ended.
     pub fn task_with_volume(&self, volume: TaskId) -> Option<TaskId> {
         let mut open = self.leases.iter().filter(|(_, lease)| lease.record.phase != LeasePhase::Ended);
