@@ -5,6 +5,7 @@
 //! just before the `exec`, and the runner has it built in. Whoever reaches it has been authorised by the task's origin.
 
 mod files;
+mod paced;
 mod ports;
 mod process;
 mod ranks;
@@ -49,7 +50,7 @@ impl Entry {
     /// Opens a stream to `target`.
     pub async fn open(self: Arc<Self>, target: Target) -> Result<RunStream, AttachError> {
         match target {
-            Target::Port { port } => Ok(Box::new(self.ports.connect(port).await?)),
+            Target::Port { port } => Ok(Box::new(paced::Paced::new(self.ports.connect(port).await?))),
             Target::Exec => Ok(served_by(|stream| session::serve(self, stream))),
             Target::Ssh => Ok(served_by(|stream| ssh::serve(self, stream, None))),
             Target::Notice { text } => {

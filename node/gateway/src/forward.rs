@@ -1,16 +1,17 @@
 //! Sends a request to a replica, and to others if that fails before the first byte. Then relays the response.
 
 use crate::call::{Call, Outcome};
-use crate::link::{Connection, Link, cause_of};
+use crate::connection::Connection;
+use crate::link::Link;
 use crate::meter::Meter;
 use crate::rejection::Rejection;
 use crate::router::Prompt;
 use crate::service::{Lease, Service};
+use adapter_contract::attach::RunStream;
 use bytes::Bytes;
 use futures::future::join_all;
-use http::{HeaderMap, Method, Request, Response, Uri};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Body, Frame, Incoming};
+use http::{HeaderMap, Method, Response, Uri};
+use hyper::body::{Body, Frame};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,33 +38,25 @@ impl Outgoing {
     fn is_repeatable(&self) -> bool {
         self.is_for_model || self.method.is_idempotent()
     }
-
-    fn request(&self) -> Request<Full<Bytes>> {
-        let mut request = Request::new(Full::new(self.body.clone()));
-        *request.method_mut() = self.method.clone();
-        *request.uri_mut() = self.uri.clone();
-        *request.headers_mut() = self.headers.clone();
-        request
-    }
 }
 
 struct Begun {
     connection: Connection,
-    response: Response<Incoming>,
-    first: Option<Bytes>,
+    response: Response<()>,
+    /// The first bytes of a model's response.
+    first: Bytes,
 }
 
-async fn exchange(link: &Link, outgoing: &Outgoing, is_sent: &mut bool) -> Result<Begun, String> {
+async fn exchange(link: &Arc<Link>, outgoing: &Outgoing, is_sent: &mut bool) -> Result<Begun, String> {
     // A request that cannot be repeated is sent only to a replica that has just responded.
     let mut connection =
         if outgoing.is_repeatable() { link.connection().await? } else { link.accepted_connection().await? };
     *is_sent = true;
-    let mut response = connection.send(outgoing.request()).await?;
-    let mut first = None;
-    if outgoing.is_for_model
-        && let Some(frame) = response.body_mut().frame().await
-    {
-        first = frame.map_err(cause_of)?.into_data().ok();
+    connection.send(&outgoing.method, &outgoing.uri, &outgoing.headers, &outgoing.body);
+    let (response, mut first) = (connection.response(&outgoing.method).await?, Bytes::new());
+    if outgoing.is_for_model {
+        first = std::future::poll_fn(|context| connection.poll_data(context)).await?;
+        link.note_response(&connection);
     }
     Ok(Begun { connection, response, first })
 }
@@ -115,7 +108,7 @@ pub(crate) async fn forward(mut call: Call, outgoing: Outgoing) -> Result<Respon
                 call.note_first_byte();
                 let is_failure = response.status().is_server_error();
                 let held = Some((connection, lease));
-                return Ok(response.map(|body| Relayed { first, body, held, is_failure, call }));
+                return Ok(response.map(|()| Relayed { first, held, is_failure, call }));
             }
             Err(cause) => cause,
         };
@@ -133,8 +126,7 @@ pub(crate) async fn forward(mut call: Call, outgoing: Outgoing) -> Result<Respon
 
 /// The body of a replica's response.
 pub(crate) struct Relayed {
-    first: Option<Bytes>,
-    body: Incoming,
+    first: Bytes,
     /// Until the body has ended.
     held: Option<(Connection, Lease)>,
     is_failure: bool,
@@ -148,9 +140,14 @@ impl Relayed {
 
     /// Completes the request if nothing remains to be read. The server does not poll a body that it knows to be empty.
     pub fn finish_if_empty(&mut self) {
-        if self.first.is_none() && self.body.is_end_stream() {
+        if self.first.is_empty() && self.held.as_ref().is_some_and(|(connection, _)| connection.is_ended()) {
             self.finish();
         }
+    }
+
+    /// The replica's stream after a switch of protocols. The request is in flight until the lease is dropped.
+    pub fn upgrade(&mut self) -> Option<(RunStream, Lease)> {
+        self.held.take().map(|(connection, lease)| (connection.upgrade(), lease))
     }
 
     fn finish(&mut self) {
@@ -176,23 +173,18 @@ impl Body for Relayed {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
-        while this.held.is_some() {
+        while let Some((connection, _)) = &mut this.held {
             if this.call.key.as_ref().is_some_and(|key| key.revoked.is_cancelled()) {
                 return Poll::Ready(Some(this.fail("the key was revoked".to_owned())));
             }
-            let next = match this.first.take() {
-                Some(first) => Some(Ok(Frame::data(first))),
-                None => ready!(Pin::new(&mut this.body).poll_frame(context)),
+            let next = match std::mem::take(&mut this.first) {
+                first if first.is_empty() => ready!(connection.poll_data(context)),
+                first => Ok(first),
             };
             let mut piece = match next {
-                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
-                Some(Err(error)) => {
-                    let message = format!("the replica failed during its response: {}", cause_of(error));
-                    return Poll::Ready(Some(this.fail(message)));
-                }
-                None => {
-                    this.finish();
-                    Bytes::new()
+                Ok(piece) => piece,
+                Err(cause) => {
+                    return Poll::Ready(Some(this.fail(format!("the replica failed during its response: {cause}"))));
                 }
             };
             this.finish_if_empty();

@@ -7,11 +7,11 @@ use crate::service_id;
 use crate::traffic::GatewayMetrics;
 use crate::usage::Accounts;
 use adapter_contract::sync::lock;
+use bytes::Bytes;
 use consensus_store::{Records, StoreError};
 use cpi::ids::TaskId;
 use futures::future::join_all;
-use http::{Request, header};
-use http_body_util::Full;
+use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use node_api::problem::ApiError;
 use node_config::ServiceGatewaySection;
 use node_mesh::MeshHandle;
@@ -178,13 +178,16 @@ impl Gateway {
 
     /// Sends `GET path` to a replica, and succeeds on a status of 200 to 399. The error is the cause, for the user.
     pub async fn probe(&self, task: TaskId, port: u16, path: &str, timeout: Duration) -> Result<(), String> {
-        let request = Request::get(path).header(header::HOST, format!("localhost:{port}"));
-        let request = request.header(header::CONNECTION, "close").body(Full::default());
-        let request = request.map_err(|error| format!("{path:?} is not a path: {error}"))?;
+        let uri = path.parse::<Uri>().map_err(|error| format!("{path:?} is not a path: {error}"))?;
+        let mut headers = HeaderMap::new();
+        headers.extend(HeaderValue::try_from(format!("localhost:{port}")).ok().map(|host| (header::HOST, host)));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         let link = self.link(task, port);
         let probing = async {
             let mut connection = link.accepted_connection().await?;
-            let response = connection.send(request).await.map_err(|cause| format!("GET {path} failed: {cause}"))?;
+            connection.send(&Method::GET, &uri, &headers, &Bytes::new());
+            let response =
+                connection.response(&Method::GET).await.map_err(|cause| format!("GET {path} failed: {cause}"))?;
             match response.status().as_u16() {
                 200..400 => Ok(()),
                 status => Err(format!("GET {path} returned {status}")),

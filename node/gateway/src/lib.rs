@@ -9,6 +9,7 @@
 //! keys and counts are stored, and no part of a request or response is logged.
 
 mod call;
+mod connection;
 mod forward;
 mod gateway;
 mod keys;

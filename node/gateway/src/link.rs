@@ -1,57 +1,35 @@
 //! The connections to one replica, and whether it can be reached.
 
-use adapter_contract::attach::RunStream;
+use crate::connection::Connection;
 use adapter_contract::sync::lock;
-use bytes::Bytes;
 use cpi::ids::{MemberId, TaskId};
-use http::{Request, Response};
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::HeaderValue;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio_util::task::AbortOnDropHandle;
 
 /// The user in the provider's audit log.
 const USER: &str = "gateway";
 /// Below the 5 s after which uvicorn and llama.cpp close an idle connection. A new one costs no further round trip.
 const IDLE_MAX: Duration = Duration::from_secs(3);
+/// A connection to another region is kept ready for this long after a request.
+const WARM_FOR: Duration = Duration::from_secs(600);
 /// A replica that accepts no connection within this time and four round trips is down.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The message of an error's first cause.
-pub(crate) fn cause_of(error: hyper::Error) -> String {
-    std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string)
-}
-
-/// An HTTP/1.1 connection. Dropping it closes it, which is how an engine learns that a request was cancelled.
-pub(crate) struct Connection {
-    sender: http1::SendRequest<Full<Bytes>>,
-    _driver: AbortOnDropHandle<hyper::Result<()>>,
-}
-
-impl Connection {
-    async fn over(stream: RunStream) -> Result<Self, String> {
-        let (sender, driver) = http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await.map_err(cause_of)?;
-        Ok(Self { sender, _driver: AbortOnDropHandle::new(tokio::spawn(driver.with_upgrades())) })
-    }
-
-    pub async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
-        self.sender.send_request(request).await.map_err(cause_of)
-    }
-}
-
 pub(crate) struct Link {
     pub task: TaskId,
+    /// The task's id, for responses.
+    pub name: Option<HeaderValue>,
     pub port: u16,
     streams: Streams,
     mesh: MeshHandle,
     /// The most recently used is last.
     idle: Mutex<Vec<(Connection, Instant)>>,
+    /// Unset if the replica closes its connections: an unused one might block such a server.
+    warm_until: Mutex<Option<Instant>>,
     is_down: AtomicBool,
     /// When the last check ended. Locked during a check, so that waiting requests share one.
     checked: tokio::sync::Mutex<Option<Instant>>,
@@ -60,7 +38,8 @@ pub(crate) struct Link {
 impl Link {
     pub fn new(task: TaskId, port: u16, streams: Streams, mesh: MeshHandle) -> Self {
         let (idle, checked) = (Mutex::default(), tokio::sync::Mutex::default());
-        Self { task, port, streams, mesh, idle, is_down: AtomicBool::new(false), checked }
+        let (name, warm_until) = (HeaderValue::try_from(task.to_string()).ok(), Mutex::default());
+        Self { task, name, port, streams, mesh, idle, warm_until, is_down: AtomicBool::new(false), checked }
     }
 
     pub fn region(&self) -> Option<MemberId> {
@@ -76,28 +55,66 @@ impl Link {
     }
 
     /// An idle connection, or a new one that the replica has yet to accept.
-    pub async fn connection(&self) -> Result<Connection, String> {
-        if let Some(connection) = self.take_idle() {
-            return Ok(connection);
+    pub async fn connection(self: &Arc<Self>) -> Result<Connection, String> {
+        let (idle, is_last) = self.take_idle();
+        let connection = match idle {
+            Some(connection) => connection,
+            None => self.open(false).await?,
+        };
+        if is_last && self.is_warm() {
+            let link = Arc::clone(self);
+            tokio::spawn(async move { link.warm().await });
         }
-        let opened = self.streams.open_port(self.task, self.port, USER, false).await;
-        Connection::over(opened.map_err(|error| error.message)?).await
+        Ok(connection)
     }
 
     /// A new connection that the replica has accepted.
     pub async fn accepted_connection(&self) -> Result<Connection, String> {
-        let opened = self.streams.open_port(self.task, self.port, USER, true).await;
-        Connection::over(opened.map_err(|error| error.message)?).await
+        self.open(true).await
     }
 
-    fn take_idle(&self) -> Option<Connection> {
+    async fn open(&self, waits: bool) -> Result<Connection, String> {
+        // Boxed, so that the future of a request stays small.
+        let opened = Box::pin(self.streams.open_port(self.task, self.port, USER, waits)).await;
+        opened.map(Connection::new).map_err(|error| error.message)
+    }
+
+    /// Also returns whether none is left.
+    fn take_idle(&self) -> (Option<Connection>, bool) {
         let mut idle = lock(&self.idle);
-        let at = idle.iter().rposition(|(connection, _)| connection.sender.is_ready())?;
-        Some(idle.remove(at).0)
+        while let Some((mut connection, _)) = idle.pop() {
+            if connection.is_ready() {
+                return (Some(connection), idle.is_empty());
+            }
+        }
+        (None, true)
+    }
+
+    fn is_warm(&self) -> bool {
+        let is_wanted = lock(&self.warm_until).is_some_and(|until| Instant::now() < until);
+        is_wanted && self.region().is_some_and(|member| member != self.mesh.me())
+    }
+
+    /// Opens a connection to a remote replica ahead of the next request, unless one is idle.
+    async fn warm(&self) {
+        let has_idle = !lock(&self.idle).is_empty();
+        if !has_idle
+            && self.is_warm()
+            && let Ok(Ok(connection)) = tokio::time::timeout(CHECK_TIMEOUT, self.open(false)).await
+        {
+            lock(&self.idle).insert(0, (connection, Instant::now()));
+        }
+    }
+
+    /// Notes that a response has begun on `connection`.
+    pub fn note_response(&self, connection: &Connection) {
+        *lock(&self.warm_until) = connection.keeps_alive().then(|| Instant::now() + WARM_FOR);
     }
 
     pub fn put_idle(&self, connection: Connection) {
-        lock(&self.idle).push((connection, Instant::now()));
+        if connection.keeps_alive() {
+            lock(&self.idle).push((connection, Instant::now()));
+        }
     }
 
     pub fn close_idle(&self) {
@@ -123,12 +140,14 @@ impl Link {
         !self.is_down()
     }
 
-    /// Closes old connections, and checks a replica that is down or whose region is not connected.
+    /// Replaces old connections, and checks a replica that is down or whose region is not connected.
     pub async fn maintain(&self) {
         lock(&self.idle).retain(|(_, since)| since.elapsed() < IDLE_MAX);
         if self.is_down() || !self.region().is_some_and(|member| self.mesh.is_connected(member)) {
             self.close_idle();
             self.check(Instant::now()).await;
+        } else {
+            self.warm().await;
         }
     }
 }

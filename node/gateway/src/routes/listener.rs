@@ -100,7 +100,7 @@ async fn respond(gateway: &Gateway, key: Arc<Key>, request: Request) -> Result<R
     let (body, _reserved) = read_body(gateway, body).await?;
     let call = Call::begin(gateway, service, &key.name, Some(&key), 0)?;
     let outgoing = Outgoing { method: head.method, uri, headers, body, prompt: Prompt::default(), is_for_model: false };
-    let (mut head, mut body) = forward(call, outgoing).await?.into_parts();
+    let (head, mut body) = forward(call, outgoing).await?.into_parts();
     let mut headers = head.headers;
     remove_hop_headers(&mut headers);
     name_replica(&mut headers, &body);
@@ -111,11 +111,11 @@ async fn respond(gateway: &Gateway, key: Arc<Key>, request: Request) -> Result<R
         headers.append(header::SET_COOKIE, line);
     }
     let body = if head.status == StatusCode::SWITCHING_PROTOCOLS {
-        let Some((client, replica)) = client.zip(head.extensions.remove::<OnUpgrade>()) else {
+        let Some(client) = client else {
             return Err(body.call.reject(Rejection::replica_failed("the replica switched protocols unasked")));
         };
         add_upgrade(&mut headers);
-        tokio::spawn(tunnel(client, replica, body, key));
+        tokio::spawn(tunnel(client, body, key));
         Body::empty()
     } else {
         body.finish_if_empty();
@@ -132,9 +132,9 @@ fn add_upgrade(headers: &mut HeaderMap) {
 }
 
 /// Copies a WebSocket's bytes. It counts as a request in flight until it closes, or its key is revoked.
-async fn tunnel(client: OnUpgrade, replica: OnUpgrade, mut held: Relayed, key: Arc<Key>) {
-    let (Ok(client), Ok(replica)) = (client.await, replica.await) else { return };
+async fn tunnel(client: OnUpgrade, mut held: Relayed, key: Arc<Key>) {
+    let Ok(client) = client.await else { return };
+    let Some((replica, _lease)) = held.upgrade() else { return };
     held.call.outcome = Outcome::Served;
-    key.revoked.run_until_cancelled(adapter_stream::splice(TokioIo::new(client), TokioIo::new(replica))).await;
-    drop(held);
+    key.revoked.run_until_cancelled(adapter_stream::splice(TokioIo::new(client), replica)).await;
 }

@@ -12,7 +12,7 @@ use crate::forward::Relayed;
 use crate::gateway::Gateway;
 use crate::rejection::Rejection;
 use axum::body::{Body, HttpBody as _};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
@@ -66,6 +66,9 @@ async fn read_body(gateway: &Gateway, mut body: Body) -> Result<(Bytes, Reservat
         if reserved.total.fetch_add(piece.len(), Ordering::Relaxed) > BUFFERED_BYTES_MAX {
             return Err(Rejection::too_many("overloaded", "the node holds too many large requests", 2));
         }
+        if whole.is_empty() && body.is_end_stream() && piece.len() <= limit {
+            return Ok((piece, reserved));
+        }
         whole.extend_from_slice(&piece);
     }
 }
@@ -79,7 +82,7 @@ fn remove_hop_headers(headers: &mut HeaderMap) {
 }
 
 fn name_replica(headers: &mut HeaderMap, body: &Relayed) {
-    if let Some(task) = body.link().and_then(|link| HeaderValue::try_from(link.task.to_string()).ok()) {
+    if let Some(task) = body.link().and_then(|link| link.name.clone()) {
         headers.insert(&REPLICA, task);
     }
 }

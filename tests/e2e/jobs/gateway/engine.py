@@ -52,7 +52,8 @@ async def complete(reader, writer, request, headers):
         seen["connection"] = writer.get_extra_info("peername")[1]
         reply(writer, {**common, "choices": [choice], "usage": USAGE, **seen}, headers="Set-Cookie: a=b\r\n")
     else:
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
+        head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n"
+        writer.write(head + (b"Connection: close\r\n\r\n" if request.get("close") else b"\r\n"))
         # Other routers pass on `max_completion_tokens`, but no unknown field.
         for _ in range(request.get("max_completion_tokens", 3)):
             event(writer, {**common, "choices": [{"index": 0, "delta": {"content": "la"}}]})

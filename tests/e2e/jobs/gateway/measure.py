@@ -164,8 +164,9 @@ def cancel_ms(key):
 
 up("far", f"model: org/m, replicas: 1, concurrency: {STREAMS}", "r1")
 far = new_key("far", "app")
-# An abandoned stream closes its connection, so the next request needs a new one.
-for kind, fields in {"pooled": {}, "new": {"hold": 600}}.items():
+# An abandoned stream closes its connection, so the next request needs a new one. The gateway opens that ahead of the
+# request, unless the engine keeps no connection alive.
+for kind, fields in {"pooled": {}, "new": {"hold": 600}, "cold": {"hold": 600, "close": True}}.items():
     times = [first_byte_ms(far, **fields) for _ in range(60)][10:]
     report(f"ms to the first byte at {os.environ['RTT_MS']} ms, {kind} connection", round(statistics.median(times), 1))
 report("ms of a ping on the same link", max(member.get("rtt_ms") or 0 for member in shown("member", "list")["items"]))
