@@ -3,7 +3,7 @@
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
-use crate::task::document::check_task;
+use crate::task::document::{check_task, check_task_regions};
 use crate::task::env::EnvArgs;
 use crate::task::failover::TaskClient;
 use crate::task::files::{LinkArgs, read_inputs};
@@ -201,6 +201,7 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     let parsed = parse_service(text.as_bytes(), cpi::task::Format::of_file(file));
     let (mut parsed, spec) = parsed.map_err(|error| CliError::usage(format!("{file}: {error}")))?;
     parsed.document.env.extend(arguments.env.variables()?);
+    check_task_regions(file, &parsed, context).await?;
     let mut task = check_task(file, parsed, context).await?;
     let inputs = read_inputs(&mut task, file, arguments.links, output)?;
     if arguments.dry_run {

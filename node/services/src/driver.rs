@@ -65,8 +65,7 @@ impl Services {
             let (controller, now) = (&entry.controller, now_ms());
             if !controller.state().is_down || !controller.state().replicas.is_empty() {
                 services.push(controller.service_state(now));
-                replicas
-                    .extend(controller.state().replicas.keys().map(|number| controller.replica_state(now, *number)));
+                replicas.extend(controller.state().replicas.keys().map(|number| controller.shown_state(now, *number)));
             } else if let Err(error) = self.remove(&key).await {
                 tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to remove a service");
             } else {
@@ -88,6 +87,7 @@ impl Services {
                 entry.controller.observe(now, number, phase, load.replicas.get(&id).copied().unwrap_or(0));
             }
         }
+        entry.controller.note_regions(now, &self.tasks.connected_regions());
         entry.controller.tick(now, load.peak);
         if entry.controller.state().current != version {
             tracing::warn!(project = %key.0, service = %key.1, version, "gave up a broken version of a service");

@@ -24,6 +24,9 @@ pub(crate) fn document(mut task: TaskDocument, number: u32, port: u16, replica: 
     task.placement.spread.get_or_insert_with(|| SPREAD_VARIABLE.to_owned());
     // If the origin is lost, its runs are frozen and then killed. A custodian would keep them running, unused.
     task.durability = Some(Durability::Local);
+    if let Some(region) = replica.moves_to.as_ref().and_then(|name| name.parse().ok()) {
+        task.placement.regions = vec![region];
+    }
     if replica.is_floor {
         task.job.capacity = None;
     }

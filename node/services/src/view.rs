@@ -20,7 +20,7 @@ impl Services {
         for (number, replica) in &state.replicas {
             let mut shown = ServiceReplica::default();
             (shown.number, shown.version, shown.state) =
-                (*number, replica.version, controller.replica_state(now, *number));
+                (*number, replica.version, controller.shown_state(now, *number));
             shown.spot = entry.templates[&replica.version].is_spot && !replica.is_floor;
             shown.in_flight = replica.task.and_then(|task| load.replicas.get(&task).copied()).unwrap_or(0);
             let cause = if replica.is_preempted { Some("it was preempted") } else { controller.probe_error(*number) };

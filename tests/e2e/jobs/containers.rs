@@ -97,14 +97,16 @@ async fn assert_fails(ring: &Ring, task: &Value, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_image_without_an_ssh_server_is_entered() {
+async fn an_image_without_an_ssh_server_is_entered_and_serves_as_a_replica() {
     let folder = tempfile::tempdir().unwrap();
     let registry = Registry::start(folder.path(), "").await;
     let (engine, image) = (podman(folder.path(), &[&registry.address]), format!("{}/busybox:1", registry.address));
     push(folder.path(), &image);
     let pools = vec![Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n", pool(&[("", 0)])))];
-    let ring = Ring::start(RingOptions { nodes: 1, pools, ..RingOptions::default() }).await.unwrap();
+    let extra = "[gateway]\nlisten = '127.0.0.1:0'".to_owned();
+    let ring = Ring::start(RingOptions { nodes: 1, pools, extra, ..RingOptions::default() }).await.unwrap();
     super::entering::scenario(&ring, "image", &[("IMAGE", image.as_str())]);
+    super::entering::scenario_in("serving", &ring, "container", &[("IMAGE", image.as_str())]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@ use cpi::task::{
     script_of, validate_task,
 };
 use node_api::members::MemberView;
+use node_api::services::parse_service;
 use node_api::tasks::DocumentError;
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use serde_json::json;
@@ -73,7 +74,14 @@ pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliErr
         if is_data { print(&output.document(&result)?) } else { Ok(()) }
     };
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    let mut parsed = match parse_text(&text, file) {
+    let is_service = ParsedTask::parse_with_block(text.as_bytes(), Format::of_file(file), Some("service"))
+        .is_ok_and(|(_, block)| block.is_some());
+    let parsed = if is_service {
+        parse_service(text.as_bytes(), Format::of_file(file)).map(|(task, _)| task)
+    } else {
+        parse_text(&text, file)
+    };
+    let mut parsed = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
             report(vec![error.clone().into()], None)?;
@@ -81,16 +89,28 @@ pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliErr
         }
     };
     let (mut errors, release) = field_errors(file, &mut parsed, context).await;
-    if named_regions(&parsed.document).next().is_some() {
-        let known = regions_of_members(context).await;
-        errors.extend(check_regions(&parsed.document, &known).err().unwrap_or_default());
-    }
+    errors.extend(region_errors(&parsed.document, context).await);
     report(errors.iter().map(|error| DocumentError::located(error.clone(), &parsed.places)).collect(), Some(&parsed))?;
     if !errors.is_empty() {
         return Err(wrong_document(file, &errors, &parsed.places));
     }
-    output.say(format!("ok: task {:?} (dictionary release {release})", parsed.document.name));
+    let kind = if is_service { "service" } else { "task" };
+    output.say(format!("ok: {kind} {:?} (dictionary release {release})", parsed.document.name));
     Ok(())
+}
+
+/// Fails if the document names a region that the node does not know.
+pub(crate) async fn check_task_regions(source: &str, parsed: &ParsedTask, context: &Context) -> Result<(), CliError> {
+    let errors = region_errors(&parsed.document, context).await;
+    if errors.is_empty() { Ok(()) } else { Err(wrong_document(source, &errors, &parsed.places)) }
+}
+
+async fn region_errors(task: &TaskDocument, context: &Context) -> Vec<FieldError> {
+    if named_regions(task).next().is_none() {
+        return Vec::new();
+    }
+    let known = regions_of_members(context).await;
+    check_regions(task, &known).err().unwrap_or_default()
 }
 
 /// Prints the document's warnings, validates it and resolves its chips. Returns the errors and the dictionary release

@@ -6,6 +6,7 @@
 
 mod reconcile;
 mod scaling;
+mod spreading;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -80,18 +81,26 @@ pub(crate) struct Controller {
     scaler: Scaler,
     /// Failed probes count from this time.
     strict_from: u64,
+    /// Since when each region has been connected.
+    connected: BTreeMap<String, u64>,
 }
 
 impl Controller {
     /// A service without replicas. Call [`Self::update`] before anything else.
     pub fn new() -> Self {
-        Self { state: State::default(), health: BTreeMap::new(), scaler: Scaler::default(), strict_from: 0 }
+        Self {
+            state: State::default(),
+            health: BTreeMap::new(),
+            scaler: Scaler::default(),
+            strict_from: 0,
+            connected: BTreeMap::new(),
+        }
     }
 
     pub fn restore(now: u64, state: State) -> Self {
         let mut scaler = Scaler::default();
         scaler.want(now, state.wanted);
-        Self { state, health: BTreeMap::new(), scaler, strict_from: now + RESTART_GRACE_MS }
+        Self { state, health: BTreeMap::new(), scaler, strict_from: now + RESTART_GRACE_MS, connected: BTreeMap::new() }
     }
 
     pub fn state(&self) -> &State {
@@ -172,6 +181,9 @@ impl Controller {
 
     /// Reports a replica's task, and how many requests it is serving.
     pub fn observe(&mut self, now: u64, number: u32, phase: Phase, in_flight: u32) {
+        if matches!(phase, Phase::Denied(_)) && self.fail_move(number) {
+            return self.observe(now, number, Phase::Ended { failure: None }, 0);
+        }
         let Some(replica) = self.state.replicas.get_mut(&number) else { return };
         let health = self.health.entry(number).or_default();
         match &phase {
@@ -227,6 +239,9 @@ impl Controller {
         replica.was_ready = true;
         if let Some(version) = self.state.versions.get_mut(&replica.version) {
             version.has_served = true;
+            if let Some(Phase::Running { region, .. }) = &health.phase {
+                version.regions.insert(region.clone());
+            }
             version.is_proven |= now >= first + PROVEN_AFTER_MS;
         }
     }
@@ -244,6 +259,9 @@ impl Controller {
 
     /// Counts a failure against the current version, unless the replica was being removed anyway.
     fn fail(&mut self, now: u64, number: u32, cause: String) {
+        if self.fail_move(number) {
+            return;
+        }
         let Some(replica) = self.state.replicas.get(&number) else { return };
         if replica.version == self.state.current && replica.stage == Stage::Active && !replica.is_preempted {
             self.state.failures = self.state.failures.saturating_add(1);
@@ -278,6 +296,15 @@ impl Controller {
         }
     }
 
+    /// Its state for users. A replica whose last probe failed, as a frozen one's does, is not ready, although it is not
+    /// replaced yet.
+    pub fn shown_state(&self, now: u64, number: u32) -> ReplicaState {
+        match self.replica_state(now, number) {
+            ReplicaState::Ready if self.probe_error(number).is_some() => ReplicaState::Unready,
+            state => state,
+        }
+    }
+
     /// The replicas that are in one of `states`.
     pub fn numbers(&self, now: u64, states: &[ReplicaState]) -> Vec<u32> {
         self.state
@@ -289,7 +316,9 @@ impl Controller {
     }
 
     pub fn service_state(&self, now: u64) -> ServiceState {
-        let (State { replicas, current, wanted, .. }, ready) = (&self.state, self.numbers(now, &[ReplicaState::Ready]));
+        let State { replicas, current, wanted, .. } = &self.state;
+        let mut ready = self.numbers(now, &[ReplicaState::Ready]);
+        ready.retain(|number| self.probe_error(*number).is_none());
         if self.state.is_down {
             ServiceState::Stopping
         } else if self.version().broken.is_some() {

@@ -18,7 +18,8 @@ impl Controller {
         self.rescale(now, load);
         self.enforce_timeouts(now);
         self.judge_version(now);
-        self.retire(now);
+        let moving = self.spread(now);
+        self.retire(now, moving);
         self.launch(now);
     }
 
@@ -33,7 +34,7 @@ impl Controller {
         state.wanted = if state.is_down { 0 } else { needed.max(state.min_replicas).min(state.max_replicas) };
     }
 
-    fn set_stage(&mut self, number: u32, stage: Stage) {
+    pub(super) fn set_stage(&mut self, number: u32, stage: Stage) {
         if let Some(replica) = self.state.replicas.get_mut(&number) {
             replica.stage = stage;
         }
@@ -69,6 +70,11 @@ impl Controller {
         }
     }
 
+    /// A replacement may be placed on the same machine, where a fixed port is free only once the old replica has stopped.
+    pub(super) fn surge(&self) -> Option<u32> {
+        self.spec().surge.or(self.spec().port.and(Some(0)))
+    }
+
     fn has_current(&self, numbers: &[u32]) -> bool {
         numbers.iter().any(|number| self.state.replicas[number].version == self.state.current)
     }
@@ -91,7 +97,8 @@ impl Controller {
         }
         let mut broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
         if self.spec().port.is_some() && self.state.last_number > self.state.failures {
-            broken.push_str(". If another replica on its machine had `service.port`, remove that or set `surge: 0`");
+            broken
+                .push_str(". If another replica on its machine had `service.port`, remove that and listen on `$PORT`");
         }
         let serving = self.numbers(now, &[Ready]).into_iter().map(|number| self.state.replicas[&number].version);
         let fallback =
@@ -112,13 +119,13 @@ impl Controller {
     }
 
     /// How many replicas of the floor, or how many others, are wanted.
-    fn wanted_of(&self, is_floor: bool) -> usize {
+    pub(super) fn wanted_of(&self, is_floor: bool) -> usize {
         let floor = self.spec().guaranteed.min(self.state.wanted);
         (if is_floor { floor } else { self.state.wanted - floor }) as usize
     }
 
     /// The replicas of one kind that need no replacement, those most worth keeping first.
-    fn sound(&self, now: u64, is_floor: bool) -> Vec<u32> {
+    pub(super) fn sound(&self, now: u64, is_floor: bool) -> Vec<u32> {
         let mut numbers = self.numbers(now, &[Waiting, Starting, Ready]);
         numbers.retain(|number| {
             let replica = &self.state.replicas[number];
@@ -126,15 +133,12 @@ impl Controller {
                 && !self.is_in_last(now, *number, 4)
                 && self.version().broken.is_none()
         });
-        let region = |number: u32| match self.phase(number) {
-            Some(Phase::Running { region, .. }) => Some(region.as_str()),
-            _ => None,
-        };
         // The first replica of each region comes before the second of any, so that scaling down keeps them spread.
         let all = numbers.clone();
         numbers.sort_by_cached_key(|number| {
             let state = self.replica_state(now, *number);
-            let older_there = all.iter().filter(|other| *other < number && region(**other) == region(*number)).count();
+            let older_there =
+                all.iter().filter(|other| *other < number && self.region(**other) == self.region(*number)).count();
             (state != Ready, state != Starting, older_there, *number)
         });
         numbers
@@ -146,10 +150,11 @@ impl Controller {
         self.replica_state(now, number) == Ready && passed.is_some_and(|(first, last)| last >= first + SETTLE_MS)
     }
 
-    fn retire(&mut self, now: u64) {
+    fn retire(&mut self, now: u64, moving: Option<u32>) {
         let kept: Vec<u32> = [true, false]
             .into_iter()
             .flat_map(|kind| self.sound(now, kind).into_iter().take(self.wanted_of(kind)))
+            .chain(moving)
             .collect();
         for number in self.numbers(now, &[Waiting, Starting]).into_iter().filter(|number| !kept.contains(number)) {
             self.set_stage(number, Stage::Stopping);
@@ -163,7 +168,7 @@ impl Controller {
             // Without spare capacity, one replica at a time must make room. Before its time limit that is better than
             // losing all at once.
             let is_overdue = self.is_in_last(now, number, 8) && self.state.wanted > 1;
-            let missing_max = usize::from(self.spec().surge == Some(0) || is_overdue);
+            let missing_max = usize::from(self.surge() == Some(0) || is_overdue);
             let mut rest = self.numbers(now, &[Ready]);
             rest.retain(|other| *other != number && self.is_settled(now, *other));
             let floor = rest.iter().filter(|other| self.state.replicas[*other].is_floor).count();
@@ -183,12 +188,15 @@ impl Controller {
             return;
         }
         let (wanted, max) = (self.state.wanted as usize, self.state.max_replicas as usize);
-        let surge = self.spec().surge.map_or(wanted.div_ceil(4), |surge| surge as usize);
+        let surge = self.surge().map_or(wanted.div_ceil(4), |surge| surge as usize);
         let active = self.numbers(now, &[Waiting, Starting, Ready]).len();
         let (draining, unready) = (self.numbers(now, &[Draining]).len(), self.numbers(now, &[Unready]).len());
         // Unready replicas do not count, or the loss of a region would be repaired one surge at a time.
         let mut room = (wanted + surge).saturating_sub(active);
         room = room.min((max + surge).saturating_sub(active + draining + unready.saturating_sub(max)));
+        if surge == 0 && self.spec().port.is_some() {
+            room = room.min(wanted.saturating_sub(self.state.replicas.len() - unready));
+        }
         for is_floor in [true, false] {
             let missing = self.wanted_of(is_floor).saturating_sub(self.sound(now, is_floor).len()).min(room);
             room -= missing;

@@ -3,7 +3,7 @@
 use cpi::ids::TaskId;
 use node_api::services::ServiceSpec;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -39,6 +39,9 @@ pub(crate) struct Version {
     /// A replica has been ready for so long that failures are blamed on the surroundings.
     pub is_proven: bool,
     pub broken: Option<String>,
+    /// The regions in which a replica has been ready.
+    #[serde(default)]
+    pub regions: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +63,9 @@ pub(crate) struct Replica {
     pub was_ready: bool,
     pub is_preempted: bool,
     pub stage: Stage,
+    /// The only region for a replica that evens out the regions.
+    #[serde(default)]
+    pub moves_to: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,6 +31,8 @@ struct World {
     tasks: BTreeMap<u32, Task>,
     programs: BTreeMap<u32, Program>,
     capacity: usize,
+    /// The regions that take tasks, in turns.
+    regions: Vec<&'static str>,
     load: u32,
     in_flight: u32,
     /// The fewest ready replicas and the most open tasks since they were last reset.
@@ -57,6 +59,7 @@ impl World {
             tasks: BTreeMap::new(),
             programs: BTreeMap::new(),
             capacity: 100,
+            regions: vec!["r0", "r1", "r2"],
             load: 0,
             in_flight: 0,
             extremes: (0, 0),
@@ -99,8 +102,9 @@ impl World {
         let mut free = self.capacity.saturating_sub(running);
         for (number, task) in &mut self.tasks {
             let age_ms = if let Phase::Running { started_ms, .. } = task.phase { self.now - started_ms } else { 0 };
-            if task.phase == Phase::Waiting && free > 0 {
-                let region = format!("r{}", number % 3);
+            let moves_to = self.stored.replicas.get(number).and_then(|replica| replica.moves_to.clone());
+            let region = moves_to.unwrap_or_else(|| self.regions[*number as usize % self.regions.len()].to_owned());
+            if task.phase == Phase::Waiting && free > 0 && self.regions.contains(&region.as_str()) {
                 task.phase = Phase::Running { run: 1, started_ms: self.now, region, is_preempted: false };
                 free -= 1;
             } else if age_ms >= MAX_RUNTIME_MS || task.phase == Phase::Ending {
@@ -315,11 +319,41 @@ fn the_replicas_of_a_lost_region_are_replaced_together() {
 }
 
 #[test]
+fn replicas_move_back_to_a_region_that_has_returned_once_it_has_room() {
+    let mut world = World::serving(spec(3, 3));
+    let regions = |world: &World| -> Vec<String> {
+        let mut all: Vec<String> =
+            world.ready().into_iter().filter_map(|number| world.controller.region(number)).map(str::to_owned).collect();
+        all.sort();
+        all
+    };
+    world.regions = vec!["r0"];
+    world.tasks.values_mut().take(2).for_each(|task| task.is_cut_off = true);
+    world.run(2 * MINUTE);
+    assert_eq!(regions(&world), ["r0", "r0", "r0"]);
+    world.controller.note_regions(world.now, &["r0", "r1", "r2"].map(str::to_owned).into());
+    assert_eq!(world.run(50), (3, 3));
+    assert_eq!((world.run(5 * MINUTE), world.state(), world.tasks.len()), ((3, 4), ServiceState::Ready, 6));
+    // The waiting replica does not delay a replacement.
+    world.tasks.get_mut(&3).unwrap().phase = Phase::Ended { failure: None };
+    world.run(40);
+    assert_eq!(regions(&world), ["r0", "r0", "r0"]);
+    world.regions = vec!["r0", "r1", "r2"];
+    assert_eq!(world.run(3 * MINUTE), (3, 4));
+    assert_eq!(regions(&world), ["r0", "r1", "r2"]);
+    assert_eq!(world.run(10 * MINUTE), (3, 3));
+}
+
+#[test]
 fn a_restart_keeps_the_replicas_while_peers_reconnect() {
     let mut world = World::serving(spec(2, 2));
     world.restart();
     world.tasks.values_mut().for_each(|task| task.is_cut_off = true);
     assert_eq!(world.run(MINUTE), (2, 2));
+    assert_eq!(
+        (world.state(), world.controller.shown_state(world.now, 1)),
+        (ServiceState::Starting, ReplicaState::Unready)
+    );
     world.tasks.values_mut().for_each(|task| task.is_cut_off = false);
     assert_eq!((world.run(MINUTE), world.tasks.len()), ((2, 2), 2));
 }
@@ -350,6 +384,7 @@ fn no_history_leaks_a_replica_and_each_ends_in_the_wanted_state() {
     let seeds = std::env::var("CAUSEWAY_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(12_u64);
     for seed in 0..seeds {
         let (mut random, mut world) = (ChaCha8Rng::seed_from_u64(seed), World::new(spec(2, 4), Program::Good));
+        world.controller.note_regions(0, &["r0", "r1", "r2"].map(str::to_owned).into());
         for _ in 0..1_200 {
             if random.random_ratio(1, 15) {
                 disturb(&mut world, &mut random);

@@ -23,6 +23,13 @@ impl TaskService {
         cpi::residency::admits(&residency, me, &own.place.country, &own.place.city)
     }
 
+    /// The names of this region and of the active ones that it is connected to.
+    pub fn connected_regions(&self) -> BTreeSet<String> {
+        let (mesh, members) = (&self.parts.mesh, self.parts.members.load());
+        let connected = members.iter().filter(|(id, it)| it.active && (**id == mesh.me() || mesh.is_connected(**id)));
+        connected.map(|(id, _)| self.parts.members.region(*id)).collect()
+    }
+
     /// Keeps the template's uploaded inputs until [`Self::retain_templates`] leaves out the returned pin. `pin` is the
     /// one that an earlier call returned for it.
     pub async fn pin_template(&self, pin: Option<TaskId>, spec: &TaskDocument) -> Result<TaskId, TaskError> {
