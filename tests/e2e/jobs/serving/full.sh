@@ -2,7 +2,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 up one 'replicas: 2, surge: 0' 'resources: { cpu: 4 }'
-(while [ ! -e updated ]; do ask > /dev/null; sleep 0.2; done) &
+(while [ ! -e updated ]; do ask 0 > /dev/null; sleep 0.2; done) &
 asking=$!
 up two 'replicas: 2, surge: 0' 'resources: { cpu: 4 }'
 prints 'from two' ask
