@@ -97,7 +97,8 @@ impl Totals {
             for (key, micro) in purchase.shares(&self.calendar, now) {
                 *amounts.entry(key).or_default() += micro;
             }
-            let priced = purchase.award.as_ref().filter(|award| award.terms.price_hour_micro > 0);
+            let priced =
+                purchase.award.as_ref().filter(|award| award.terms.price_hour_micro > 0 || purchase.prices_egress());
             if let Some(award) = priced.filter(|_| Subject::of(run) == Subject::Task && purchase.limit.is_none()) {
                 runs.push(OpenRun { run, project: purchase.project.clone(), currency: award.terms.currency.clone() });
             }

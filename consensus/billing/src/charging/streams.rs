@@ -26,7 +26,7 @@ impl Streamed {
 }
 
 impl Sale {
-    fn prices_egress(&self) -> bool {
+    pub(crate) fn prices_egress(&self) -> bool {
         self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
     }
 
@@ -44,7 +44,7 @@ impl Sale {
 }
 
 impl Purchase {
-    fn prices_egress(&self) -> bool {
+    pub(crate) fn prices_egress(&self) -> bool {
         self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
     }
 

@@ -176,7 +176,7 @@ impl<S: Store> Billing<S> {
             let micro =
                 signed_micro.saturating_add(price_of(price_hour_micro, metered_ms)).saturating_add(streams_micro);
             total += i128::from(micro.saturating_sub(sale.receipts.agreed().map_or(0, |it| it.amount.micro())));
-            if price_hour_micro > 0 && !sale.is_ended() {
+            if (price_hour_micro > 0 || sale.prices_egress()) && !sale.is_ended() {
                 open.push(OpenSale { run, price_hour_micro, running_ms: usage.running_ms });
             }
         }

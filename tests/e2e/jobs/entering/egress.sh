@@ -27,6 +27,18 @@ causeway exec much -- touch "done" || true
 eventually prints 'confirmed 21' charged little
 eventually prints 'confirmed 23' charged much
 
+# A budget stops a run whose streams have used it up.
+cat > limited.yaml <<'END'
+name: limited
+run: exec sleep 300
+resources: { storage: 1MiB }
+placement: { regions: [r1] }
+budget: { amount_minor: 1000, currency: CNY }
+END
+causeway task run limited.yaml
+causeway exec limited -- head -c 12M /dev/zero > /dev/null || true
+eventually prints 'is used up' causeway task status limited
+
 # An output that is kept as a dataset is charged when it first leaves its region.
 cat > writer.yaml <<'END'
 name: writer
