@@ -42,14 +42,13 @@ pub(super) struct SwarmTask {
 impl SwarmTask {
     /// Runs until the mesh stops; then all connections are closed.
     pub async fn run(mut self) {
-        let mut relay_timer = tokio::time::interval(relays::INTERVAL);
-        relay_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut relay_timer = node_telemetry::background::interval(relays::INTERVAL);
         loop {
             let next_dial = self.dialer.next_at();
             tokio::select! {
                 biased;
                 () = self.core.stop.cancelled() => break,
-                _ = relay_timer.tick() => {
+                _ = relay_timer.tick(), if self.relays.is_some() => {
                     if let Some(relays) = &mut self.relays {
                         relays.maintain(&self.core, &mut self.swarm);
                     }

@@ -32,7 +32,7 @@ pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: Ca
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)) => {}
+            () = node_telemetry::background::pause(std::mem::replace(&mut pause, POLL_INTERVAL)) => {}
         }
         let Some(summary) = handle.reader().summary() else { continue };
         if summary.ring_version >= GOVERNANCE_FROM {

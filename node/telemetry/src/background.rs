@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -181,6 +181,13 @@ fn next_due(period: Duration) -> Instant {
 /// Sleeps between two rounds of periodic work. It may end up to half a second early, together with other such timers.
 pub fn pause(period: Duration) -> Sleep {
     tokio::time::sleep_until(next_due(period))
+}
+
+/// A timer for a busy `select!` loop. It ticks at once, and then together with [`pause`] if `period` allows.
+pub fn interval(period: Duration) -> Interval {
+    let mut interval = tokio::time::interval_at(next_due(GRID) - GRID, period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    interval
 }
 
 /// Paces a loop that keeps state between its rounds, like [`pause`]. Missed ticks are not made up for.

@@ -160,7 +160,7 @@ pub(super) async fn watch(disputes: &Disputes) {
         if let Err(error) = result {
             tracing::warn!(error = error.detail, "failed to update the disputes of identifiers; will retry");
         }
-        tokio::time::sleep(pause).await;
+        node_telemetry::background::pause(pause).await;
     }
 }
 

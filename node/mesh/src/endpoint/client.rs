@@ -98,7 +98,7 @@ impl MeshHandle {
         let mut schedule = BTreeMap::<MemberId, (Instant, Duration)>::new();
         let (mut events, mut last) = (self.events(), Vec::new());
         loop {
-            tokio::time::sleep(interval).await;
+            node_telemetry::background::pause(interval).await;
             loop {
                 match events.try_recv() {
                     Ok(PeerEvent::Connected(member)) => drop(schedule.remove(&member)),

@@ -139,12 +139,9 @@ impl Driver {
         let mut applied = self.parts.applied.clone();
         let mut members = self.parts.members.changes();
         let mut capabilities = self.parts.mesh.watch_capabilities();
-        let mut rtt_poll = tokio::time::interval(RTT_EVERY);
-        let mut describe = tokio::time::interval(DESCRIBE_EVERY);
+        let mut rtt_poll = background::interval(RTT_EVERY);
+        let mut describe = background::interval(DESCRIBE_EVERY);
         let mut publish_at = Instant::now();
-        for timer in [&mut rtt_poll, &mut describe] {
-            timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        }
         loop {
             let ask_at = self.schedule.next_at().filter(|_| self.requests.len() < ASKED_MAX);
             tokio::select! {
