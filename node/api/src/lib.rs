@@ -16,6 +16,7 @@ pub mod credit;
 pub mod datasets;
 pub mod dictionary;
 pub mod disputes;
+pub mod elastic;
 pub mod error;
 pub mod failover;
 pub mod gateway;

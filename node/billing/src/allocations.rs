@@ -59,6 +59,8 @@ impl AllocationWatch {
         // Within one millisecond, the list's order is not that of the operations.
         batch.sort_by_key(|operation| (operation.begun, !creates(operation), operation.ended));
         loop {
+            // The runs on an elastic pool's machines are charged, not the machines.
+            batch.retain(|operation| operation.principal != node_api::elastic::ELASTIC_PRINCIPAL);
             let orders = self.priced(batch.iter().map(|operation| order(operation)).collect()).await?;
             for (operation, order) in batch.into_iter().zip(orders) {
                 if let Some(order) = order {

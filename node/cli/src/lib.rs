@@ -38,6 +38,7 @@ pub mod partner;
 pub mod pool;
 pub mod pool_collection;
 pub mod pool_definition;
+pub mod pool_elastic;
 pub mod portal;
 pub mod prices;
 pub mod program;

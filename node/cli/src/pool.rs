@@ -172,7 +172,8 @@ pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context
             let page = client.list_as::<PricedPool>("/v1/pools", query, list.all).await?;
             match output.format {
                 Format::Table | Format::Wide => {
-                    output.list(&by_class(&page.items, page.next_page_token.as_deref()), COLUMNS, "name")?
+                    output.list(&by_class(&page.items, page.next_page_token.as_deref()), COLUMNS, "name")?;
+                    mention_elastic(page.items.iter().map(|it| &it.pool).collect(), &client, context).await;
                 }
                 Format::Name => crate::output::print(
                     &page.items.iter().map(|pool| qualified_name(&pool.pool) + "\n").collect::<String>(),
@@ -187,6 +188,7 @@ pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context
                 Format::Table | Format::Wide => {
                     let pools = crate::prices::with_terms(&client, slice::from_ref(&answer.pool)).await;
                     output.list(&by_class(&pools, None), COLUMNS, "name")?;
+                    mention_elastic(vec![&answer.pool], &client, context).await;
                     output.say("");
                     output.list(&json!(answer.runs), RUNS, "task")?;
                 }
@@ -226,6 +228,14 @@ pub(crate) async fn run_with(command: PoolCommand, drain: &DrainRequest, context
         }
     }
     Ok(Exit::Ok)
+}
+
+async fn mention_elastic(mut pools: Vec<&PoolView>, client: &crate::Client, context: &Context) {
+    pools.retain(|pool| pool.backend.as_deref() == Some(node_api::workers::WORKERS_BACKEND));
+    let names: Vec<&str> = pools.iter().map(|pool| pool.name.as_str()).collect();
+    if !names.is_empty() {
+        crate::pool_elastic::mention(&names, client, context).await;
+    }
 }
 
 /// The name that the other verbs take for a pool of this region, and `REGION/POOL` for any other.

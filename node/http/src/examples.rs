@@ -150,6 +150,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "workers_invite" => json!({ "pool": "workers", "ttl_s": 900 }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
         "pools_set_spot" => json!({ "discount_permille": 600, "notice_ms": 120_000 }),
+        "pools_set_elastic" => json!({ "source_pool": "cloud", "max": 8, "idle_s": 600 }),
         "pools_add_points" => {
             json!({ "points": [{ "time": "2027-01-31T09:00:00+08:00", "carbon_g_per_kwh": 320 }] })
         }

@@ -242,6 +242,8 @@ tables! {
     POOL_SPOT_TERMS = 0xf8;
     /// Pools' hourly prices and carbon intensity.
     POOL_SERIES = 0xf9;
+    /// The settings and machines of elastic pools.
+    ELASTIC_POOLS = 0x8a;
 
     // node-tasks
     /// Task documents, as submitted.

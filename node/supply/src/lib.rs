@@ -4,6 +4,7 @@
 pub mod adapters;
 pub mod additions;
 pub mod digests;
+pub mod elastic;
 pub mod hosts;
 pub mod identifiers;
 pub mod operations;

@@ -7,6 +7,7 @@ mod command;
 mod containers;
 mod datasets;
 mod documents;
+mod elastic;
 mod entering;
 mod files;
 mod gangs;

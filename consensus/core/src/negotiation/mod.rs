@@ -127,7 +127,7 @@ pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
 pub use policy::Policy;
-pub use provider::{ClosedServers, HostInput, WithheldChips, WorkerServers};
+pub use provider::{ClosedServers, Growth, HostInput, MachineDemand, WithheldChips, WorkerServers};
 pub use provider::{OwnPool, PlatformLimits, PriceSchedule, ProviderStats, QuoteRequest, Restrictions, Signal};
 pub use queueing::QueuePolicy;
 pub use quota::{Quota, Usage};

@@ -126,6 +126,11 @@ fn every_column_path_exists_in_the_api_schema() {
         &["servers", "price", "core_price", "memory_price", "storage_price", "egress_price", "spot", "condition"],
     );
     check::<pools::RunView>(pool::RUNS, &[]);
+    check::<node_api::elastic::ElasticPool>(
+        crate::pool_elastic::COLUMNS,
+        &["source", "count", "idle", "lead_time", "join_timeout", "notes"],
+    );
+    check::<node_api::elastic::ElasticMachine>(crate::pool_elastic::MACHINES, &[]);
     check::<node_api::pool_definitions::PoolDefinitionView>(crate::pool_definition::COLUMNS, &[]);
     check::<node_api::collection::SubmissionView>(crate::pool_collection::SUBMISSIONS, &[]);
     check::<node_api::collection::ClassValue>(crate::pool_collection::VALUES, &[]);

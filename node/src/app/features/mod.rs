@@ -63,6 +63,7 @@ features! {
     work::streams => node_streams::routes::router,
     work::gateway => node_gateway::routes::router,
     money::volumes => node_volumes::routes::router,
+    supply::elastic,
     work::workspaces => node_workspaces::routes::router,
     work::services => node_services::routes::router,
     money::reports => node_reports::routes::router,

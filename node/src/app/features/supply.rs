@@ -8,6 +8,7 @@ use node_intake::{Intake, IntakeParts};
 use node_orders::Notifier;
 use node_registry::identifiers::IdentifierService;
 use node_supply::additions::Additions;
+use node_supply::elastic::{Elastic, ElasticParts};
 use node_supply::hosts::Hosts;
 use node_supply::identifiers::IdentifierDriver;
 use node_supply::pools::watch::PoolWatch;
@@ -43,6 +44,19 @@ pub(super) async fn pools(app: &mut App) -> anyhow::Result<()> {
 pub(super) async fn hosts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     app.provide(Hosts::start(placement.plugins.clone(), placement.negotiation.clone(), &app.metrics, &app.stop));
+    Ok(())
+}
+
+pub(super) async fn elastic(app: &mut App) -> anyhow::Result<()> {
+    let (placement, alerts) = (app.placement()?, app.get::<node_alerts::Alerts>()?);
+    let parts = ElasticParts {
+        records: app.records.clone(),
+        operations: placement.operations.clone(),
+        negotiation: placement.negotiation.clone(),
+        alert: Box::new(move |alert| alerts.raise(alert)),
+    };
+    let elastic = Elastic::open(parts, &app.metrics).context("reading the elastic pools")?;
+    background::spawn("elastic_pools", app.provide(elastic).run(app.stop.clone()));
     Ok(())
 }
 

@@ -321,6 +321,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/pools/{pool}/drain",
     "/v1/pools/{pool}/signal",
     "/v1/pools/{pool}/spot",
+    "/v1/pools/{pool}/elastic",
     "/v1/pools/{pool}/series",
     "/v1/workers/{worker}/network",
     "/v1/pool-definitions/{pool}",

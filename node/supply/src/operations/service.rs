@@ -54,6 +54,11 @@ fn id(of: &str, principal: &str, key: Option<&str>) -> TaskId {
     TaskId(hash.finalize()[..16].try_into().expect("a digest is longer than 16 bytes"))
 }
 
+/// The id of the operation that `principal` begins with an idempotency key.
+pub(crate) fn operation_id(principal: &str, key: &str) -> TaskId {
+    id("operation", principal, Some(key))
+}
+
 impl OperationService {
     /// A page of the operations in the projects that `is_visible` accepts, newest first. Blocks on disk IO.
     pub(crate) fn page(

@@ -28,9 +28,13 @@ impl Plugins {
         self.workers.hosts.faults()
     }
 
+    pub(crate) fn is_worker_pool(&self, name: &str) -> bool {
+        worker_pools(&lock(&self.config)).any(|pool| pool.name == name)
+    }
+
     /// Issues a token with which a machine joins one of the worker pools.
     pub(crate) fn invite_worker(&self, request: InviteWorker) -> Result<WorkerInvitation, ApiError> {
-        if !worker_pools(&lock(&self.config)).any(|pool| pool.name == request.pool) {
+        if !self.is_worker_pool(&request.pool) {
             let detail = format!("there is no pool {:?} with the backend `{WORKERS_BACKEND}`", request.pool);
             let hint = format!("Add one with `causeway pool add NAME --backend {WORKERS_BACKEND}`.");
             return Err(ApiError::new(Code::Conflict, detail).hint(hint));

@@ -3,6 +3,7 @@
 mod adapters;
 mod additions;
 mod chip_names;
+mod elastic;
 mod guests;
 mod hosts;
 mod market;
@@ -28,6 +29,10 @@ pub fn router() -> OpenApiRouter<AppState> {
         market::series => Region(Inspect),
         market::add_points => Region(Pools),
         market::remove_series => Region(Pools),
+        elastic::list_elastic => Region(Inspect),
+        elastic::show_elastic => Region(Inspect),
+        elastic::set_elastic => Region(Adapters),
+        elastic::remove_elastic => Region(Adapters),
         guests::guests => Region(Inspect),
         guests::evict => Region(Pools),
         pools::cordon_region => Region(Pools),

@@ -68,6 +68,11 @@ impl Workers {
         placed.map(|worker| read(&worker.record)).collect::<Vec<_>>().into_iter()
     }
 
+    /// The features of each present or future worker, and whether it runs images.
+    fn abilities(&self) -> impl Iterator<Item = (JobFeatures, bool)> {
+        self.placed(|record| (record.features, record.runs_images)).chain(self.vacant_abilities())
+    }
+
     /// Fails at once if the run's worker is offline. The error is final if the run is not worth a longer wait.
     pub(super) fn reachable(&self, worker: &Worker, key: RunKey) -> Result<(), AdapterError> {
         let name = &worker.record.name;
@@ -115,19 +120,19 @@ impl Adapter for Workers {
             backend: WORKERS_BACKEND.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             runs_commands: true,
-            runs_images: self.placed(|record| record.runs_images).all(|runs_images| runs_images),
+            runs_images: self.abilities().all(|(_, runs_images)| runs_images),
             stops_on_lapse: true,
             firmness: Firmness::Held,
         }
     }
 
     fn capabilities(&self) -> Capabilities {
-        let gangs = self.placed(|record| record.features).any(|features| features.contains(JobFeatures::RANKS));
+        let gangs = self.abilities().any(|(features, _)| features.contains(JobFeatures::RANKS));
         Capabilities { volumes: VolumePlace::Server, gangs, ..Capabilities::default() }
     }
 
     fn job_features(&self) -> JobFeatures {
-        let common = self.placed(|record| record.features.0).reduce(|a, b| a & b);
+        let common = self.abilities().map(|(features, _)| features.0).reduce(|a, b| a & b);
         JobFeatures(common.unwrap_or_default())
     }
 

@@ -23,21 +23,26 @@ const INVITATIONS_MAX: usize = 1000;
 pub(super) type Invitations = BTreeMap<ContentDigest, (String, Instant)>;
 
 impl Workers {
-    /// Issues a token. The caller has checked the pool.
-    pub(crate) fn invite(&self, request: InviteWorker) -> Result<WorkerInvitation, ApiError> {
+    /// A token for the node at `address`, or at the configured one. It admits nobody until its secret is known here.
+    pub(crate) fn token(&self, address: Option<String>, secret: [u8; 32]) -> Result<WorkerToken, ApiError> {
         let (Some(authority), Some(configured)) = (self.host.authority(), &self.address) else {
             let hint = "Set `listen = \"0.0.0.0:7491\"` in `[adapters.remote]`, and restart the node.";
             return Err(ApiError::new(Code::Conflict, "the node does not listen for workers").hint(hint));
         };
+        let address = address.unwrap_or_else(|| reachable(configured));
+        if !is_address(&address) {
+            return Err(ApiError::field(FieldError::new("address", "expected HOST:PORT, as in node.example.org:7491")));
+        }
+        Ok(WorkerToken { address, ca: authority.fingerprint(), secret })
+    }
+
+    /// Issues a token. The caller has checked the pool.
+    pub(crate) fn invite(&self, request: InviteWorker) -> Result<WorkerInvitation, ApiError> {
+        let token = self.token(request.address, rand::random())?;
         let ttl = Duration::from_secs(request.ttl_s.unwrap_or(TTL_DEFAULT_S));
         if !(1..=TTL_MAX_S).contains(&ttl.as_secs()) {
             return Err(ApiError::field(FieldError::new("ttl_s", format!("expected 1 to {TTL_MAX_S}"))));
         }
-        let address = request.address.unwrap_or_else(|| reachable(configured));
-        if !is_address(&address) {
-            return Err(ApiError::field(FieldError::new("address", "expected HOST:PORT, as in node.example.org:7491")));
-        }
-        let token = WorkerToken { address, ca: authority.fingerprint(), secret: rand::random() };
         let mut invitations = lock(&self.invitations);
         invitations.retain(|_, (_, until)| *until > Instant::now());
         if invitations.len() >= INVITATIONS_MAX {
@@ -65,8 +70,8 @@ impl Workers {
         let _one = self.writing.lock().await;
         let (name, digest) = (&request.name, ContentDigest::of(&request.secret));
         let invitation = lock(&self.invitations).get(&digest).filter(|(_, until)| *until > Instant::now()).cloned();
-        let (pool, _) =
-            invitation.ok_or("the token has expired or was used: make another with `causeway worker invite`")?;
+        let pool = invitation.map(|(pool, _)| pool).or_else(|| self.awaited_pool(name, digest));
+        let pool = pool.ok_or("the token has expired or was used: make another with `causeway worker invite`")?;
         if !is_name(name) {
             return Err("a worker's name has 1 to 32 lower-case letters, digits and hyphens".to_owned());
         }
@@ -113,7 +118,7 @@ fn reachable(configured: &str) -> String {
     }
 }
 
-fn is_address(text: &str) -> bool {
+pub(crate) fn is_address(text: &str) -> bool {
     let is_host = |host: &str| {
         (1..=253).contains(&host.len()) && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:[]".contains(c))
     };

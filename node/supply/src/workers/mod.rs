@@ -7,6 +7,7 @@
 //! - `monitor` follows each connection, and checks a worker before it gets work.
 //! - `backend` is the adapter of the pools: it routes each call to the run's worker.
 //! - `gang` runs one task on several workers, and combines the files of its ranks.
+//! - `vacancies` stands in for the machines that elastic pools have yet to start.
 //! - `admin` lists, drains and removes workers.
 
 mod admin;
@@ -15,7 +16,12 @@ mod enrolment;
 mod gang;
 mod monitor;
 mod roster;
+mod vacancies;
 mod volumes;
+
+pub(crate) use enrolment::is_address;
+pub(crate) use roster::Hardware;
+pub(crate) use vacancies::{Member, Vacancies};
 
 use crate::hosts::{HostTable, Machine};
 use crate::plugins::{PluginRows, PluginRowsError};
@@ -58,6 +64,7 @@ pub(crate) struct Workers {
     abandoned: Mutex<BTreeSet<RunKey>>,
     pub(crate) hosts: Arc<HostTable>,
     invitations: Mutex<enrolment::Invitations>,
+    elastic: Mutex<vacancies::ElasticPools>,
     /// Serializes changes of the records.
     writing: tokio::sync::Mutex<()>,
     /// The events of whole runs, and those that the workers report, which may concern one rank.
@@ -118,11 +125,13 @@ impl Workers {
             abandoned: Mutex::default(),
             hosts: Arc::new(hosts),
             invitations: Mutex::default(),
+            elastic: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
             events: broadcast::channel(EVENTS_KEPT).0,
             worker_events: broadcast::channel(EVENTS_KEPT).0,
         };
         records.into_iter().for_each(|record| workers.add(record));
+        crate::elastic::restore(workers.rows.records(), &workers)?;
         Ok(Arc::new(workers))
     }
 
@@ -275,11 +284,18 @@ impl Workers {
                 domains.entry(record.domain.clone()).or_default().insert(slot.server);
             }
         }
+        if let Some((class, servers)) = self.vacant_servers(pool) {
+            classes.entry(class).or_default().entry(None).or_default().extend(servers);
+        }
         classes.into_iter().map(|(class, domains)| (class, domains.into_values().collect())).collect()
     }
 
     /// The server classes of a pool.
     pub(crate) fn classes(&self, pool: &str) -> Vec<WorkerClass> {
+        self.with_vacancies(pool, self.enrolled_classes(pool))
+    }
+
+    fn enrolled_classes(&self, pool: &str) -> Vec<WorkerClass> {
         let workers = lock(&self.workers);
         let members = workers.values().filter(|worker| worker.record.pool == pool);
         roster::classes(members.filter_map(|worker| Some((worker.record.slot.as_ref()?, worker.is_open(&self.hosts)))))

@@ -103,6 +103,7 @@ impl Workers {
                 return Err("its hardware has changed; it gets a new class when its runs have ended".to_owned());
             }
             _ => {
+                self.check_new_hardware(&worker.record.pool, name, &hardware)?;
                 let workers = lock(&self.workers);
                 let records = workers.values().map(|other| &other.record);
                 let others = records.filter(|other| other.pool == worker.record.pool && other.name != name);

@@ -40,7 +40,7 @@ pub(super) struct Slot {
 
 /// Workers with equal hardware form a class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Hardware {
+pub(crate) struct Hardware {
     pub capacity: Quantity,
     pub chip: Option<ChipModel>,
 }

@@ -9,6 +9,7 @@ impl Workers {
     /// Passes a request to its worker. The volumes of a removed worker do not exist.
     pub(super) async fn manage_worker_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
         let Some(name) = &request.host else { return self.choose_for_volume(request).await };
+        self.note_volume_call(name);
         match self.get(name).filter(|worker| worker.record.pool == request.pool) {
             Some(worker) => worker.manage_volume(request).await,
             None if matches!(request.action, VolumeAction::Check | VolumeAction::Create) => {
@@ -26,9 +27,14 @@ impl Workers {
         open.rotate_left(turn);
         let chips = |worker: &Worker| worker.record.slot.as_ref().map(|slot| slot.hardware.capacity.chip_milli);
         open.sort_by_key(|worker| std::cmp::Reverse(chips(worker)));
-        let mut refusal =
-            AdapterError::passing(ReasonCode::AdapterDown, format!("pool {} has no ready worker", request.pool));
+        let is_starting = open.is_empty() && self.request_volume_host(&request.pool);
+        let starting = if is_starting { "; it is starting one, so try again in a few minutes" } else { "" };
+        let mut refusal = AdapterError::passing(
+            ReasonCode::AdapterDown,
+            format!("pool {} has no ready worker{starting}", request.pool),
+        );
         for worker in open {
+            self.note_volume_call(&worker.record.name);
             let mut check = request.clone();
             check.action = VolumeAction::Check;
             match worker.manage_volume(check).await {

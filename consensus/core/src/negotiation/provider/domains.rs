@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 impl Provider {
     /// The sets of servers of which a task must use only one, if there is such a limit.
-    fn domains(&self, (pool, class): (u16, u16), ranks: u32) -> Option<&[BTreeSet<u32>]> {
+    pub(super) fn domains(&self, (pool, class): (u16, u16), ranks: u32) -> Option<&[BTreeSet<u32>]> {
         let pool = Some(self.capacity.pool(pool)).filter(|_| ranks > 1)?;
         self.details.get(&pool.name)?.domains.get(&pool.classes[usize::from(class)].name).map(Vec::as_slice)
     }

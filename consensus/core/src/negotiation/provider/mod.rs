@@ -69,6 +69,7 @@ use shared::ExternalUsage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use calendar::{Growth, MachineDemand};
 pub use hosts::{HostInput, WithheldChips, WorkerServers};
 pub use platform::PlatformLimits;
 pub use pricing::{PriceSchedule, QuoteRequest};

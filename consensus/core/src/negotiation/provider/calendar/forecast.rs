@@ -39,6 +39,10 @@ impl Provider {
             (self.likely_start(now, &claim, way, &ahead).unwrap_or(Monotonic(u64::MAX)), ahead.len() as u32)
         };
         let ((start, position), way) = ways.iter().map(|way| (estimate(way), way)).min_by_key(|(it, _)| *it)?;
+        let with_growth = ways.iter().filter_map(|way| self.growth_wait_ms(&claim, way)).min();
+        if let Some(ms) = with_growth.filter(|ms| now.plus_ms(*ms) < start) {
+            return Some(Counter::Later { position, low_ms: ms / 2, high_ms: ms.saturating_add(ms / 2).max(1) });
+        }
         // A prediction that has nearly run out says little, so the interval reaches halfway to the runs' limits.
         let tenants = self.calendar.tenants.get(&way.place)?;
         let latest = self.earliest(now, way, tenants, |server| !self.is_shut(way.place, server, &claim));

@@ -4,17 +4,20 @@
 //! is called, and one that does not reserves the servers that will be free for it first. `room` lets another task onto
 //! a reserved server only if it ends before the reservation starts, or uses what that leaves over. `tenants` knows when
 //! runs end, and `forecast` estimates starts. `selling` sells servers, and `bookings` keeps them for their buyers.
+//! `growth` counts the machines that elastic pools must start.
 //! Predictions decide the order; only `max_runtime` backs a reservation.
 //!
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
 
 mod bookings;
 mod forecast;
+mod growth;
 mod review;
 mod room;
 mod selling;
 mod tenants;
 
+pub use growth::{Growth, MachineDemand};
 pub(super) use room::Claim;
 pub(super) use tenants::Span;
 
@@ -133,6 +136,7 @@ pub(in crate::negotiation) struct Calendar {
     /// The sold bookings that are not over, and when the node last set them. It stores them.
     bookings: BTreeMap<TaskId, Booking>,
     bookings_at: Timestamp,
+    growths: growth::Growths,
     turnover: BTreeMap<Place, Turnover>,
     /// That from before the start, until its class appears.
     stored_turnover: Vec<(Target, Turnover)>,

@@ -114,7 +114,7 @@ impl Provider {
     }
 
     /// Whether only capacity keeps a task from starting this way. One that a quota stops must keep no server idle.
-    fn is_open(&self, claim: &Claim, way: &Way) -> bool {
+    pub(super) fn is_open(&self, claim: &Claim, way: &Way) -> bool {
         let has_quota = claim.span.booking.is_some() || self.claim_quota(claim, &way.size(), 0).is_ok();
         has_quota && !self.is_closed(way.place)
     }
@@ -172,7 +172,13 @@ impl Provider {
                     && !self.is_lent(way.place, server)
                     && !self.is_shut(way.place, server, claim)
             };
-            let found = self.earliest(now, way, &self.calendar.tenants[&way.place], allowed);
+            let earliest = |way: &Way| self.earliest(now, way, &self.calendar.tenants[&way.place], allowed);
+            // A gang reserves what it needs besides the machines that can be started, or small tasks would starve it.
+            let besides_coming = || {
+                let ranks = way.ranks.saturating_sub(self.coming_servers(way.place));
+                (1..way.ranks).contains(&ranks).then(|| earliest(&Way { ranks, ..*way })).flatten()
+            };
+            let found = earliest(way).or_else(besides_coming);
             if let Some((start, servers)) = found.filter(|(start, _)| best.as_ref().is_none_or(|it| *start < it.0)) {
                 best = Some((start, *way, servers));
             }

@@ -268,6 +268,8 @@ impl Provider {
         if let Some(obstacle) = self.booking_obstacle(claim, ranks) {
             return Refusal::new(Reason::new(ReasonCode::NoCapacityNow, format!("{name}: {obstacle}")), retry_ms)
                 .because(if self.booking_wait_ms(claim).is_some() { Cause::Promised } else { Cause::Reserved });
+        } else if let Some(ms) = self.growth_wait_ms(claim, &way) {
+            detail += &format!("; new machines take about {} to start", elapsed_in_words(ms));
         } else if let Some(own) = own {
             let within = elapsed_in_words(own.start.since_ms(now));
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };

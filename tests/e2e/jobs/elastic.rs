@@ -1,0 +1,199 @@
+//! Elastic pools, through the REST adapter and the example's cloud, whose machines are real workers.
+
+use super::machines::{cli, ok, refusal, succeeded};
+use e2e::bench::plugins::{Programs, entry, up};
+use e2e::ports::Port;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, kill_runs_below, shell_task, submit, until};
+use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
+const UNTIL_GO: &str = "touch started; until [ -e go ]; do sleep 0.05; done; echo done > out";
+
+/// A federation whose first region has the cloud, and no other capacity.
+struct Site {
+    ring: Ring,
+    cloud: Child,
+    folder: tempfile::TempDir,
+    _kept: (Programs, Port),
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let _ = Command::new("kill").arg(self.cloud.id().to_string()).status();
+        let _ = self.cloud.wait();
+        kill_runs_below(self.folder.path());
+    }
+}
+
+impl Site {
+    async fn start(nodes: usize) -> Self {
+        let (folder, programs, port) = (tempfile::tempdir().unwrap(), Programs::new().unwrap(), Port::take().unwrap());
+        let causeway = binary("causeway").unwrap();
+        let mut cloud = Command::new("python3");
+        cloud.arg(format!("{EXAMPLE}/cloud.py")).arg(folder.path()).arg("1");
+        cloud.env("PATH", format!("{}:/usr/local/bin:/usr/bin:/bin", causeway.parent().unwrap().display()));
+        let mut cloud = cloud.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let cloud_port = BufReader::new(cloud.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let config = format!(
+            "{{ rules = '{EXAMPLE}/rules.toml', files_dir = '{}/files', url = 'http://127.0.0.1:{cloud_port}', insecure = true }}",
+            programs.path().display()
+        );
+        let plugin = entry("cloud", &programs.copy("causeway-adapter-rest", 1).unwrap(), &config).unwrap();
+        let listener = format!("[adapters.remote]\nlisten = '127.0.0.1:{}'\n", port.number);
+        let first = format!("{}{listener}{plugin}credentials = ['cloud/key']\n", programs.section());
+        let mut pools = vec![Some(std::fs::read_to_string(format!("{EXAMPLE}/pools.toml")).unwrap())];
+        let mut each = vec![first];
+        pools.resize(nodes, None);
+        each.resize(nodes, String::new());
+        let ring = Ring::start(RingOptions { nodes, each, pools, ..RingOptions::default() }).await.unwrap();
+        let site = Self { ring, cloud, folder, _kept: (programs, port) };
+        site.ring.put_secret(0, "cloud/key", &std::fs::read(site.folder.path().join("key")).unwrap()).unwrap();
+        up(&site.ring, "cloud").await.unwrap();
+        site
+    }
+
+    /// The folders of the machines that exist in the cloud.
+    fn machines(&self) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(self.folder.path()).unwrap().flatten();
+        entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+    }
+
+    /// The working folders of the runs that wait for the file `go`.
+    fn waiting_runs(&self) -> Vec<PathBuf> {
+        let runs = self.machines().into_iter().flat_map(|machine| std::fs::read_dir(machine.join("worker/runs")));
+        let folders = runs.flatten().flatten().map(|run| run.path().join("work"));
+        folders.filter(|work| work.join("started").exists() && !work.join("go").exists()).collect()
+    }
+
+    async fn finish_runs(&self, count: usize) {
+        let have_started = until(WAIT_TIMEOUT, || async { self.waiting_runs().len() == count }).await;
+        assert!(have_started.is_ok(), "{}", self.state());
+        self.waiting_runs().iter().for_each(|work| std::fs::write(work.join("go"), "").unwrap());
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.ring.client(0).unwrap().get(path, vec![]).await.unwrap_or_default()
+    }
+
+    async fn pool(&self) -> Value {
+        self.get("/v1/pools/burst/elastic").await
+    }
+
+    fn state(&self) -> String {
+        ["pool elastic burst", "worker list -o wide", "task list -o wide"].map(|line| ok(&self.ring, line)).concat()
+    }
+
+    /// Waits until the pool's machines have these states, sorted, and the cloud has as many.
+    async fn expect(&self, states: &[&str]) {
+        let matches = || async {
+            let pool = self.pool().await;
+            let Some(machines) = pool["machines"].as_array() else { return false };
+            let mut found: Vec<&str> = machines.iter().filter_map(|machine| machine["state"].as_str()).collect();
+            found.sort_unstable();
+            found == states && self.machines().len() == states.len()
+        };
+        assert!(until(WAIT_TIMEOUT, matches).await.is_ok(), "expected {states:?}\n{}", self.state());
+    }
+
+    async fn alert(&self, kind: &str) -> String {
+        let find = async || items(&self.get("/v1/alerts").await).into_iter().find(|alert| alert["kind"] == kind);
+        assert!(until(WAIT_TIMEOUT, || async { find().await.is_some() }).await.is_ok(), "{}", self.state());
+        find().await.unwrap()["summary"].to_string()
+    }
+
+    /// Submits at node `origin` a task that takes whole machines of the first region.
+    async fn submit(&self, origin: usize, name: &str, ranks: u32) -> String {
+        let mut task = shell_task(name, UNTIL_GO, &[self.ring.nodes[0].region.as_str()]);
+        (task["resources"]["cpu"], task["resources"]["storage"]) = (json!(1), json!("20 MiB"));
+        (task["ranks"], task["max_runtime"]) = (json!(ranks), json!("10m"));
+        submit(&self.ring.client(origin).unwrap(), &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when_idle() {
+    let site = Site::start(2).await;
+    let ring = &site.ring;
+    assert!(refusal(cli(ring, "pool elastic burst --from nowhere --max 3")).contains("this region has cloud"));
+    assert!(refusal(cli(ring, "pool elastic burst --from cloud --max 3 --min 4")).contains("above the maximum"));
+    // The first machine to get here delays the other by more than the idle time.
+    let setup = format!("mkdir {}/first 2>/dev/null || sleep 4", ring.folder().display());
+    std::fs::write(ring.folder().join("setup.sh"), setup).unwrap();
+    ok(ring, "pool elastic burst --from cloud --max 3 --idle 1s --setup setup.sh");
+    let is_known = || async {
+        let pools = items(&ring.client(1).unwrap().get("/v1/pools", vec![]).await.unwrap_or_default());
+        pools.iter().any(|pool| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0)
+    };
+    until(WAIT_TIMEOUT, is_known).await.unwrap();
+
+    let id = site.submit(1, "gang", 2).await;
+    site.expect(&["booting", "busy"]).await;
+    let machines = site.machines();
+    site.expect(&["busy", "busy"]).await;
+    // The token in a machine's user data admits nobody else.
+    let user_data = std::fs::read_to_string(machines[0].join("user-data")).unwrap();
+    let token = user_data.lines().find(|line| line.starts_with("causeway-worker-")).unwrap();
+    let again = cli(ring, &format!("worker join {token} --name other --dir other --foreground"));
+    assert!(refusal(again).contains("was used"));
+    site.finish_runs(2).await;
+    let task = e2e::ring::ended(&ring.client(1).unwrap(), &id, WAIT_TIMEOUT).await.unwrap();
+    assert_eq!((task["state"].as_str(), task["runs"].as_u64()), (Some("succeeded"), Some(1)), "{task}");
+    site.expect(&[]).await;
+    assert_eq!(items(&site.get("/v1/workers").await).len(), 0);
+    let operations = items(&site.get("/v1/operations").await);
+    assert_eq!(operations.iter().filter(|it| it["verb"] == "provision").count(), 2, "{operations:?}");
+
+    // The next task is told the lead time that was learned, instead of the three minutes that are assumed at first.
+    let lead_ms = site.pool().await["lead_time_ms"].as_u64().unwrap();
+    assert!((1_000..60_000).contains(&lead_ms), "{lead_ms}");
+    let id = site.submit(0, "next", 1).await;
+    let has_estimate = || async { ok(ring, &format!("task explain {id} -o json")).contains("new machines take about") };
+    assert!(until(WAIT_TIMEOUT, has_estimate).await.is_ok(), "{}", ok(ring, &format!("task explain {id} -o json")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_machine_is_lost_or_doubled_when_the_node_is_killed() {
+    let mut site = Site::start(1).await;
+    ok(&site.ring, "pool elastic burst --from cloud --max 2 --idle 2s");
+    let ids = [site.submit(0, "a", 1).await, site.submit(0, "b", 1).await, site.submit(0, "c", 1).await];
+    // The machines boot while the node is down, and their tokens outlast it.
+    until(WAIT_TIMEOUT, || async { !site.machines().is_empty() }).await.unwrap();
+    site.ring.kill_and_restart(0).await.unwrap();
+    until(WAIT_TIMEOUT, || async { site.waiting_runs().len() == 2 }).await.unwrap();
+    site.ring.kill_and_restart(0).await.unwrap();
+    site.expect(&["busy", "busy"]).await;
+    site.finish_runs(2).await;
+    site.finish_runs(1).await;
+    for id in &ids {
+        succeeded(&site.ring, id).await;
+    }
+    until(WAIT_TIMEOUT, || async { items(&site.get("/v1/workers").await).is_empty() }).await.unwrap();
+    site.ring.kill_and_restart(0).await.unwrap();
+    site.expect(&[]).await;
+
+    ok(&site.ring, "pool elastic burst --min 1");
+    site.expect(&["idle"]).await;
+    ok(&site.ring, "pool elastic burst --off");
+    until(WAIT_TIMEOUT, || async { site.machines().is_empty() && site.pool().await.is_null() }).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failing_machines_are_released_reported_and_paused() {
+    let site = Site::start(1).await;
+    ok(&site.ring, "pool elastic burst --from cloud --max 1 --image empty --join-timeout 4s");
+    let id = site.submit(0, "waits", 1).await;
+    site.expect(&["booting"]).await;
+    assert!(site.alert("machine_not_joined").await.contains("never used its token"));
+    site.expect(&[]).await;
+    let pool = site.pool().await;
+    assert!(pool["failures"] == 1 && pool["retry_at"].is_string(), "{pool}");
+
+    ok(&site.ring, "pool elastic burst --image missing");
+    assert!(site.alert("machine_not_provisioned").await.contains("there is no image named missing"));
+    ok(&site.ring, "pool elastic burst --image good --join-timeout 5m");
+    site.finish_runs(1).await;
+    succeeded(&site.ring, &id).await;
+}
