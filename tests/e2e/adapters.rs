@@ -2,6 +2,7 @@
 
 mod adding;
 mod dialling;
+mod takeover;
 
 use cpi::ids::ContentDigest;
 use e2e::bench::plugins::Programs;

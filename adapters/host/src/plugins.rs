@@ -183,8 +183,8 @@ impl PluginHost {
     }
 
     /// Sends the region's generation to remote plugins, workers and runners, with the addresses of both nodes' plugin
-    /// listeners and the URLs of their runner gateways. The lists are empty without a standby. The generation must never
-    /// decrease, because those programs refuse a lower one than they have seen.
+    /// listeners and the URLs of their runner gateways. The lists are empty without a standby. Those programs refuse a
+    /// lower generation than they have seen, except for 0.
     pub fn announce(&self, generation: u64, plugin_listeners: Vec<String>, gateways: Vec<String>) {
         let mut announcement = lock(&self.to_runners);
         *announcement = Announcement { generation, addresses: gateways };

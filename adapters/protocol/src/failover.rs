@@ -40,8 +40,10 @@ impl KnownNodes {
     }
 
     /// Takes over an announcement, and returns whether it differs from the previous one.
+    ///
+    /// Generation 0 is always accepted: it comes from a node that has no standby, as after a restore from a backup.
     pub fn accept(&mut self, mut announcement: Announcement) -> Result<bool, OldGeneration> {
-        if announcement.generation < self.latest.generation {
+        if (1..self.latest.generation).contains(&announcement.generation) {
             return Err(OldGeneration { announced: announcement.generation, seen: self.latest.generation });
         }
         announcement.addresses.truncate(ADDRESSES_MAX);
@@ -134,6 +136,14 @@ mod tests {
         assert_eq!(nodes.accept(announcement(2, &["a", "b"])), Ok(false));
         assert_eq!(nodes.accept(announcement(1, &["c"])), Err(OldGeneration { announced: 1, seen: 2 }));
         assert_eq!(nodes.addresses(), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_restored_node_starts_the_generations_again() {
+        let mut nodes = KnownNodes::new(texts(&["a"]));
+        for generation in [5, 0, 1] {
+            assert_eq!(nodes.accept(announcement(generation, &[])), Ok(true));
+        }
     }
 
     #[test]
