@@ -16,8 +16,9 @@ LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contr
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
+	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/helm/run.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/chat
+LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/chat tests/helm
 # A stage uses all cores, not a share of make's job slots.
 TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json
@@ -72,6 +73,15 @@ package: setup ## a .deb, an RPM and a tarball for glibc 2.28, in dist/ (options
 	@scripts/setup.sh package
 	@CARGO="$(CARGO)" scripts/package.sh
 
+.PHONY: image test-helm
+image: ## an OCI image for the Helm chart, in dist/, without a daemon (options: scripts/image.sh)
+	@scripts/setup.sh image
+	@$(if $(PROGRAMS),,scripts/rocksdb.sh &&) CARGO="$(CARGO)" scripts/image.sh
+
+test-helm: $(if $(PROGRAMS),,build) ## install the Helm chart against a real API server, and run its pods with podman (needs root and conda)
+	@scripts/setup.sh helm
+	@tests/helm/run.sh
+
 ring: setup ## five regions on this machine, three tasks placed across them, and one on a work order (DELAY=0, KEEP=0, DATA=dir)
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
@@ -112,10 +122,11 @@ check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	@scripts/setup.sh lint
 	$(CARGO) fmt --all --check
 	shellcheck $(LINTED_SCRIPTS)
+	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff format --check --no-cache $(LINTED_PYTHON) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples \
-		&& $$tools/mypy --strict --cache-dir=/dev/null scripts/api/check.py
+		&& $$tools/mypy --strict --cache-dir=/dev/null scripts/api/check.py tests/helm
 	cd portal && npm run typecheck && npm run lint
 	$(TIMED) "clippy" $(CARGO) clippy --workspace --all-targets -- -D warnings
 	@$(TIMED) "rustdoc and the API check" $(MAKE) --no-print-directory api-check

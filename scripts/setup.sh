@@ -3,7 +3,7 @@
 # why it is needed, and installs it where that is allowed: with apt, or for building and packaging also with dnf.
 #
 #   scripts/setup.sh          install what is missing
-#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `package` and `host`
+#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `package`, `image`, `helm` and `host`
 #   scripts/setup.sh --check  only say what is missing; exit code 1 if anything is
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -66,6 +66,15 @@ esac
 case ${1:-} in
   package | host) want binutils "strips and checks the programs"  command -v readelf
                   [[ ${FORMATS:-rpm} != *rpm* ]] || want rpm "builds the RPM" command -v rpmbuild ;;
+esac
+case ${1:-} in
+  image | helm) want binutils "strips the programs"               command -v strip
+                want busybox-static "the image's shell"           command -v busybox
+                want curl "the image's client of the Kubernetes API" command -v curl
+                want ca-certificates "the image's authorities"    test -d /usr/share/ca-certificates/mozilla ;;&
+  helm)         want podman "runs the pods"                       command -v podman
+                want runc "podman needs a runtime"                command -v runc
+                want python3 "the trial"                          command -v python3 ;;
 esac
 case ${1:-} in
   test | soak) want nftables "the firewalls of runs and tests"     test -x /usr/sbin/nft

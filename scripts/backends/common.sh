@@ -12,7 +12,7 @@ name=$(basename "$0" .sh)
 CACHE=${CAUSEWAY_BACKENDS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway/backends}
 STATE=$CACHE/$name
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}
-BIN=$CARGO_TARGET_DIR/debug
+BIN=${PROGRAMS:-$CARGO_TARGET_DIR/debug}
 # One file per backend, in the format of adapters/host/src/conformance/results.rs.
 RESULTS=${CAUSEWAY_RESULTS_DIR:-$CARGO_TARGET_DIR/backends}
 export CAUSEWAY_RESULTS_DIR=$RESULTS
