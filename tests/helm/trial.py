@@ -134,7 +134,7 @@ def main() -> None:
         submit(first, f"short-{number}", "true")
     until("short tasks succeed", lambda: all(is_in_state(first, f"short-{n}", "succeeded") for n in range(4)))
     until("a long task runs", lambda: is_in_state(first, "long", "running"))
-    answers = [one["answers"] for one in cli(first, "adapter", "show", "cluster")["plugin"]["instances"]]
+    answers = [one["answers"] for one in cli(first, "adapter", "show", "cluster")["plugin"]["processes"]]
     assert len(answers) == 2 and min(answers) > 0, answers
     plugins.pop().kill()
 
