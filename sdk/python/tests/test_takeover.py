@@ -5,7 +5,7 @@ import time
 import httpx
 import pytest
 
-from causeway import Client
+from causeway import Client, Task
 
 TASK = {"id": "t", "name": "t", "state": "running"}
 LOG = 'event: log\nid: 1\ndata: {"stream": "stdout", "base64": "%s"}\n\n'
@@ -84,3 +84,19 @@ def test_a_write_is_repeated_under_the_same_idempotency_key(region):
 def test_following_continues_at_the_standby(region):
     client = region.client()
     assert "".join(client.follow(client.get("t"))) == "ab"
+
+
+def test_a_stream_learns_of_a_standby_that_is_added_later(region, monkeypatch):
+    client, clock = region.client(), [0.0]
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+
+    def stream():
+        clock[0] += 60
+        yield (LOG % "YQ==").encode()
+        region.take_over()
+
+    def respond(request):
+        return region.respond(request) if clock[0] else httpx.Response(200, content=stream())
+
+    client._connection.http._transport = httpx.MockTransport(respond)
+    assert "".join(client.follow(Task.parse(TASK))) == "ab"

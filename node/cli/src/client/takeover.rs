@@ -29,6 +29,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Interval between probes while a request or stream is open. A lost machine does not close its connections.
 const WATCH_EVERY: Duration = Duration::from_secs(3);
+/// That interval without a standby. The probes then notice one that is added meanwhile.
+const LEARN_EVERY: Duration = Duration::from_secs(15);
 const URLS_MAX: usize = 8;
 /// These are about the node that the user selected, whatever its role.
 const NODE_PATHS: [&str; 5] = ["/readyz", "/version", "/metrics", "/v1/standby", "/v1/standby:promote"];
@@ -137,7 +139,12 @@ impl Client {
             })?;
         }
         let response = tokio::select! {
-            response = self.transmit(request) => response?,
+            response = self.transmit(request) => response.map_err(|mut unanswered| {
+                if let CliError::Connect { addr, .. } = &mut unanswered.error {
+                    url.clone_into(addr);
+                }
+                unanswered
+            })?,
             error = self.replaced(url) => return Err(Unanswered { error, was_sent: true }),
         };
         self.learn(url, &response);
@@ -222,6 +229,9 @@ impl Client {
         } else {
             Role::Unknown
         };
+        if role == Role::Active {
+            self.learn(url, &response);
+        }
         // A connection is reused only once its response has been read.
         let _ = response.bytes().await;
         role
@@ -230,10 +240,7 @@ impl Client {
     /// Completes once the node at `url` has stopped responding and another one is active.
     async fn replaced(&self, url: &str) -> CliError {
         loop {
-            if !self.nodes.has_standby() {
-                return std::future::pending().await;
-            }
-            sleep(WATCH_EVERY).await;
+            sleep(if self.nodes.has_standby() { WATCH_EVERY } else { LEARN_EVERY }).await;
             if self.probe(url).await == Role::Unknown
                 && let Ok(successor) = self.search(Some(url)).await
             {

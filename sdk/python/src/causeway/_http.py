@@ -185,6 +185,7 @@ class Connection:
                         if "id" in fields:
                             headers["Last-Event-ID"] = fields["id"]
                         fields, outage = {}, Outage()
+                        self.nodes.refresh(self.http)
                 time.sleep(0.5)
             except CausewayError as error:
                 time.sleep(outage.pause(error))

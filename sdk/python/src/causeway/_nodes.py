@@ -17,7 +17,13 @@ LOOPBACK = ("127.0.0.1", "localhost", "::1")
 # How long to wait if neither node responds. In a planned switch, both ports can be closed for a moment.
 SWITCH_SECONDS = 3.0
 PROBE_SECONDS = 4.0
+LEARN_SECONDS = 15.0
 URLS_MAX = 8
+
+
+def _liveness(url: str) -> httpx.Request:
+    """A request without credentials."""
+    return httpx.Request("GET", f"{url}/livez", extensions={"timeout": httpx.Timeout(PROBE_SECONDS).as_dict()})
 
 
 class Nodes:
@@ -27,6 +33,7 @@ class Nodes:
         self.selected = str(selected).rstrip("/")
         self.urls: list[str] = []
         self._active: str | None = None
+        self._learned_at = time.monotonic()
         self._file: Path | None = None
         # Without the file, a program begins with the selected node alone.
         with suppress(OSError, RuntimeError, ValueError):
@@ -36,6 +43,7 @@ class Nodes:
 
     def learn(self, url: str, response: httpx.Response) -> None:
         """Takes the addresses from a response of the node at `url`."""
+        self._learned_at = time.monotonic()
         if (listed := response.headers.get(ADDRESSES_HEADER)) is not None:
             urls = [one for one in (one.strip().rstrip("/") for one in listed.split(",")) if self._is_usable(one)]
         # An error may come from a proxy. If the selected node was removed, the other one is still needed.
@@ -64,6 +72,13 @@ class Nodes:
                 draft.write("\n".join(self.urls))
             os.replace(draft.name, self._file)
 
+    def refresh(self, http: httpx.Client) -> None:
+        """Notices a standby that is added while a stream is open. Call this often."""
+        if not self.urls and time.monotonic() > self._learned_at + LEARN_SECONDS:
+            self._learned_at = time.monotonic()
+            with suppress(httpx.HTTPError):
+                self.learn(self.selected, http.send(_liveness(self.selected)))
+
     def lost(self) -> None:
         """Makes the next request search for the active node."""
         self._active = None
@@ -91,13 +106,12 @@ class Nodes:
         return self.selected
 
     def _probe(self, http: httpx.Client, url: str, roles: "queue.SimpleQueue[tuple[str, str]]") -> None:
-        """Reports the role of the node at `url`. Sends no credentials."""
+        """Reports the role of the node at `url`."""
         role = "unknown"
         # A probe may outlive its client, whose closing raises RuntimeError here.
         try:
             with suppress(httpx.HTTPError, httpx.InvalidURL, RuntimeError):
-                timeout = httpx.Timeout(PROBE_SECONDS).as_dict()
-                response = http.send(httpx.Request("GET", f"{url}/livez", extensions={"timeout": timeout}))
+                response = http.send(_liveness(url))
                 # Without TLS, any program may have taken a remembered port.
                 is_ours = url == self.selected or url.startswith("https://") or ADDRESSES_HEADER in response.headers
                 if STANDBY_HEADER in response.headers:
