@@ -205,7 +205,7 @@ impl Adapter for PluginAdapter {
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         if let Some((gateway, _)) = self.gateway_view(&key) {
-            return Ok(gateway.checkpoint(&key, after));
+            return gateway.whole_checkpoint(key, after).await;
         }
         self.plugin_checkpoint(key, after).await
     }

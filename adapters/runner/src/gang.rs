@@ -1,12 +1,15 @@
 //! Gang scheduling at the gateway: a run on several servers has one runner, or rank, on each.
 //!
 //! Ranks receive their orders only after all have connected, so the command runs everywhere or nowhere. The run ends
-//! when the first rank fails or the last one finishes. Outputs come from rank 0, and logs are concatenated. Runs on one
+//! when the first rank fails or the last one finishes; after a failure, the others first save their checkpoints.
+//! Outputs come from rank 0, and logs are concatenated. Runs on one
 //! server bypass this module.
 
 use crate::proto;
 use adapter_contract::contract::RunEnd;
 use adapter_contract::gang::combine;
+use adapter_files::checkpoint::gang::GangProgress;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// The gateway's state for one rank.
@@ -31,6 +34,7 @@ pub(super) struct Gang {
     pub begun: bool,
     /// Rank 0's address, for the other ranks; empty if it sent none.
     pub address: String,
+    pub checkpoints: Arc<Mutex<GangProgress>>,
     /// When the first rank connected.
     since: Option<Instant>,
 }
@@ -103,6 +107,11 @@ impl Gang {
     pub fn ended(&mut self, rank: u32, end: RunEnd) -> Option<RunEnd> {
         self.ranks.get_mut(rank as usize)?.end = Some(end);
         self.whole()
+    }
+
+    /// Whether a connected rank has yet to end.
+    pub fn has_running_rank(&self) -> bool {
+        self.ranks.iter().any(|one| one.attended.is_some() && one.end.is_none())
     }
 
     /// Discards a rank's result after the run's result failed to persist.

@@ -122,6 +122,8 @@ impl RunnerGateway {
             let service = proto::run_desk_server::RunDeskServer::new(GatewayService(Arc::clone(&inner)))
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            let ranks = crate::rank_checkpoints::RanksService(Arc::clone(&inner));
+            let routes = routes.add_service(proto::run_ranks_server::RunRanksServer::new(ranks));
             let usage = crate::usage::UsageService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_usage_server::RunUsageServer::new(usage));
             let failover = crate::announce::FailoverService(Arc::clone(&inner));

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
+const SAVING_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 pub(super) struct Inner {
     pub config: GatewayConfig,
     pub secret: Vec<u8>,
@@ -56,10 +58,11 @@ impl Inner {
     pub fn end(&self, key: &RunKey, end: RunEnd) -> io::Result<()> {
         let Some(writing) = self.writing(key) else { return Ok(()) };
         let _one = lock(&writing);
-        match lock(&self.runs).get(key) {
-            Some(run) if !matches!(run.state, RunState::Ended(_)) => {}
+        let end = match lock(&self.runs).get(key) {
+            // A rank's failure is the cause of whatever happened while the others were saving.
+            Some(run) if !matches!(run.state, RunState::Ended(_)) => run.gang.whole().unwrap_or(end),
             _ => return Ok(()),
-        }
+        };
         self.folder(key).write_end(&end)?;
         let mut runs = lock(&self.runs);
         let Some(run) = runs.get_mut(key) else { return Ok(()) };
@@ -71,20 +74,48 @@ impl Inner {
         Ok(())
     }
 
-    /// Records a rank's result. A gang ends when a rank fails or the last one finishes.
-    pub fn end_rank(&self, key: &RunKey, rank: u32, end: RunEnd) -> io::Result<()> {
+    /// Records a rank's result. A gang ends when a rank fails or the last one finishes. With `saving_ms`, a failure
+    /// instead stops the others with that grace period; call [`Self::end_after_saving`] then.
+    pub fn end_rank(&self, key: &RunKey, rank: u32, end: RunEnd, saving_ms: Option<u64>) -> io::Result<()> {
         if lock(&self.runs).get(key).is_none_or(|run| run.gang.is_one()) {
             return self.end(key, end);
         }
         self.folder(key).rank(rank).write_rank_end(&end)?;
         let whole = lock(&self.runs).get_mut(key).and_then(|run| run.gang.ended(rank, end));
         let Some(whole) = whole else { return Ok(()) };
+        if let Some(grace_ms) = saving_ms
+            && let Some(run) = lock(&self.runs).get_mut(key).filter(|run| run.gang.has_running_rank())
+        {
+            run.cancel.get_or_insert(grace_ms);
+            run.control.send_modify(|count| *count += 1);
+            return Ok(());
+        }
         self.end(key, whole).inspect_err(|_| {
             // The runner will reconnect and report it again.
             if let Some(run) = lock(&self.runs).get_mut(key) {
                 run.gang.reopen(rank);
             }
         })
+    }
+
+    /// If a rank has failed, waits up to `within` for the others to end or disconnect, and then ends the run. The failed
+    /// rank's runner must not exit before, because the platform would then kill the others.
+    pub async fn end_after_saving(self: Arc<Self>, key: RunKey, within: Duration) -> io::Result<()> {
+        let began = Instant::now();
+        let whole = loop {
+            let (whole, is_saving) = match lock(&self.runs).get(&key) {
+                Some(run) if !matches!(run.state, RunState::Ended(_)) => {
+                    (run.gang.whole(), run.gang.has_running_rank())
+                }
+                _ => return Ok(()),
+            };
+            let Some(whole) = whole else { return Ok(()) };
+            if !is_saving || began.elapsed() >= within {
+                break whole;
+            }
+            let _ = tokio::time::timeout(SAVING_POLL_INTERVAL, self.moved.notified()).await;
+        };
+        tokio::task::spawn_blocking(move || self.end(&key, whole)).await.unwrap_or_else(|error| Err(error.into()))
     }
 
     /// Whether the ranks of a run may begin; `None` if the run has ended or was removed.

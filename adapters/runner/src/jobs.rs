@@ -108,7 +108,8 @@ impl RunnerGateway {
         self.inner.folder(key).record().ok().map(|record| record.options)
     }
 
-    /// The run's latest checkpoint, if its sequence number is greater than `after`. Reads a small file.
+    /// The latest checkpoint of the run, or of its rank 0, if its sequence number is greater than `after`. Reads a small
+    /// file.
     pub fn checkpoint(&self, key: &RunKey, after: u64) -> Option<CheckpointFound> {
         crate::checkpoints::latest(&self.inner.folder(key)).filter(|found| found.sequence > after)
     }

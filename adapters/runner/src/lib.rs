@@ -24,6 +24,7 @@ mod inner;
 mod jobs;
 mod logs;
 pub mod program;
+mod rank_checkpoints;
 mod record;
 mod routes;
 mod run;

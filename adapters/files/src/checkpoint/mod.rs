@@ -9,6 +9,7 @@
 mod baseline;
 mod damage;
 mod formats;
+pub mod gang;
 mod monitor;
 mod restore;
 mod schedule;

@@ -93,7 +93,9 @@ impl Connection {
             adapter_contract::gang::connect(&mut record.request, &addresses, &key);
         }
         if self.hello.rank > 0 {
-            (record.options.uploads, record.options.checkpoint) = (Vec::new(), None);
+            record.options.uploads.clear();
+            // A runner of an earlier release would also save the files that other ranks have since replaced.
+            record.options.checkpoint.take_if(|_| !JobFeatures(self.hello.job_features).contains(JobFeatures::RANKS));
         }
         if record.has_secrets && !self.hello.has_order {
             let Some(secrets) = self.secrets(&mut attachment).await? else {

@@ -8,10 +8,15 @@ use crate::{PIECE_BYTES_MAX, proto};
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_files::log::Part;
+use adapter_protocol::wire::sending_ms;
 use cpi::reason::Reason;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
+
+/// The least grace period of a gang's other ranks after one has failed, in which they can save a checkpoint.
+const SAVING_MS: u64 = 30_000;
 
 /// The files of one rank of a run.
 pub(super) struct RankStorage {
@@ -91,10 +96,15 @@ impl RankStorage {
     pub async fn keep_end(&self, record: &GatewayRecord, end: proto::End) -> Result<(), Status> {
         let (gateway, record, folder) = (Arc::clone(&self.gateway), record.clone(), self.folder());
         let (key, rank) = (self.key, self.rank);
+        let saving_ms = record.options.checkpoint.as_ref().map(|_| record.options.grace_ms.unwrap_or(0).max(SAVING_MS));
+        let sending_ms = sending_ms(record.request.need.storage_bytes).saturating_add(gateway.config.linger_ms);
         let keep = move || {
             let end = super::result::verify(end, &record, &folder)?;
-            gateway.end_rank(&key, rank, end).map_err(|error| disk_failure(&key, &error))
+            gateway.end_rank(&key, rank, end, saving_ms).map_err(|error| disk_failure(&key, &error))
         };
-        blocking(keep).await?
+        blocking(keep).await??;
+        let Some(saving_ms) = saving_ms else { return Ok(()) };
+        let within = Duration::from_millis(saving_ms.saturating_add(sending_ms));
+        Arc::clone(&self.gateway).end_after_saving(key, within).await.map_err(|error| disk_failure(&key, &error))
     }
 }

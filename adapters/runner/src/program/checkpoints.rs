@@ -2,9 +2,11 @@
 
 use super::processes::pids;
 use crate::{PIECE_BYTES_MAX, proto};
+use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor};
+use adapter_files::ranks::Rank;
 use nix::sys::signal::Signal;
 use proto::runner_says::Says as ToGateway;
 use sha2::Digest as _;
@@ -26,22 +28,25 @@ pub(super) struct Saver {
     step: Option<JoinHandle<Option<Attempt>>>,
     next: Option<Attempt>,
     has_stopped: bool,
+    is_rank: bool,
 }
 
 /// The state after a step.
 pub(super) struct SaverReport {
     pub latest: Option<CheckpointFound>,
+    pub rank: Option<RankCheckpoint>,
     /// Why something was not saved.
     pub warning: Option<String>,
 }
 
 impl Saver {
     /// Call this just before the command starts in the subfolder `work` of `folder`.
-    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64) -> Option<Self> {
+    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64, rank: Option<u32>) -> Option<Self> {
         let checkpoints = Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, bytes_max);
+        let (checkpoints, is_rank) = (checkpoints.of_rank(rank.map(Rank::begin)), rank.is_some());
         let monitor = Monitor::new(checkpoints, checkpoint::restored_folder(options).is_some(), 0);
         let (folder, monitor) = (folder.to_owned(), Arc::new(Mutex::new(monitor)));
-        Some(Self { folder, monitor, began: Instant::now(), step: None, next: None, has_stopped: false })
+        Some(Self { folder, monitor, began: Instant::now(), step: None, next: None, has_stopped: false, is_rank })
     }
 
     /// The time of the next step, unless one is in progress.
@@ -80,7 +85,8 @@ impl Saver {
     }
 
     fn report(&self, warning: Option<String>) -> SaverReport {
-        SaverReport { latest: checkpoint::latest(&self.folder).ok().flatten(), warning }
+        let rank = self.is_rank.then(|| checkpoint::of_rank(&self.folder).ok()).flatten();
+        SaverReport { latest: checkpoint::latest(&self.folder).ok().flatten(), rank, warning }
     }
 
     /// Call this before asking the command to end, and before killing what it has left behind.

@@ -4,6 +4,7 @@ use super::Setting;
 use super::checkpoints::Outgoing;
 use super::dial::{self, CONNECT_WITHIN};
 use super::job::{Job, JobControl, JobState};
+use super::rank_report::RankReports;
 use super::spool::{Spool, read_piece};
 use super::transfers::{Progress, Transfer, input_path};
 use crate::jobs::RUNNER_FEATURES;
@@ -12,6 +13,7 @@ use adapter_builtin::local::folder::is_inside;
 use adapter_contract::job::RunOptions;
 use adapter_files::log::Part;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
 use proto::desk_says::Says as FromGateway;
 use proto::runner_says::Says as ToGateway;
 use sha2::Digest as _;
@@ -109,6 +111,7 @@ async fn serve(
         checkpoint_kept: welcome.checkpoint_kept,
         keeps_tail: welcome.index_kept.is_some(),
         reported: None,
+        rank_reports: RankReports::default(),
     };
     session.resume(welcome, preparation, job).await.map_err(|why| Lost { why, spoke: true })
 }
@@ -135,7 +138,7 @@ async fn open(
         ranks: true,
         rank: setting.rank.unwrap_or(0),
         address,
-        job_features: RUNNER_FEATURES.0,
+        job_features: RUNNER_FEATURES.with(JobFeatures::RANKS).0,
         has_order,
     };
     let first = proto::RunnerSays { says: Some(ToGateway::Hello(hello)) };
@@ -201,6 +204,7 @@ struct Session<'a> {
     /// Sequence numbers of the last checkpoint that was sent in full, and of the last that the gateway confirmed.
     checkpoint_sent: u64,
     checkpoint_kept: u64,
+    rank_reports: RankReports,
 }
 
 impl Session<'_> {
@@ -242,7 +246,12 @@ impl Session<'_> {
             self.send_logs(job).await?;
             let ended = job.end();
             // Read after the result, which follows the last checkpoint.
+            let rank = *job.rank_checkpoint.borrow();
             let is_saved = self.start_checkpoint(job)?;
+            if let Some(mut state) = rank {
+                state.has_ended = ended.is_some();
+                self.rank_reports.update(self.setting, state, self.checkpoint_kept).await?;
+            }
             if let Some(ended) = &ended
                 && is_saved
                 && job.logs.iter().flat_map(Spool::lengths).zip(self.sent).all(|(length, sent)| length <= sent)

@@ -10,6 +10,7 @@ mod memory;
 mod outputs;
 mod processes;
 mod proxy;
+mod rank_report;
 mod spool;
 mod transfers;
 mod tunnel;

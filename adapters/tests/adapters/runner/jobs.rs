@@ -169,6 +169,41 @@ async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
     assert!(gateway.checkpoint(&asked.key, 0).is_some_and(|found| found.size_bytes > 900_000));
 }
 
+/// Each rank saves a shard at its start, and again when it is stopped. Rank 1 saves and fails once the file `fail` exists.
+#[tokio::test]
+async fn a_gangs_checkpoint_has_the_shards_of_all_ranks() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let script = format!(
+        "r=$CAUSEWAY_RANK; last() {{ sleep 0.3; echo last $r > state/shard-$r; exit 5; }}; trap last TERM; \
+        mkdir state; echo first $r > state/shard-$r; until [ -e {}/fail -a $r = 1 ]; do sleep 0.05; done; last",
+        dir.path().display()
+    );
+    let (asked, mut options) = (super::gang(&script), RunOptions::default());
+    options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 1_000 });
+    gateway.accept_job(OWNER, &asked, &options).unwrap();
+    let _ranks = [0, 1].map(|rank| super::start_rank(&gateway, &asked.key, dir.path(), rank));
+    let shards = |found: &adapter_contract::job::CheckpointFound| {
+        let unpacked = std::process::Command::new("tar").arg("-xOf").arg(&found.source).output().unwrap();
+        String::from_utf8(unpacked.stdout).unwrap()
+    };
+    let both = async {
+        loop {
+            match gateway.whole_checkpoint(asked.key, 0).await.unwrap() {
+                Some(found) if shards(&found) == "first 0\nfirst 1\n" => break found,
+                _ => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
+            }
+        }
+    };
+    let first = tokio::time::timeout(std::time::Duration::from_secs(60), both).await.unwrap();
+
+    std::fs::write(dir.path().join("fail"), "").unwrap();
+    let end = end(&gateway, &asked.key).await;
+    assert!(end.exit_code == Some(5) && end.reason.as_ref().unwrap().detail.starts_with("rank 1: "), "{end:?}");
+    let last = gateway.whole_checkpoint(asked.key, first.sequence).await.unwrap().unwrap();
+    assert_eq!(shards(&last), "last 0\nlast 1\n");
+}
+
 #[tokio::test]
 async fn a_missing_checkpoint_is_reported_and_a_torn_one_is_not_sent() {
     let dir = tempfile::tempdir().unwrap();

@@ -131,7 +131,8 @@ impl Adapter for Manual {
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
-        Ok(self.gateway_of(&key).and_then(|gateway| gateway.checkpoint(&key, after)))
+        let Some(gateway) = self.gateway_of(&key) else { return Ok(None) };
+        gateway.whole_checkpoint(key, after).await
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {

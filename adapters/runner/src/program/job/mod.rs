@@ -11,6 +11,7 @@ use super::Setting;
 use super::checkpoints::Saver;
 use super::spool::Spool;
 use crate::proto;
+use adapter_contract::gang::{RANKS_VARIABLE, RankCheckpoint};
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use cpi::reason::{Reason, ReasonCode};
@@ -46,6 +47,8 @@ pub(super) struct Job {
     /// `None` if the command did not start.
     pub logs: Option<Spool>,
     pub checkpoint: watch::Receiver<Option<CheckpointFound>>,
+    /// The state of its checkpoints, if it is a rank that has any.
+    pub rank_checkpoint: watch::Receiver<Option<RankCheckpoint>>,
     /// Incremented whenever there is something new to report to the gateway.
     pub changed: watch::Receiver<u64>,
     state_rx: watch::Receiver<JobState>,
@@ -62,7 +65,8 @@ impl Job {
     pub fn start(setting: &Setting, order: proto::Order, options: RunOptions, lease: Option<Duration>) -> Self {
         let (mut job, channels) = Self::new(order);
         let (order, folder) = (&job.order, &setting.folder);
-        let saver = Saver::new(folder, &options, order.output_bytes_max);
+        let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
+        let saver = Saver::new(folder, &options, order.output_bytes_max, rank);
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
                 setting.has_started.set(true);
@@ -95,12 +99,31 @@ impl Job {
         let (changes, changed) = watch::channel(0_u64);
         let (state_tx, state_rx) = watch::channel(JobState::Running);
         let (checkpoint_tx, checkpoint) = watch::channel(None);
+        let (rank_tx, rank_checkpoint) = watch::channel(None);
         let end = Arc::new(Mutex::new(None));
-        let channels =
-            Channels { control_rx, checkpoint_tx, changes: Arc::new(changes), state_tx, end: Arc::clone(&end) };
+        let channels = Channels {
+            control_rx,
+            checkpoint_tx,
+            rank_tx,
+            changes: Arc::new(changes),
+            state_tx,
+            end: Arc::clone(&end),
+        };
         let (started, lease) = (Instant::now(), Cell::default());
         (
-            Self { control_tx, order, logs: None, checkpoint, changed, state_rx, end, watching: None, started, lease },
+            Self {
+                control_tx,
+                order,
+                logs: None,
+                checkpoint,
+                rank_checkpoint,
+                changed,
+                state_rx,
+                end,
+                watching: None,
+                started,
+                lease,
+            },
             channels,
         )
     }
@@ -155,6 +178,7 @@ impl Job {
 struct Channels {
     control_rx: mpsc::UnboundedReceiver<JobControl>,
     checkpoint_tx: watch::Sender<Option<CheckpointFound>>,
+    rank_tx: watch::Sender<Option<RankCheckpoint>>,
     changes: Arc<watch::Sender<u64>>,
     state_tx: watch::Sender<JobState>,
     end: Arc<Mutex<Option<Ended>>>,

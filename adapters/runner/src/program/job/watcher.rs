@@ -233,7 +233,10 @@ impl Watcher {
         }
     }
 
-    fn note_checkpoint(&mut self, SaverReport { latest, warning }: SaverReport) {
+    fn note_checkpoint(&mut self, SaverReport { latest, rank, warning }: SaverReport) {
+        if rank.is_some() && self.channels.rank_tx.send_replace(rank) != rank {
+            self.channels.changes.send_modify(|count| *count += 1);
+        }
         if latest.is_some() && latest != *self.channels.checkpoint_tx.borrow() {
             self.channels.checkpoint_tx.send_replace(latest);
             self.channels.changes.send_modify(|count| *count += 1);

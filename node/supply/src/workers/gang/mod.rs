@@ -41,7 +41,7 @@ pub(super) struct Gang {
     /// Its result once the outputs are combined, which goes on in the background.
     combined: Option<Arc<OnceLock<Option<RunEnd>>>>,
     end: Option<RunEnd>,
-    checkpoints: checkpoints::Progress,
+    checkpoints: adapter_files::checkpoint::gang::GangProgress,
     /// The length of each rank's log, once the run has ended.
     log_lengths: BTreeMap<LogStream, Vec<u64>>,
 }
