@@ -59,6 +59,9 @@ pub struct PricedPool {
     /// The terms on which it sells spot capacity, if it does.
     #[serde(default)]
     pub spot: Option<SpotView>,
+    /// If it is elastic and can start more machines now, how long they usually take to accept work, in seconds.
+    #[serde(default)]
+    pub lead_time_s: Option<u64>,
     /// Whether a tariff overrides its defined prices now. Known only for this region's pools.
     #[serde(default)]
     pub has_tariff: bool,
@@ -77,6 +80,7 @@ impl From<PoolView> for PricedPool {
             unpriced: false,
             require_chips: false,
             spot: None,
+            lead_time_s: None,
             has_tariff: false,
             price_warnings,
         }

@@ -332,7 +332,10 @@ pub(super) fn by_class(pools: &[PricedPool], next_page_token: Option<&str>) -> V
         };
         let condition = match pool.ready_in_s.filter(|_| condition == "open") {
             Some(seconds) => format!("ready in {}", crate::output::age(seconds as i64)),
-            None => condition.to_owned(),
+            None => match priced.lead_time_s.filter(|_| condition == "open") {
+                Some(seconds) => format!("open, grows in {}", crate::output::age(seconds as i64)),
+                None => condition.to_owned(),
+            },
         };
         // A pool that has been down since its node started has no classes, and still needs a row.
         let unknown = (pool.down && pool.classes.is_empty()).then(unknown_class);

@@ -125,7 +125,9 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     ok(ring, "pool elastic burst --from cloud --max 3 --idle 1s --setup setup.sh");
     let is_known = || async {
         let pools = items(&ring.client(1).unwrap().get("/v1/pools", vec![]).await.unwrap_or_default());
-        pools.iter().any(|pool| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0)
+        pools
+            .iter()
+            .any(|pool| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0 && pool["lead_time_s"] == 180)
     };
     until(WAIT_TIMEOUT, is_known).await.unwrap();
 
@@ -146,12 +148,14 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     let operations = items(&site.get("/v1/operations").await);
     assert_eq!(operations.iter().filter(|it| it["verb"] == "provision").count(), 2, "{operations:?}");
 
-    // The next task is told the lead time that was learned, instead of the three minutes that are assumed at first.
+    // Other regions see the lead time that was learned, instead of the three minutes that are assumed at first.
     let lead_ms = site.pool().await["lead_time_ms"].as_u64().unwrap();
     assert!((1_000..60_000).contains(&lead_ms), "{lead_ms}");
-    let id = site.submit(0, "next", 1).await;
-    let has_estimate = || async { ok(ring, &format!("task explain {id} -o json")).contains("new machines take about") };
-    assert!(until(WAIT_TIMEOUT, has_estimate).await.is_ok(), "{}", ok(ring, &format!("task explain {id} -o json")));
+    let is_stated = || async {
+        let pools = items(&ring.client(1).unwrap().get("/v1/pools", vec![]).await.unwrap_or_default());
+        pools.iter().any(|pool| pool["lead_time_s"] == lead_ms.div_ceil(1000))
+    };
+    until(WAIT_TIMEOUT, is_stated).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

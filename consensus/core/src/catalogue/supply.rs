@@ -73,6 +73,8 @@ pub struct PoolTerms {
     pub spot: Option<SpotTerms>,
     /// `None` if neither its prices nor its carbon intensity are expected to change.
     pub outlook: Option<Arc<Outlook>>,
+    /// If it can start more machines now, how long they usually take to accept work, in seconds.
+    pub lead_time_s: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

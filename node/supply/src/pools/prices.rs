@@ -65,6 +65,7 @@ fn with_terms(pool: PoolView, terms: &PoolTerms) -> PricedPool {
         terms.class_prices.iter().map(|(class, price)| (class.to_string(), (*price).into())).collect();
     (priced.egress_gib_micro, priced.spot) = (terms.egress_gib_micro, terms.spot.map(Into::into));
     (priced.unpriced, priced.require_chips) = (terms.is_unpriced, terms.requires_chips);
+    priced.lead_time_s = terms.lead_time_s;
     priced
 }
 

@@ -145,7 +145,13 @@ impl Provider {
         let listed = self.schedules.get(pool).map(|scheduled| scheduled.terms.clone()).unwrap_or_default();
         let spot = listed.spot.or_else(|| self.details.get(pool)?.spot);
         let outlook = self.outlooks.listed.get(pool).cloned();
-        PoolTerms { requires_chips: self.requires_chips(pool), spot, outlook, ..listed }
+        PoolTerms {
+            requires_chips: self.requires_chips(pool),
+            spot,
+            outlook,
+            lead_time_s: self.lead_time_s(pool),
+            ..listed
+        }
     }
 
     /// The terms on which a pool sells spot capacity at `at`, if it does.

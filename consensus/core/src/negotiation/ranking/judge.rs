@@ -366,10 +366,15 @@ pub(crate) fn fit(
             format!("{place}/{} is cordoned", pool.name)
         }));
     }
+    let growth = || {
+        let lead_time_s = region.terms(pool).and_then(|terms| terms.lead_time_s);
+        let in_words = lead_time_s.map(|s| crate::negotiation::amount::elapsed_in_words(s.saturating_mul(1000)));
+        in_words.map(|time| format!("; new machines take about {time} to start")).unwrap_or_default()
+    };
     if way.ranks > 1 && class.servers < way.ranks {
         return Err(refuse(request, Clause::Capacity, ReasonCode::NoCapacityNow, || {
             let (name, servers) = (&class.name, class.servers);
-            format!("{place}/{}/{name} has {servers} servers in service for {} ranks", pool.name, way.ranks)
+            format!("{place}/{}/{name} has {servers} servers in service for {} ranks{}", pool.name, way.ranks, growth())
         }));
     }
     let room = match known {
@@ -390,7 +395,7 @@ pub(crate) fn fit(
         let code = if class.free.fits(&quantity) { ReasonCode::Fragmented } else { ReasonCode::NoCapacityNow };
         return Err(refuse(request, Clause::Capacity, code, || {
             let has = in_words_for(&class.largest_fit, &each);
-            format!("{place}/{}/{} has {has} on its freest server", pool.name, class.name)
+            format!("{place}/{}/{} has {has} on its freest server{}", pool.name, class.name, growth())
         }));
     }
     Ok((quantity, price))

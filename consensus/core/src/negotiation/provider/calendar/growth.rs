@@ -34,6 +34,13 @@ pub struct Growth {
     pub ready_in_ms: Option<u64>,
 }
 
+impl Growth {
+    fn listed_lead_s(&self) -> Option<u64> {
+        let is_growing = self.ready_in_ms.is_some() && (self.headroom > 0 || !self.booting.is_empty());
+        is_growing.then(|| self.lead_ms.div_ceil(1000))
+    }
+}
+
 /// What tasks need of a class that can grow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -82,6 +89,12 @@ impl Provider {
         let classes = Some(&self.calendar.growths.classes).filter(|classes| !classes.is_empty())?;
         let pool = self.capacity.pool(place.0);
         classes.get(&(pool.name.clone(), pool.classes[usize::from(place.1)].name.clone()))
+    }
+
+    /// The lead time that the catalogue states for a pool.
+    pub(in crate::negotiation::provider) fn lead_time_s(&self, pool: &str) -> Option<u64> {
+        let classes = self.calendar.growths.classes.range((pool.to_owned(), String::new())..);
+        classes.take_while(|(key, _)| key.0 == pool).find_map(|(_, growth)| growth.listed_lead_s())
     }
 
     fn booting(&self, place: Place, growth: &Growth) -> usize {
@@ -137,6 +150,8 @@ impl Provider {
             }
             demands.insert(key, demand);
         }
+        let before = self.calendar.growths.classes.values().map(Growth::listed_lead_s);
+        self.changes += u64::from(!before.eq(classes.values().map(Growth::listed_lead_s)));
         self.calendar.growths = Growths { classes, left_out };
         demands
     }
