@@ -5,7 +5,7 @@ mod writes;
 use self::writes::Writes;
 use super::Options;
 use super::links::Links;
-use crate::ring::{Network, RingOptions};
+use crate::ring::{Network, RingOptions, WAIT_TIMEOUT, until};
 use crate::standby::{Api, join, protected};
 use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::{Signal, kill};
@@ -134,6 +134,8 @@ impl Region {
             let what = format!("{fault:?} at the {role} (r{}) for {duration:.1?}", PAIR[victim]);
             println!("{:>5} s  {what}", begin.elapsed().as_secs());
             self.inject(fault, victim, duration).await.with_context(|| what.clone())?;
+            // A takeover or a resynchronisation may still follow from the fault's last moment.
+            sleep(Duration::from_secs(1)).await;
             active = protected(&self.apis).await.with_context(|| format!("after {what}"))?;
             writes.check_one_active()?;
             writes.check_new(&self.apis[active]).await.with_context(|| format!("after {what}"))?;
@@ -166,7 +168,11 @@ impl Region {
             }
             Fault::Isolate => return self.cut(at, &[other, 1, 2], duration).await,
             Fault::CutLink => return self.cut(at, &[other], duration).await,
-            Fault::Switch => return self.apis[victim].promote().await,
+            Fault::Switch => {
+                let api = &self.apis[victim];
+                api.promote().await?;
+                return until(WAIT_TIMEOUT, || async { api.status().await["role"] == "active" }).await;
+            }
         }
         sleep(duration).await;
         nodes[at].start()
