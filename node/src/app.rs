@@ -15,11 +15,13 @@ mod orders;
 mod parts;
 pub mod placement;
 mod run_peers;
+mod standby;
 mod systemd;
 mod tickets;
 
 pub use logging::start_tracing;
 pub use node_storage::folder::{DataFolder, FolderError};
+pub(crate) use parts::version;
 
 use crate::http::Extensions;
 use anyhow::Context as _;
@@ -44,6 +46,7 @@ use node_mesh::{
     StreamClass,
 };
 use node_registry::transport::{MeshTransport, RegistryFrames};
+use node_standby::Standby;
 use node_storage::ballast::Ballast;
 use node_storage::disk::DiskSpace;
 use node_supply::plugins::Plugins;
@@ -89,8 +92,12 @@ pub struct Node {
     /// The mutex only keeps the node `Sync`.
     before_stop: Mutex<Vec<StopHook>>,
     /// Held until the process ends: no second process may open this folder.
-    _folder: DataFolder,
+    _folder: Arc<DataFolder>,
+    standby: Standby,
 }
+
+/// How long requests in flight may take when the other node is about to become active, or has.
+const SWITCH_GRACE: Duration = Duration::from_millis(200);
 
 /// A starting node: what every feature builds on, and what the features before it have added.
 struct App {
@@ -179,18 +186,29 @@ impl LateHandlers {
 impl Node {
     /// Starts all parts in dependency order. The error names the part that failed.
     pub async fn start(config: NodeConfig) -> anyhow::Result<Self> {
-        Self::start_with(config, AddedKeys::default()).await
+        anyhow::ensure!(
+            !Standby::is_paired(&config)?,
+            "this data folder belongs to a pair of nodes; use `causeway node`"
+        );
+        Self::start_with(config, AddedKeys::default(), None).await
     }
 
-    async fn start_with(config: NodeConfig, added_keys: AddedKeys) -> anyhow::Result<Self> {
+    /// A node of a pair has locked its folder and opened its part of the pair before.
+    async fn start_with(
+        config: NodeConfig,
+        added_keys: AddedKeys,
+        paired: Option<(Arc<DataFolder>, Standby)>,
+    ) -> anyhow::Result<Self> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let supervisor = Supervisor::new(stop.clone(), tasks.clone());
-        supervisor.scope(Box::pin(Self::start_supervised(config, added_keys, supervisor.clone(), stop, tasks))).await
+        let start = Self::start_supervised(config, added_keys, paired, supervisor.clone(), stop, tasks);
+        supervisor.scope(Box::pin(start)).await
     }
 
     async fn start_supervised(
         config: NodeConfig,
         added_keys: AddedKeys,
+        paired: Option<(Arc<DataFolder>, Standby)>,
         supervisor: Supervisor,
         stop: CancellationToken,
         tasks: TaskTracker,
@@ -201,12 +219,16 @@ impl Node {
         let first_start = FirstStart::detect(&config.data.dir);
         // If the disk is full, deleting the ballast frees the space needed to start.
         ballast.look();
-        let folder = DataFolder::open(&config.data.dir)?;
+        let (folder, standby) = match paired {
+            Some(paired) => paired,
+            None => open_folder(&config, &added_keys)?,
+        };
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         let mut membership = Membership::load(folder.path())?;
         first_start.prepare(&membership).context("recording the Raft id in the data folder")?;
         let identity = Identity::load(&config.keys_dir())?;
         let records = Records::open(&config.records_dir()).context("opening the node's records")?;
+        standby.attach(&records).context("starting the copy to the standby")?;
         let signer = Signer::open(&identity, membership.federation, records.clone())?;
         let late = LateHandlers::default();
         background::spawn("ballast", ballast.keep(stop.clone()));
@@ -239,6 +261,7 @@ impl Node {
         };
         // If the start fails or is abandoned, the tasks that already run must end.
         let abandoned = app.stop.clone().drop_guard();
+        app.provide(standby.clone());
         features::start(&mut app).await?;
         app.mesh.finish_start();
 
@@ -251,7 +274,9 @@ impl Node {
         let state = AppState::new(region.clone(), region.as_str(), key, config.http.clone(), metrics, services)
             .context("reading the stored responses for idempotency keys")?;
         state.set_extensions(app.extensions);
-        let http = crate::http::serve(state.clone()).await?;
+        let api = node_standby::routes::guard(crate::http::router(state.clone()), standby.clone());
+        let http = node_http::server::serve(state.limits().clone(), api).await?;
+        standby.set_http_address(http.address());
         if let Some(certificate) = http.certificate() {
             machine_metrics::watch_certificate(state.metrics(), certificate.expiry());
         }
@@ -259,7 +284,7 @@ impl Node {
         let addresses = announced(&config, &mesh.listening());
         let ticket_listener = tickets::serve(&config, &state, &tickets, (&http, ca_file.clone()), addresses).await?;
         let service_listener = serve_services(&gateway_listen, gateway, &http)?;
-        let published = publish(&config, &http, &mesh, ca_file)?;
+        let published = publish(&config, &http, mesh.listening(), ca_file)?;
         tracing::info!(
             %region, member = %membership.member, federation = membership.genesis.name, http = http.url(),
             elapsed_ms = began.elapsed().as_millis() as u64, "the node is up"
@@ -279,6 +304,7 @@ impl Node {
             tasks,
             before_stop: Mutex::new(app.before_stop),
             _folder: folder,
+            standby,
         })
     }
 
@@ -289,12 +315,22 @@ impl Node {
 
     /// Stops all parts in reverse order. Runs continue under their supervisors.
     pub async fn stop(self) {
+        let grace = Duration::from_millis(self.config.node.shutdown_grace_ms);
+        self.stop_within(grace).await;
+    }
+
+    /// Stops the region, and makes the standby active.
+    async fn hand_over(self) {
+        let (_folder, standby) = (self._folder.clone(), self.standby.clone());
+        standby.hand_over(self.stop_within(SWITCH_GRACE)).await;
+    }
+
+    async fn stop_within(self, grace: Duration) {
         let began = Instant::now();
         for hook in self.before_stop.into_inner() {
             hook.await;
         }
         drop(self.published);
-        let grace = Duration::from_millis(self.config.node.shutdown_grace_ms);
         let mut stopping = vec![self.http.stop(grace)];
         for listener in [self.ticket_listener, self.service_listener].into_iter().flatten() {
             stopping.push(listener.stop(grace));
@@ -308,6 +344,11 @@ impl Node {
         self.mesh.stop().await;
         tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "the node has stopped");
     }
+}
+
+fn open_folder(config: &NodeConfig, added_keys: &AddedKeys) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
+    let folder = Arc::new(DataFolder::open(&config.data.dir)?);
+    Ok((folder, Standby::open(config, &added_keys.standby, parts::version())?))
 }
 
 /// Starts the listener for services without a model, if one is configured.
@@ -394,7 +435,7 @@ fn announced(config: &NodeConfig, listening: &[String]) -> Vec<String> {
 fn publish(
     config: &NodeConfig,
     http: &HttpServer,
-    mesh: &MeshHandle,
+    mesh: Vec<String>,
     ca_file: Option<PathBuf>,
 ) -> anyhow::Result<Published> {
     let tls_cert = ca_file.as_ref().map(|_| std::path::absolute(&config.http.tls_cert)).transpose()?;
@@ -407,7 +448,7 @@ fn publish(
         api_key_file: std::path::absolute(config.api_key_file())?,
         ca_file,
         tls_cert,
-        mesh: mesh.listening(),
+        mesh,
         data_dir: std::path::absolute(&config.data.dir)?,
         vault: std::path::absolute(vault)?,
         vault_key: std::path::absolute(vault_key)?,
@@ -442,26 +483,82 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<Ended> {
 /// Like [`run`], with the keys that `config` has no field for.
 pub(crate) async fn run_with(config: NodeConfig, added_keys: AddedKeys) -> anyhow::Result<Ended> {
     let mut signals = parts::ShutdownSignals::new()?;
-    let node = tokio::select! {
-        node = systemd::notify_after(Box::pin(Node::start_with(config, added_keys))) => node?,
+    let mut paired = None;
+    if Standby::is_paired(&config)? {
+        let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
+        Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
+        let (folder, standby) = open_folder(&config, &added_keys)?;
+        tokio::select! {
+            active = Box::pin(standby::until_active(&config, &standby)) => active?,
+            signal = signals.stopped_by() => {
+                tracing::info!(signal, "received shutdown signal");
+                standby.leave().await;
+                return Ok(Ended::Told);
+            }
+        }
+        paired = Some((folder, standby));
+    }
+    let standby = paired.as_ref().map(|(_, standby)| standby.clone());
+    let demoted = async {
+        match &standby {
+            Some(standby) => standby.demoted().await,
+            None => std::future::pending().await,
+        }
+    };
+    let started = tokio::select! {
+        node = systemd::notify_after(Box::pin(Node::start_with(config, added_keys, paired))) => node,
+        () = demoted => Err(anyhow::anyhow!("the other node has taken over")),
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");
             return Ok(Ended::Told);
         }
     };
-    let (failed, again) = (node.stop.clone(), node.again.clone());
+    match (started, standby.filter(Standby::is_demoted)) {
+        (Ok(node), _) => run_started(node, signals).await,
+        (Err(_), Some(standby)) => step_down(&standby),
+        (Err(error), None) => Err(error),
+    }
+}
+
+async fn run_started(mut node: Node, mut signals: parts::ShutdownSignals) -> anyhow::Result<Ended> {
+    let (failed, again, standby) = (node.stop.clone(), node.again.clone(), node.standby.clone());
     let signal = tokio::select! {
+        biased;
+        () = standby.demoted() => {
+            // The peers must not hear from this node that the region is stopping.
+            node.before_stop.get_mut().clear();
+            node.stop_within(SWITCH_GRACE).await;
+            return step_down(&standby);
+        }
         signal = signals.stopped_by() => signal,
+        () = standby.switch_requested() => {
+            Box::pin(node.hand_over()).await;
+            return Ok(Ended::Again);
+        }
         () = again.cancelled() => {
-            node.stop().await;
+            standby.stop_region(node.stop()).await;
             return Ok(Ended::Again);
         }
         () = failed.cancelled() => {
-            node.stop().await;
+            standby.stop_region(node.stop()).await;
+            if standby.is_demoted() {
+                return step_down(&standby);
+            }
             anyhow::bail!("the node stopped because a driver failed or its records can no longer be written; acknowledged work is recovered on restart");
         }
     };
     tracing::info!(signal, "received shutdown signal");
-    node.stop().await;
+    if standby.prepare_stop().await {
+        Box::pin(node.hand_over()).await;
+    } else {
+        standby.stop_region(node.stop()).await;
+    }
     Ok(Ended::Told)
+}
+
+/// Restarts the node as the standby, unless its part of the pair has failed.
+fn step_down(standby: &Standby) -> anyhow::Result<Ended> {
+    standby.check()?;
+    tracing::warn!("the other node has taken over; restarting as the standby");
+    Ok(Ended::Again)
 }

@@ -39,7 +39,7 @@ pub struct AuditEntry {
     /// The position in the chain, from 1. Absent in lines that release 0.1.0 wrote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
-    /// For an event of the log: `gap`, `expired`, `restored`, `torn_line` or `upgraded`.
+    /// For an event of the log: `gap`, `expired`, `restored`, `torn_line`, `upgraded`, `standby_joined` or `took_over`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
     /// When the request arrived, RFC 3339 UTC.

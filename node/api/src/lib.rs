@@ -40,6 +40,7 @@ pub mod scheduling;
 pub mod secrets;
 pub mod services;
 pub mod spot;
+pub mod standby;
 pub mod storage;
 pub mod streams;
 pub mod system;

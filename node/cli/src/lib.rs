@@ -58,6 +58,7 @@ pub mod service_key;
 pub mod signin;
 pub mod spot;
 mod spreadsheet;
+pub mod standby;
 pub mod task;
 pub mod terminal;
 #[cfg(test)]

@@ -148,6 +148,8 @@ pub fn request(operation: &str) -> Option<Value> {
         "hosts_exclude" => json!({ "reason": "its fan is being replaced" }),
         "hosts_put_back" | "pools_drain" | "pools_drain_region" | "workers_drain" => json!({}),
         "workers_invite" => json!({ "pool": "workers", "ttl_s": 900 }),
+        "standby_invite" => json!({ "ttl_s": 900 }),
+        "standby_promote" => json!({ "force": false }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
         "pools_set_spot" => json!({ "discount_permille": 600, "notice_ms": 120_000 }),
         "pools_set_elastic" => json!({ "source_pool": "cloud", "max": 8, "idle_s": 600 }),

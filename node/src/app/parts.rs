@@ -42,7 +42,7 @@ pub(super) fn wall() -> Timestamp {
 }
 
 /// This program's version as other members see it. The commit follows a plus sign if the build knows it.
-pub(super) fn version() -> String {
+pub(crate) fn version() -> String {
     match env!("CAUSEWAY_COMMIT") {
         "" | "unknown" => env!("CARGO_PKG_VERSION").to_owned(),
         commit => format!("{}+{commit}", env!("CARGO_PKG_VERSION")),

@@ -16,7 +16,7 @@ pub(super) async fn notify_after<T, E>(mut start: impl Future<Output = Result<T,
     started.inspect(|_| notify())
 }
 
-fn notify() {
+pub(super) fn notify() {
     let Ok(socket) = std::env::var("NOTIFY_SOCKET") else { return };
     let address = match socket.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name),

@@ -76,7 +76,12 @@ pub struct JoinArgs {
 impl NodeArgs {
     /// Loads and validates the configuration.
     pub fn load(&self) -> Result<NodeConfig, CliError> {
-        Ok(ConfigLoader::load(self.config.as_deref(), &self.set)?.config)
+        Ok(self.load_all()?.config)
+    }
+
+    /// Like `load`, with the keys that [`NodeConfig`] has no field for.
+    pub(super) fn load_all(&self) -> Result<LoadedConfig, CliError> {
+        Ok(ConfigLoader::load(self.config.as_deref(), &self.set)?)
     }
 
     /// Like `load`, and refuses a country that is not the city's, because admission fixes it in the registry.
@@ -170,7 +175,7 @@ pub(crate) fn folder(error: FolderError) -> CliError {
 }
 
 /// The dialable addresses known before the node runs. Wildcards and port 0 are announced later, once bound.
-fn announced(config: &NodeConfig) -> Vec<String> {
+pub(crate) fn announced(config: &NodeConfig) -> Vec<String> {
     let known = |address: &&String| {
         !address.contains("/ip4/0.0.0.0/")
             && !address.contains("/ip6/::/")

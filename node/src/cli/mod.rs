@@ -9,10 +9,12 @@ mod daemon;
 mod man;
 mod registry;
 mod setup;
+mod standby;
 #[cfg(test)]
 mod tests;
 
 pub use crate::compat::cli::*;
+pub(crate) use daemon::announced;
 
 use clap::{Parser, Subcommand};
 use node_cli::drain::WithDeadline;
@@ -138,6 +140,9 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restores a node from a backup, into an empty data folder.
     Restore(backup::RestoreArgs),
+    /// A second node that takes over if this one fails: invite, join, status, promote, remove.
+    #[command(subcommand)]
+    Standby(standby::StandbyCommand),
     /// The node's configuration.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -198,6 +203,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Backup(arguments) => block_on(backup::backup(arguments, context)),
         Command::Restore(arguments) if arguments.status => block_on(backup::status(context)),
         Command::Restore(arguments) => backup::restore(&arguments, context),
+        Command::Standby(command) => standby::run(command, context),
         Command::Config(command) => config::run(command, context),
         Command::Vault(command) => vault::run(command, context),
         Command::Completion(arguments) => completion::run(&arguments),

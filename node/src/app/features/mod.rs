@@ -36,6 +36,7 @@ features! {
     federation::key_rotation,
     restore::tasks,
     work::placement => node_tasks::routes::router,
+    super::standby::announce,
     supply::hosts,
     work::secrets_and_checkpoints => node_secrets::routes::router,
     work::artifacts => node_artifacts::routes::router,
@@ -69,6 +70,7 @@ features! {
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
     restore::accounts,
+    super::standby::feature => node_standby::routes::router,
     operator::health => node_http::system::router,
     operator::portal => node_http::watch::router,
 }

@@ -304,6 +304,9 @@ const REPEATABLE: &[&str] = &[
     "/v1/project-invitations:inspect",
     "/v1/project-invitations:register",
     "/v1/workers:invite",
+    "/v1/standby:invite",
+    // The node that would replay the response is no longer the active one.
+    "/v1/standby:promote",
     "/v1/sso/device",
     "/v1/sso/device:poll",
     "/v1/members/{member}/approve",

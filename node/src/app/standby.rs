@@ -1,0 +1,136 @@
+//! The node's life as one of a pair: waiting as the standby, and connecting the running region to the pair.
+
+use super::{App, announced, parts, publish, shown_certificate};
+use anyhow::Context as _;
+use async_trait::async_trait;
+use consensus_core::negotiation::LeasePhase;
+use futures::FutureExt as _;
+use node_alerts::{Alerts, Fault};
+use node_api::system::Check;
+use node_config::NodeConfig;
+use node_http::state::ReadinessCheck;
+use node_standby::{Region, Standby};
+use node_telemetry::background;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// An active node usually hears from its standby within this time after a restart.
+const SERVE_AFTER: Duration = Duration::from_millis(500);
+const ALERT_PERIOD: Duration = Duration::from_secs(2);
+
+/// Serves the standby's API until the region may start here.
+pub(super) async fn until_active(config: &NodeConfig, standby: &Standby) -> anyhow::Result<()> {
+    let addresses = crate::cli::announced(config);
+    let mut active = Box::pin(standby.until_active(addresses));
+    if !standby.is_demoted()
+        && let Ok(outcome) = tokio::time::timeout(SERVE_AFTER, &mut active).await
+    {
+        return Ok(outcome?);
+    }
+    let stop = CancellationToken::new();
+    let _stop_on_drop = stop.clone().drop_guard();
+    let router = node_standby::routes::passive_router(standby.clone());
+    let http = node_http::server::serve(config.http.clone(), router).await?;
+    standby.set_http_address(http.address());
+    let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
+    tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");
+    super::systemd::notify();
+    active.await?;
+    drop(published);
+    http.stop(Duration::from_millis(50)).await;
+    Ok(())
+}
+
+/// Gives the pair what it needs from the region, and starts its tasks once there is a standby.
+pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
+    let (standby, placement) = (app.get::<Standby>()?, app.placement()?);
+    let for_runs = placement.clone();
+    let local_runs = move || {
+        let placement = for_runs.clone();
+        async move {
+            let pools = placement.plugins.backends().pools_of("local");
+            let runs = placement.negotiation.runs().await.unwrap_or_default();
+            runs.iter().filter(|run| run.phase != LeasePhase::Ended && pools.contains(&run.pool)).count()
+        }
+        .boxed()
+    };
+    let ip_of = |address: &String| address.split('/').nth(2)?.parse::<IpAddr>().ok();
+    let listening = app.mesh.listening();
+    let own = listening.iter().filter(|address| !parts::is_loopback(address)).find_map(ip_of);
+    standby.set_region(Region {
+        registry: app.registry.clone(),
+        audit: app.services.audit.clone(),
+        local_runs: Box::new(local_runs),
+        ip: own.or_else(|| announced(&app.config, &listening).iter().find_map(ip_of)),
+        runtime: tokio::runtime::Handle::current(),
+    });
+    node_standby::metrics::watch(&app.metrics, &standby);
+    app.ready_if(Unblocked(standby.clone()));
+
+    let (mut addresses, stop) = (standby.subscribe(), app.stop.clone());
+    let (handle, registry, alerts) = (app.registry.clone(), app.get()?, app.get::<Alerts>()?);
+    let delay = Duration::from_millis(app.config.negotiation.lease_ttl_ms.min(30_000));
+    let follow = async move {
+        addresses.wait_for(|addresses| !addresses.urls.is_empty()).await.map(drop).context("the pair has ended")?;
+        let report = |is_automatic| standby.set_automatic(is_automatic);
+        let witness = node_membership::witness::watch(handle.clone(), registry, report, CancellationToken::new());
+        let alert = async {
+            loop {
+                alerts.observe("standby_lost", (delay, ALERT_PERIOD), ALERT_PERIOD, faults(&standby));
+                background::pause(ALERT_PERIOD).await;
+            }
+        };
+        tokio::select! {
+            () = witness => {}
+            () = standby.clone().copy_registry(handle) => {}
+            () = alert => {}
+        }
+        anyhow::Ok(())
+    };
+    background::spawn("standby", async move { stop.run_until_cancelled(Box::pin(follow)).await.unwrap_or(Ok(())) });
+    Ok(())
+}
+
+/// Sends the generation and both nodes' addresses to workers, runners and remote plugins.
+pub(super) async fn announce(app: &mut App) -> anyhow::Result<()> {
+    let (mut addresses, plugins) = (app.get::<Standby>()?.subscribe(), app.placement()?.plugins.clone());
+    let send = move |known: node_standby::Addresses| {
+        plugins.host().announce(known.generation, known.plugin_listeners, known.gateways);
+    };
+    send(addresses.borrow_and_update().clone());
+    let follow = async move {
+        while addresses.changed().await.is_ok() {
+            let known = addresses.borrow_and_update().clone();
+            send(known);
+        }
+    };
+    background::spawn("standby_addresses", app.stop.clone().run_until_cancelled_owned(follow));
+    Ok(())
+}
+
+fn faults(standby: &Standby) -> Vec<Fault> {
+    let status = standby.status();
+    let Some(peer) = status.peer.filter(|_| !status.in_sync) else { return Vec::new() };
+    let cause = status.last_error.map(|error| format!(": {error:.300}")).unwrap_or_default();
+    let state = status.state.replace('_', " ");
+    let summary = format!("the standby at {} is {state}, so new writes are on one disk only{cause}", peer.address);
+    let next_step = "See `causeway standby status`. Start the standby, or replace it: docs/standby.md.";
+    vec![Fault::new("standby", summary, next_step, Vec::new())]
+}
+
+/// An active node is not ready while it completes no write.
+struct Unblocked(Standby);
+
+#[async_trait]
+impl ReadinessCheck for Unblocked {
+    async fn check(&self) -> Check {
+        let status = self.0.status();
+        let detail = match status.state.as_str() {
+            "none" => "the region has no standby".to_owned(),
+            "blocked" => "writes wait, because neither the standby nor the registry's quorum responds".to_owned(),
+            state => format!("active in generation {}; the standby is {}", status.generation, state.replace('_', " ")),
+        };
+        Check { name: "standby".to_owned(), ok: status.state != "blocked", detail }
+    }
+}
