@@ -87,8 +87,9 @@ def test_following_continues_at_the_standby(region):
 
 
 def test_a_stream_learns_of_a_standby_that_is_added_later(region, monkeypatch):
-    client, clock = region.client(), [0.0]
+    clock = [0.0]
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    client = region.client()
 
     def stream():
         clock[0] += 60
@@ -96,7 +97,11 @@ def test_a_stream_learns_of_a_standby_that_is_added_later(region, monkeypatch):
         region.take_over()
 
     def respond(request):
-        return region.respond(request) if clock[0] else httpx.Response(200, content=stream())
+        if clock[0]:
+            return region.respond(request)
+        if request.url.params.get("follow"):
+            return httpx.Response(200, content=stream())
+        return httpx.Response(200, json={**TASK, "items": []})
 
     client._connection.http._transport = httpx.MockTransport(respond)
     assert "".join(client.follow(Task.parse(TASK))) == "ab"
