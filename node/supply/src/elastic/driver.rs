@@ -52,6 +52,9 @@ impl Elastic {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let (mut ticks, mut driver) = (Ticks::new(PERIOD, &stop), Driver::default());
         while ticks.next().await {
+            if driver.controllers.is_empty() && self.list().is_empty() {
+                stop.run_until_cancelled(self.changed.notified()).await;
+            }
             if let Some(Err(error)) = stop.run_until_cancelled(self.round(&mut driver)).await {
                 tracing::warn!(error = error.detail, "failed to review the elastic pools; will retry");
             }
@@ -60,9 +63,6 @@ impl Elastic {
 
     async fn round(&self, driver: &mut Driver) -> Result<(), ApiError> {
         let mut pools = self.pools.lock().await;
-        if pools.is_empty() && driver.controllers.is_empty() {
-            return Ok(());
-        }
         driver.controllers.retain(|name, _| pools.contains_key(name));
         driver.rounds += 1;
         // In this order: a worker that is drained here, and closed and unused below, cannot get work any more.

@@ -49,6 +49,8 @@ pub struct Elastic {
     pools: tokio::sync::Mutex<BTreeMap<String, Pool>>,
     views: Mutex<BTreeMap<String, ElasticPool>>,
     counters: view::Counters,
+    /// Wakes the driver, which sleeps while there is no pool.
+    changed: tokio::sync::Notify,
 }
 
 /// Tells the workers of the stored pools, so that the negotiator starts with their classes.
@@ -84,8 +86,13 @@ impl Elastic {
         let pools: BTreeMap<String, Pool> = POOLS.rows(&parts.records).collect::<Result<_, _>>()?;
         let views = pools.iter().map(|(name, pool)| (name.clone(), view::of(name, pool, &Default::default())));
         let views = Mutex::new(views.collect());
-        let elastic =
-            Arc::new(Self { parts, pools: tokio::sync::Mutex::new(pools), views, counters: Default::default() });
+        let elastic = Arc::new(Self {
+            parts,
+            pools: tokio::sync::Mutex::new(pools),
+            views,
+            counters: Default::default(),
+            changed: Default::default(),
+        });
         view::register(metrics, &elastic);
         Ok(elastic)
     }
@@ -132,6 +139,7 @@ impl Elastic {
         self.store(name, Some(&pool)).await.map_err(unstored)?;
         let mut view = view::of(name, &pool, &Default::default());
         pools.insert(name.to_owned(), pool);
+        self.changed.notify_one();
         if let Ok(before) = self.get(name) {
             (view.machines, view.waiting_tasks) = (before.machines, before.waiting_tasks);
         }
