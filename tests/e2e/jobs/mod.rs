@@ -25,6 +25,7 @@ mod retries;
 mod secrets;
 mod serving;
 mod sizing;
+mod standby;
 mod storage;
 mod transfers;
 mod usage;

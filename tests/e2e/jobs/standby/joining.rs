@@ -1,0 +1,62 @@
+//! Who may become the standby, and how one is removed or replaced.
+
+use super::{Pair, regions};
+use e2e::ring::WAIT_TIMEOUT;
+use std::net::TcpStream;
+use std::time::Instant;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_admits_one_standby_and_a_removed_one_ends() {
+    let mut pair = Pair::prepare(regions(1), "").await;
+    let (second, config) = (pair.second, pair.config(pair.second));
+    assert!(TcpStream::connect(("127.0.0.1", pair.ports[0].number)).is_err(), "no port is open without a standby");
+    assert!(pair.cli(0, 5, "standby promote").contains("no standby"));
+    pair.cli(0, 3, "standby remove --yes");
+
+    let [replaced, token] = [(); 2].map(|()| pair.cli(0, 0, "standby invite -q").trim().to_owned());
+    let join = |token: &str, flags: &str| format!("standby join {token} --config {config}{flags}");
+    assert!(pair.cli(second, 4, &join(&replaced, "")).contains("refuses the token"));
+    assert!(pair.cli(second, 2, &join(&token[..token.len() - 2], "")).contains("incomplete"));
+    assert!(pair.cli(second, 5, &join(&token, " --set region.name=other")).contains("region.name"));
+    assert!(pair.cli(0, 5, &format!("standby join {token} --config {}", pair.config(0))).contains("empty data folder"));
+    pair.cli(second, 0, &join(&token, ""));
+    pair.ring.nodes[second].start().unwrap();
+    pair.in_sync(0).await;
+    pair.cli(second, 0, &join(&token, ""));
+    pair.cli(second, 4, &join(&token, &format!(" --set data.dir={}", pair.ring.folder().join("third").display())));
+    assert!(pair.cli(0, 5, "standby invite").contains("already has a standby"));
+
+    pair.cli(0, 0, "standby remove --yes");
+    let began = Instant::now();
+    while pair.ring.nodes[second].ended().unwrap().is_none() {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the removed standby still runs");
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    assert!(pair.ring.nodes[second].last_words().contains("was removed"));
+    pair.add_user(0, "alone").await;
+    assert_eq!(pair.api(0).status().await["state"], "none");
+    pair.join(0, second).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_secret_replaces_a_standby_whose_disk_is_lost() {
+    let secrets = tempfile::tempdir().unwrap();
+    let [right, wrong] = ["right", "wrong"].map(|name| {
+        std::fs::write(secrets.path().join(name), name.repeat(8)).unwrap();
+        secrets.path().join(name).display().to_string()
+    });
+    let mut pair = Pair::prepare(regions(1), &format!("secret_file = '{right}'\n")).await;
+    let second = pair.second;
+    let join = format!("standby join --from 127.0.0.1:{} --config {}", pair.ports[0].number, pair.config(second));
+    pair.cli(second, 4, &format!("{join} --set standby.secret_file={wrong}"));
+    for _ in 0..2 {
+        pair.cli(second, 0, &join);
+        pair.ring.nodes[second].start().unwrap();
+        pair.in_sync(0).await;
+        pair.cli(second, 0, &join);
+        let other = format!("{join} --wait 1s --set data.dir={}", pair.ring.folder().join("third").display());
+        assert!(pair.cli(second, 5, &other).contains("running standby"));
+        pair.ring.nodes[second].kill().unwrap();
+        std::fs::remove_dir_all(&pair.ring.nodes[second].data_dir).unwrap();
+    }
+}
