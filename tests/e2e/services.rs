@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 async fn one_node() -> Ring {
-    Ring::start(RingOptions { nodes: 1, backend: "fake", ..RingOptions::default() }).await.expect("starts")
+    let extra = "[standby]\nlisten = '127.0.0.1:0'".to_owned();
+    Ring::start(RingOptions { nodes: 1, backend: "fake", extra, ..RingOptions::default() }).await.expect("starts")
 }
 
 fn id_of(task: &Value) -> String {

@@ -36,7 +36,8 @@ async fn state(admin: &Client) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Schemathesis: run `make schemathesis`"]
 async fn a_viewer_causes_no_server_error_and_changes_nothing() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    let extra = "[standby]\nlisten = '127.0.0.1:0'".to_owned();
+    let ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.unwrap();
     let admin = ring.client(0).unwrap();
     let task = submit(&admin, &shell_task("seen", "echo 1 | tee out", &[]), "seen").await.unwrap();
     let id = task["id"].as_str().unwrap();
