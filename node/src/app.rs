@@ -540,7 +540,7 @@ async fn run_started(mut node: Node, mut signals: parts::ShutdownSignals) -> any
             return Ok(Ended::Again);
         }
         () = failed.cancelled() => {
-            standby.stop_region(node.stop()).await;
+            standby.stop_failed_region(node.stop()).await;
             if standby.is_demoted() {
                 return step_down(&standby);
             }
@@ -550,6 +550,7 @@ async fn run_started(mut node: Node, mut signals: parts::ShutdownSignals) -> any
     tracing::info!(signal, "received shutdown signal");
     if standby.prepare_stop().await {
         Box::pin(node.hand_over()).await;
+        standby.leave().await;
     } else {
         standby.stop_region(node.stop()).await;
     }

@@ -18,6 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
+/// An active node whose disk takes longer for one sync leaves the region to the standby.
+const SYNC_TIME_MAX: Duration = Duration::from_secs(30);
+
 type Outcome = (Request, Result<Record, WitnessError>);
 
 pub(crate) struct Driver {
@@ -189,6 +192,9 @@ impl Driver {
             let mut calls: FuturesUnordered<LocalBoxFuture<'_, Outcome>> = FuturesUnordered::new();
             let mut in_flight: Vec<Request> = Vec::new();
             loop {
+                if self.gate.local_sync_time() > SYNC_TIME_MAX && self.status().automatic {
+                    self.fail("this node's disk does not respond".to_owned());
+                }
                 let due = self.began + Duration::from_millis(self.core().pair.poll_timeout().0);
                 tokio::select! {
                     () = tokio::time::sleep_until(due.into()) => self.drive(|core, now| core.pair.handle_timeout(now)),

@@ -7,7 +7,7 @@ use consensus_store::{Replica, StoreError};
 use std::io;
 use std::path::Path;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A stream that falls this far behind is given up.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
@@ -32,6 +32,8 @@ struct State {
     confirmed: u64,
     /// The files and folders that writers wait for, by ticket.
     flushes: Vec<(u64, String)>,
+    /// When the local sync that is in flight began.
+    syncing_since: Option<Instant>,
 }
 
 /// The work of one round of the stream.
@@ -54,6 +56,7 @@ impl Gate {
             taken: 0,
             confirmed: 0,
             flushes: Vec::new(),
+            syncing_since: None,
         };
         Self { state: Mutex::new(state), requested: Condvar::new(), confirmed: Condvar::new() }
     }
@@ -67,6 +70,11 @@ impl Gate {
         }
         self.requested.notify_all();
         self.confirmed.notify_all();
+    }
+
+    /// How long the records have been syncing their own disk.
+    pub fn local_sync_time(&self) -> Duration {
+        lock(&self.state).syncing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Starts queueing batches. Returns false unless the node is alone.
@@ -155,12 +163,15 @@ impl Replica for Gate {
     fn request(&self) -> u64 {
         let mut state = lock(&self.state);
         state.issued += 1;
+        state.syncing_since = Some(Instant::now());
         self.requested.notify_one();
         state.issued
     }
 
     fn wait(&self, ticket: u64) -> Result<(), StoreError> {
-        let state = self.wait_until(lock(&self.state), |state| state.confirmed >= ticket);
+        let mut state = lock(&self.state);
+        state.syncing_since = None;
+        let state = self.wait_until(state, |state| state.confirmed >= ticket);
         if state.mode == Mode::Standby { Err(StoreError::Stopped) } else { Ok(()) }
     }
 }

@@ -10,7 +10,8 @@ use crate::stored::Stored;
 use crate::stream::send::{self, Report};
 use crate::{join, registry_copy};
 use adapter_contract::sync::lock;
-use consensus_core::pair::{Command, CommandError, Input, Mode, NodeId, State, Timing};
+use consensus_core::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
+use consensus_core::time::Monotonic;
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
 use futures::future::BoxFuture;
@@ -82,6 +83,26 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))
 }
 
+/// A node with unusable records must send no heartbeat: it would keep the other node from taking over, or replace that
+/// node's records with its own.
+fn check_records(config: &NodeConfig, stored: &Stored) -> io::Result<()> {
+    let may_reseed = Pair::new(stored.state.clone(), Timing::default(), Monotonic(0)).may_reseed();
+    if stored.peer.is_none() || may_reseed {
+        return Ok(());
+    }
+    let cause = match config.records_dir() {
+        folder if !folder.exists() => format!("{} is missing", folder.display()),
+        folder => match Records::open(&folder) {
+            Ok(_) => return Ok(()),
+            Err(error) => error.to_string(),
+        },
+    };
+    Err(io::Error::other(format!(
+        "this node's records are unusable: {cause}. If that cannot be repaired, let the other node be the active one, and \
+         join it with an empty data folder"
+    )))
+}
+
 impl Standby {
     /// Whether the data folder belongs to a pair, or did. Its region must then start only after [`Standby::until_active`].
     pub fn is_paired(config: &NodeConfig) -> io::Result<bool> {
@@ -97,12 +118,7 @@ impl Standby {
         if stored.is_removed {
             return Err(io::Error::other(REMOVED));
         }
-        if stored.peer.is_some() && stored.state.is_active() && !config.records_dir().exists() {
-            return Err(io::Error::other(
-                "this node has lost its records, and would erase the standby's. Promote the standby, then join it with an \
-                 empty data folder",
-            ));
-        }
+        check_records(config, &stored)?;
         let has_secret = join::standing_secret(section)?.is_some();
         let must_listen = has_secret || stored.peer.is_some() || stored.valid_invitation().is_some();
         let standby = Self(Arc::new(Inner {

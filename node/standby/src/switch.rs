@@ -3,7 +3,7 @@
 use crate::control::{self, Message};
 use crate::registry_copy;
 use crate::service::{Standby, blocking, conflict};
-use consensus_core::pair::{Command, CommandError, Input, Mode};
+use consensus_core::pair::{Command, CommandError, Input, Mode, Timing};
 use consensus_store::Replica as _;
 use node_api::problem::{ApiError, Code};
 use node_membership::join::Membership;
@@ -151,6 +151,19 @@ impl Standby {
                 Err(_) if self.0.driver.current_mode() == Mode::Blocked => self.0.driver.gate.set_mode(Mode::Standby),
                 Err(_) => {}
             }
+        }
+    }
+
+    /// Stops a region that has failed. If the standby can take over, it gets the time for that, which a prompt restart of
+    /// this node would deny it.
+    pub async fn stop_failed_region(&self, stop: impl Future<Output = ()>) {
+        let yields = !self.is_demoted() && self.0.driver.status().automatic;
+        if yields {
+            self.0.driver.fail("the region failed on this node, which has left it to the standby".to_owned());
+        }
+        self.stop_region(stop).await;
+        if yields {
+            tokio::time::sleep(Duration::from_millis(2 * Timing::default().takeover_after_ms)).await;
         }
     }
 
