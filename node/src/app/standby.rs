@@ -9,7 +9,7 @@ use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
 use node_config::NodeConfig;
 use node_http::state::ReadinessCheck;
-use node_standby::{Region, Standby};
+use node_standby::{Addresses, Region, Standby};
 use node_telemetry::background;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 /// An active node usually hears from its standby within this time after a restart.
 const SERVE_AFTER: Duration = Duration::from_millis(500);
-const ALERT_PERIOD: Duration = Duration::from_secs(2);
+const POLL_PERIOD: Duration = Duration::from_secs(2);
 
 /// Serves the standby's API until the region may start here.
 pub(super) async fn until_active(config: &NodeConfig, standby: &Standby) -> anyhow::Result<()> {
@@ -33,6 +33,10 @@ pub(super) async fn until_active(config: &NodeConfig, standby: &Standby) -> anyh
     let router = node_standby::routes::passive_router(standby.clone());
     let http = node_http::server::serve(config.http.clone(), router).await?;
     standby.set_http_address(http.address());
+    let own_host = standby.subscribe().borrow().hosts.first().cloned();
+    if let Some(host) = own_host.filter(|_| standby.is_demoted()) {
+        node_supply::plugins::serve_added_gateway_at(config, &host).context("recording this machine's host")?;
+    }
     let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");
     super::systemd::notify();
@@ -77,8 +81,8 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
         let witness = node_membership::witness::watch(handle.clone(), registry, report, CancellationToken::new());
         let alert = async {
             loop {
-                alerts.observe("standby_lost", (delay, ALERT_PERIOD), ALERT_PERIOD, faults(&standby));
-                background::pause(ALERT_PERIOD).await;
+                alerts.observe("standby_lost", (delay, POLL_PERIOD), POLL_PERIOD, faults(&standby));
+                background::pause(POLL_PERIOD).await;
             }
         };
         tokio::select! {
@@ -95,12 +99,22 @@ pub(super) async fn feature(app: &mut App) -> anyhow::Result<()> {
 /// Sends the generation and both nodes' addresses to workers, runners and remote plugins.
 pub(super) async fn announce(app: &mut App) -> anyhow::Result<()> {
     let (mut addresses, plugins) = (app.get::<Standby>()?.subscribe(), app.placement()?.plugins.clone());
-    let send = move |known: node_standby::Addresses| {
-        plugins.host().announce(known.generation, known.plugin_listeners, known.gateways);
+    let mut sent: Option<Addresses> = None;
+    let mut send = move |mut known: Addresses| {
+        known.gateways.extend(plugins.added_gateway_urls(&known.hosts));
+        if sent.replace(known.clone()).as_ref() != Some(&known) {
+            plugins.host().announce(known.generation, known.plugin_listeners, known.gateways);
+        }
     };
     send(addresses.borrow_and_update().clone());
     let follow = async move {
-        while addresses.changed().await.is_ok() {
+        loop {
+            // With a standby, a gateway that is added later must be announced too.
+            let is_paired = !addresses.borrow().hosts.is_empty();
+            tokio::select! {
+                changed = addresses.changed() => if changed.is_err() { return },
+                () = background::pause(POLL_PERIOD), if is_paired => {}
+            }
             let known = addresses.borrow_and_update().clone();
             send(known);
         }

@@ -17,6 +17,8 @@ pub struct Addresses {
     pub plugin_listeners: Vec<String>,
     /// The URLs of the runner gateways.
     pub gateways: Vec<String>,
+    /// The machines' names or IP addresses, as in a URL.
+    pub hosts: Vec<String>,
 }
 
 impl Addresses {
@@ -29,6 +31,7 @@ impl Addresses {
         };
         Self {
             generation,
+            hosts: nodes.iter().map(|node| host_of(&node.address).to_owned()).collect(),
             urls: list(|node| &node.url),
             plugin_listeners: list(|node| &node.plugin_listener),
             gateways: list(|node| &node.gateway),

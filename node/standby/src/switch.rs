@@ -126,7 +126,10 @@ impl Standby {
                 let driver = &this.0.driver;
                 let _one = adapter_contract::sync::lock(&this.0.publishing);
                 registry_copy::publish(&driver.layout, &driver.gate, MOVED, &driver.local.config.registry_dir())?;
-                driver.gate.flush("")?;
+                // The standby has every acknowledged file. The others are not worth a long stop.
+                if this.0.backlog_bytes.load(Ordering::Relaxed) <= BACKLOG_BYTES_MAX {
+                    driver.gate.flush("")?;
+                }
                 driver.gate.wait(driver.gate.request())?;
                 driver.command(Command::HandOver)?;
                 driver.outbox.flush();

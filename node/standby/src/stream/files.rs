@@ -75,6 +75,8 @@ impl Mirror {
             }
             Ok(())
         })?;
+        // The standby needs these to respond to its operator.
+        mirror.turns.make_contiguous().sort_by_key(|name| name.contains('/'));
         // Removals go first, because they make room.
         for name in remote.into_keys() {
             mirror.left.insert(name.clone(), 0);

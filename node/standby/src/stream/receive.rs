@@ -16,6 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Names in one frame of the list of files.
 const LISTED_MAX: usize = 200;
+const FREED_AT_ONCE_BYTES_MAX: u64 = 1 << 30;
 /// An incomplete copy that has not grown for this long is deleted.
 const INCOMING_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -79,8 +80,14 @@ impl<'a> Replica<'a> {
             Request::Folder { name } => self.ensure_folder(&self.path(&name, false)?)?,
             Request::Remove { name } => {
                 let path = self.path(&name, false)?;
+                let is_large = path.metadata().is_ok_and(|file| file.len() > FREED_AT_ONCE_BYTES_MAX);
+                let large = is_large.then(|| File::open(&path));
                 remove(&self.path(&name, true)?)?;
                 remove(&path)?;
+                if let Some(file) = large {
+                    // Closing it frees its blocks, which takes seconds for a terabyte.
+                    let _ = std::thread::Builder::new().spawn(move || drop(file));
+                }
                 self.unsynced.extend(path.parent().map(Path::to_owned));
             }
             Request::Replace { name, stamp } => {

@@ -32,6 +32,7 @@ mod watching;
 mod worker_pools;
 
 pub(crate) use added::installed_program;
+pub use added_gateway::serve_added_gateway_at;
 pub(crate) use added_gateway::{OpenGateway, check_address};
 pub use discovery::{Discovered, ObservedPool};
 pub(crate) use inventory_state::InventorySource;
