@@ -139,8 +139,6 @@ class Pod:
 
     def stop(self) -> None:
         """Deletes the pod in the orderly way. Its containers must end on SIGTERM."""
-        if hook := self.spec["containers"][0].get("lifecycle", {}).get("preStop"):
-            self.exec(*hook["exec"]["command"])
         assert self._signal("TERM") == [0] * len(self.spec["containers"])
 
     def kill(self) -> None:

@@ -21,6 +21,7 @@ spec:
       {{- include "causeway.pod" . | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-node
       automountServiceAccountToken: false
+      # On SIGTERM, the active node hands over to the standby.
       terminationGracePeriodSeconds: 60
       nodeSelector: {{ toJson .Values.node.nodeSelector }}
       tolerations: {{ toJson .Values.node.tolerations }}
@@ -69,8 +70,6 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 2
-          lifecycle:
-            preStop: { exec: { command: [causeway-pod, stop] } }
           {{- include "causeway.nodeContainer" . | nindent 10 }}
             - { name: tmp, mountPath: /tmp }
         # The node itself gets no access to the cluster.
