@@ -2,6 +2,7 @@
 
 mod joining;
 mod takeover;
+mod witness;
 
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, items, until};
