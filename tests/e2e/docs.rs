@@ -92,19 +92,15 @@ fn commands() -> String {
         command.get_subcommands().flat_map(of).collect()
     }
     fn row(command: &clap::Command) -> String {
-        let about = table_cell(&command.get_about().expect("help").to_string());
-        // A noun's help may end with some of its verbs.
-        let names_verbs =
-            |rest: &str| command.find_subcommand(rest.split([',', '.']).next().unwrap_or_default()).is_some();
-        let purpose = about.rsplit_once(": ").filter(|(_, rest)| names_verbs(rest)).map(|(head, _)| format!("{head}."));
-        let (name, verbs) = (command.get_name(), verbs(command, "").join(", "));
-        format!("| `{name}` | {} | {verbs} |\n", purpose.as_deref().unwrap_or(&about))
+        let about = || table_cell(&command.get_about().expect("help").to_string());
+        let what = if command.has_subcommands() { verbs(command, "").join(", ") } else { about() };
+        format!("| `{}` | {what} |\n", command.get_name())
     }
     let root = node::cli::Cli::command();
     format!(
         "# Command line\n\nGenerated from the code. `causeway COMMAND [VERB] --help` and the man pages give each one's purpose, \
          options and examples;\n`causeway --help` gives the exit codes and the options of every command.\n\n\
-         | command | purpose | verbs |\n|---|---|---|\n{}",
+         | command | its purpose, or its verbs |\n|---|---|\n{}",
         root.get_subcommands().map(row).collect::<String>(),
     )
 }
