@@ -18,6 +18,9 @@ trap 'kill "$cloud" "${node:-}" 2>/dev/null; wait' EXIT
 read -r cloud_port <&3
 
 cat - "$here/pools.toml" >"$work/node.toml" <<TOML
+[region]
+name = "elastic-$port"
+
 [data]
 dir = "$work/data"
 
@@ -40,9 +43,9 @@ sha256 = "sha256:$(sha256sum <"$work/plugins/causeway-adapter-rest" | cut -d' ' 
 credentials = ["cloud/key"]
 config = { rules = "$here/rules.toml", files_dir = "$work/files", url = "http://127.0.0.1:$cloud_port", insecure = true }
 TOML
-causeway init --config "$work/node.toml" >/dev/null
+causeway init --config "$work/node.toml" --quiet >/dev/null
 causeway vault put cloud/key --file "$work/cloud/key" --config "$work/node.toml"
 causeway node --config "$work/node.toml" >"$work/node.log" 2>&1 &
 node=$!
-echo "The node's log is $work/node.log. In another terminal, run: export CAUSEWAY_DATA_DIR=$work/data"
+echo "The node's log is $work/node.log. In another terminal, run: export CAUSEWAY_CONTEXT=elastic-$port"
 wait "$node"
