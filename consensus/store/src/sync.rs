@@ -12,7 +12,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Capacity of the waiter queue. If it is full, `after_sync` blocks its caller (backpressure).
-const WAITING_MAX: usize = 65_536;
+/// It is allocated at the start, so it is long only where a replica may hold syncs up.
+const WAITING_MAX: usize = 4_096;
+const REPLICATED_WAITING_MAX: usize = 65_536;
 
 struct Waiter {
     /// When its sync must start at the latest.
@@ -31,12 +33,22 @@ pub(super) struct Syncer {
 impl Syncer {
     /// Starts the thread for `db`, whose folder is `path`.
     pub fn start(name: &str, db: Arc<DB>, path: PathBuf) -> Result<Self, StoreError> {
-        Self::start_replicated(name, db, path, ReplicaSlot::default())
+        Self::spawn(name, db, path, ReplicaSlot::default(), WAITING_MAX)
     }
 
     /// Like [`Syncer::start`]. Each sync also waits for the replica in `slot`, which syncs concurrently.
     pub fn start_replicated(name: &str, db: Arc<DB>, path: PathBuf, slot: ReplicaSlot) -> Result<Self, StoreError> {
-        let (waiters, inbox) = sync_channel::<Waiter>(WAITING_MAX);
+        Self::spawn(name, db, path, slot, REPLICATED_WAITING_MAX)
+    }
+
+    fn spawn(
+        name: &str,
+        db: Arc<DB>,
+        path: PathBuf,
+        slot: ReplicaSlot,
+        waiting_max: usize,
+    ) -> Result<Self, StoreError> {
+        let (waiters, inbox) = sync_channel::<Waiter>(waiting_max);
         let failed = Arc::new(AtomicBool::new(false));
         let flag = failed.clone();
         let syncs = Arc::new(AtomicU64::new(0));

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 
-const EVENTS_KEPT: usize = 65_536;
+const EVENTS_KEPT: usize = 8_192;
 
 struct FakeRun {
     state: RunState,

@@ -55,6 +55,8 @@ pub async fn run(workers: u64, runs: u64, seconds: u64) -> anyhow::Result<Value>
         tokio::spawn(async move { serve_dialled(stand_in, &dial, stop).await });
     }
     until(FILL_TIMEOUT, || async { ready_workers(&client).await.is_ok_and(|ready| ready == workers) }).await?;
+    let is_offered = |pools: Value| pools["items"][0]["classes"][0]["servers"] == workers;
+    until(FILL_TIMEOUT, || async { client.get("/v1/pools", Vec::new()).await.is_ok_and(is_offered) }).await?;
     let (enrol_s, without_runs_mib) = (begun.elapsed().as_secs_f64(), resident_mib(pid)?);
 
     let begun = Instant::now();
