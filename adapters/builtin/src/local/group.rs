@@ -173,6 +173,16 @@ impl RunGroup {
         self.group.add_task_by_tgid(CgroupPid::from(u64::from(pid.unsigned_abs()))).map_err(io_error)
     }
 
+    /// Moves this process, which must have one thread, into the group.
+    pub(crate) fn enter(&self) -> io::Result<()> {
+        if self.v2 {
+            return self.add(nix::unistd::getpid().as_raw());
+        }
+        // A thread that moves only itself needs no lock against all forks on the machine, which waits for RCU.
+        let mut folders = self.group.subsystems().iter().map(|sub| sub.to_controller().path());
+        folders.try_for_each(|folder| std::fs::write(folder.join("tasks"), "0"))
+    }
+
     /// Keeps this process and its children from the accelerators that `grant` lacks, where cgroup v1 can.
     pub(crate) fn restrict_devices(&self, grant: &Grant) -> io::Result<()> {
         devices::enter(&self.path, grant)

@@ -60,7 +60,7 @@ impl Child<'_> {
         unistd::dup2_stdout(stdout).step("standard output")?;
         unistd::dup2_stderr(stderr).step("standard error")?;
         if let Some(group) = self.group {
-            group.add(unistd::getpid().as_raw()).step("control group")?;
+            group.enter().step("control group")?;
             group.restrict_devices(&self.record.grant).step("control group of devices")?;
         }
         // Make the OOM killer prefer runs over the node.
