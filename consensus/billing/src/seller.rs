@@ -72,8 +72,10 @@ pub(crate) struct Seller {
     unreported: (Timestamp, BTreeSet<RunId>),
     /// When this node was last down.
     pub downtime: Range<Timestamp>,
-    /// The cancelled runs whose end is observed next, and the time that each had to stop.
-    cancelled: BTreeMap<RunId, u64>,
+    /// The runs that began before that, and the time that each needs to stop.
+    restored: BTreeMap<RunId, u64>,
+    /// The cancelled runs whose end is observed next.
+    cancelled: BTreeSet<RunId>,
 }
 
 impl Seller {
@@ -91,7 +93,8 @@ impl Seller {
             terms: BTreeMap::new(),
             unreported: Default::default(),
             downtime: Timestamp(0)..Timestamp(0),
-            cancelled: BTreeMap::new(),
+            restored: BTreeMap::new(),
+            cancelled: BTreeSet::new(),
         }
     }
 
@@ -188,8 +191,11 @@ impl Seller {
             Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
             Fact::Requested(run, bytes) => crate::charging::streams::note_received(book, run, 0, bytes),
             Fact::Received(run, bytes) => crate::charging::streams::note_received(book, run, bytes, 0),
-            Fact::Cancelled(run, stop_ms) => {
-                self.cancelled.insert(run, stop_ms);
+            Fact::Restored(run, stop_ms) => {
+                self.restored.insert(run, stop_ms);
+            }
+            Fact::Cancelled(run) => {
+                self.cancelled.insert(run);
             }
         }
     }
@@ -259,10 +265,10 @@ impl Seller {
                 }
             }
             Observation::Ended(run, outcome) => {
-                let cancelled = self.cancelled.remove(&run);
+                let is_cancelled = self.cancelled.remove(&run);
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_ended()) {
-                    if let Some(stop_ms) = cancelled {
-                        self.waive_downtime(sale, at, stop_ms);
+                    if is_cancelled {
+                        self.waive_downtime(run, sale, at);
                     }
                     sale.finish(at, &outcome);
                 }
@@ -271,7 +277,7 @@ impl Seller {
             Observation::Settled(run) => {
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled) {
                     if !sale.is_ended() {
-                        self.waive_downtime(sale, at, 0);
+                        self.waive_downtime(run, sale, at);
                         sale.supersede(at);
                     }
                     sale.settle();
@@ -281,6 +287,7 @@ impl Seller {
                         || at.0 > sale.meter.read_at.0 + LATE_ACK_MS;
                     self.issue(run, sale, Kind::Final, at);
                 }
+                self.restored.remove(&run);
             }
             Observation::Restarted { .. }
             | Observation::Task(_)
@@ -292,8 +299,8 @@ impl Seller {
 
     /// A buyer cannot stop a run while this node is down. If a run is stopped as soon as the node is back, it is charged
     /// only until the node went down.
-    fn waive_downtime(&self, sale: &mut Sale, at: Timestamp, stop_ms: u64) {
-        if self.downtime.end.0.saturating_add(RECONNECT_MS).saturating_add(stop_ms) >= at.0 {
+    fn waive_downtime(&self, run: RunId, sale: &mut Sale, at: Timestamp) {
+        if self.restored.get(&run).is_some_and(|stop_ms| at.0 <= self.downtime.end.0 + RECONNECT_MS + stop_ms) {
             sale.unmeter(self.downtime.start, at);
         }
     }

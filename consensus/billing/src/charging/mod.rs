@@ -43,8 +43,10 @@ pub enum Fact {
     Requested(RunId, u64),
     /// Buyer: its streams have received this many more bytes of the run.
     Received(RunId, u64),
-    /// Provider: the run has ended through a cancellation, and had this many ms to stop. It precedes the end.
-    Cancelled(RunId, u64),
+    /// Provider: the run began before this node's start, and needs this many ms to stop.
+    Restored(RunId, u64),
+    /// Provider: the run has ended through a cancellation. It precedes the observation of that end.
+    Cancelled(RunId),
 }
 
 impl Fact {
@@ -59,13 +61,17 @@ impl Fact {
 
     /// The facts in the state that a node loaded at its start.
     pub fn of_restart(restored: &Restored, rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        restored.leases.iter().filter_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt))))
+        let facts = restored.leases.iter().flat_map(|lease| {
+            let stop_ms = read_document(&lease.document).ok().map(|task| RunTime::of(&task).stop_ms);
+            let terms = Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt)));
+            [terms, stop_ms.map(|ms| Self::Restored(lease.attempt, ms))]
+        });
+        facts.flatten()
     }
 
     fn of_cancellation(lease: &LeaseRecord) -> Option<Self> {
         let reason = lease.outcome.as_ref().filter(|_| lease.phase == LeasePhase::Ended)?.reason.as_ref()?;
-        let task = (reason.code == ReasonCode::Cancelled).then(|| read_document(&lease.document).ok())??;
-        Some(Self::Cancelled(lease.attempt, RunTime::of(&task).stop_ms))
+        (reason.code == ReasonCode::Cancelled).then_some(Self::Cancelled(lease.attempt))
     }
 
     fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Option<Self> {

@@ -247,9 +247,10 @@ fn a_run_whose_cancellation_waited_for_its_provider_is_charged_until_that_went_d
         world.nodes[1].is_down = true;
         world.pass(20_000);
         world.restart_extended(1, Some((deal.run, until)));
+        world.nodes[1].billing.note(Fact::Restored(deal.run, 10_000));
         world.pass(later_ms);
         if is_cancelled {
-            world.nodes[1].billing.note(Fact::Cancelled(deal.run, 10_000));
+            world.nodes[1].billing.note(Fact::Cancelled(deal.run));
         }
         succeed(&mut world, deal, 28_000 + later_ms, 0);
         // Meters are stored once a second.

@@ -19,8 +19,15 @@ start little --in r1 --storage 64MiB
 causeway cancel little --yes
 
 # Streams have no limit, and leave that of the results to them.
-causeway run --name much --in r1 --storage 8MiB --no-workdir --detach --output out -- \
-  sh -c 'head -c 3M /dev/urandom > out; until test -e done; do sleep 0.1; done'
+cat > much.yaml <<'END'
+name: much
+run: head -c 3M /dev/urandom > out; until test -e done; do sleep 0.1; done
+outputs: [out]
+resources: { storage: 8MiB }
+placement: { regions: [r1] }
+END
+causeway task run much.yaml
+causeway exec much -- true
 [ "$(causeway ssh much -- -F /dev/null head -c 20M /dev/zero | wc -c)" = $((20 << 20)) ]
 causeway exec much -- touch "done" || true
 
