@@ -52,3 +52,34 @@ test("the generated client matches the node's OpenAPI document", () => {
   const env = { ...process.env, CAUSEWAY_ADDR: node().url };
   expect(() => execFileSync(process.execPath, ['scripts/schema.js', '--check'], { env })).not.toThrow();
 });
+
+test('an operator is led to a standby that is unreachable', async ({ page }) => {
+  await openAs(page, 'operator', '/admin/maintenance');
+  const panel = page.getByRole('region', { name: 'Standby node' });
+  await expect(panel).toContainText('This region has no standby');
+  const peer = { address: '10.0.0.2:7483', url: 'https://10.0.0.2:7480', version: '0.3.0', silent_ms: 90_000 };
+  const json = { ...(await call('GET', '/v1/standby')), state: 'unreachable', peer };
+  await page.route('**/v1/standby', (route) => route.fulfill({ json }));
+  await page.goto('/');
+  await page.getByRole('link', { name: 'A standby that is not in sync' }).click();
+  await expect(panel).toContainText(/Unreachable.*lacks the latest writes.*10\.0\.0\.2:7483.*1 min 30 s/);
+});
+
+test('an operator is led to an elastic pool that gets no machines, and changes its limits', async ({ page }) => {
+  const machines = [{ name: 'burst-1', machine: 'm', state: 'booting', requested_at: new Date(), notes: [] }];
+  const limits = { min: 0, max: 4, idle_s: 600 };
+  const failure = { failures: 2, last_error: MARKUP };
+  const pool = { pool: 'burst', source_pool: 'cloud', source_class: 'small', machines, ...limits, ...failure };
+  await page.route('**/v1/elastic-pools', (route) => route.fulfill({ json: { items: [pool] } }));
+  await page.route('**/v1/pools/burst/elastic', (route) => route.fulfill({ json: pool }));
+  await openAs(page, 'operator', '/');
+  await page.getByRole('link', { name: 'Elastic pools that get no machines' }).click();
+  const panel = page.getByRole('region', { name: 'Elastic pools' });
+  await panel.getByRole('button', { name: 'Expand row' }).click();
+  await expect(panel).toContainText(MARKUP);
+  await expect(panel.getByRole('row', { name: 'burst-1 Booting' }).last()).toBeVisible();
+  await panel.getByRole('button', { name: 'Edit' }).click();
+  const sent = page.waitForRequest('**/v1/pools/burst/elastic');
+  await fillDialog(page, 'Save', { 'Most machines': '8' });
+  expect((await sent).postDataJSON()).toEqual({ ...limits, max: 8 });
+});

@@ -509,6 +509,14 @@ export interface paths {
 		};
 		get: operations["dictionary_document"];
 	};
+	"/v1/elastic-pools": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_list_elastic"];
+	};
 	"/v1/grants": {
 		parameters: {
 			query?: never;
@@ -1307,6 +1315,16 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["pools_drain"];
+	};
+	"/v1/pools/{pool}/elastic": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_show_elastic"];
+		post: operations["pools_set_elastic"];
+		delete: operations["pools_remove_elastic"];
 	};
 	"/v1/pools/{pool}/exec": {
 		parameters: {
@@ -2706,6 +2724,22 @@ export interface components {
 			instead?: string | null;
 			state: string;
 		};
+		ChangeElastic: {
+			address?: string | null;
+			chip_model?: string | null;
+			chips?: number | null;
+			cpu_milli?: number | null;
+			idle_s?: number | null;
+			image?: string | null;
+			join_timeout_s?: number | null;
+			max?: number | null;
+			memory_bytes?: number | null;
+			min?: number | null;
+			setup?: string | null;
+			source_class?: string | null;
+			source_pool?: string | null;
+			storage_bytes?: number | null;
+		};
 		ChangeSpot: {
 			discount_permille?: number | null;
 			min_runtime_ms?: number | null;
@@ -3156,6 +3190,36 @@ export interface components {
 		};
 		Durability: "local" | "quorum";
 		DurationText: number | string;
+		ElasticMachine: {
+			machine: string;
+			name: string;
+			notes: string[];
+			requested_at: string;
+			state: components["schemas"]["ElasticMachineState"];
+		};
+		ElasticMachineState: "booting" | "busy" | "idle" | "offline" | "draining" | "releasing";
+		ElasticPool: {
+			address?: string | null;
+			chip_model?: string | null;
+			ending: boolean;
+			failures: number;
+			idle_s: number;
+			image?: string | null;
+			join_timeout_s: number;
+			last_error?: string | null;
+			lead_time_ms?: number | null;
+			machine_size?: components["schemas"]["QuantityView"] | null;
+			machines: components["schemas"]["ElasticMachine"][];
+			max: number;
+			min: number;
+			pool: string;
+			retry_at?: string | null;
+			setup: string;
+			source_class: string;
+			source_pool: string;
+			waiting_tasks: number;
+			worker_size?: components["schemas"]["QuantityView"] | null;
+		};
 		Encoded: {
 			cpi: string;
 			key: string;
@@ -4324,6 +4388,32 @@ export interface components {
 				time_zone?: string | null;
 				user?: string | null;
 			})[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ElasticPool: {
+			items: {
+				address?: string | null;
+				chip_model?: string | null;
+				ending: boolean;
+				failures: number;
+				idle_s: number;
+				image?: string | null;
+				join_timeout_s: number;
+				last_error?: string | null;
+				lead_time_ms?: number | null;
+				machine_size?: components["schemas"]["QuantityView"] | null;
+				machines: components["schemas"]["ElasticMachine"][];
+				max: number;
+				min: number;
+				pool: string;
+				retry_at?: string | null;
+				setup: string;
+				source_class: string;
+				source_pool: string;
+				waiting_tasks: number;
+				worker_size?: components["schemas"]["QuantityView"] | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -9619,6 +9709,33 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	pools_list_elastic: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ElasticPool"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	grants_list: {
 		parameters: {
 			query?: {
@@ -13595,6 +13712,101 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	pools_show_elastic: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ElasticPool"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_set_elastic: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ChangeElastic"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ElasticPool"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_remove_elastic: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ElasticPool"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	pools_get_exec: {

@@ -18,6 +18,7 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Guests } from './Guests';
 import { PoolLink } from './parts';
+import { Standby } from './Standby';
 
 const t = texts({
   title: ['Maintenance', '维护'],
@@ -158,6 +159,7 @@ export default function Maintenance(): ReactNode {
           )}
         </Loaded>
       </Panel>
+      {can('inspect') && <Standby />}
       {can('inspect') && <Guests pools={own.map(({ name }) => name)} />}
     </Page>
   );

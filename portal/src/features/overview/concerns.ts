@@ -100,6 +100,12 @@ export const CONCERNS: Concern[] = [
       counted(allPages((page) => http.GET('/v1/statements', { params: { query: { ...page, state: 'disputed' } } }))),
   },
   {
+    label: ['A standby that is not in sync', '未同步的备用节点'],
+    concerns: ({ can }) => can('pools') && can('inspect'),
+    to: () => '/admin/maintenance',
+    count: async () => (['none', 'in_sync'].includes((await body(http.GET('/v1/standby'))).state) ? 0 : 1),
+  },
+  {
     label: ['Hosts with a fault', '有故障的主机'],
     concerns: ({ can }) => can('pools') && can('inspect'),
     to: () => '/admin/hosts',
@@ -108,6 +114,12 @@ export const CONCERNS: Concern[] = [
         allPages((query) => http.GET('/v1/hosts', { params: { query } })),
         ({ faults }) => faults.some(({ planned }) => !planned),
       ),
+  },
+  {
+    label: ['Elastic pools that get no machines', '无法获取机器的弹性资源池'],
+    concerns: ({ can }) => can('pools') && can('inspect'),
+    to: () => '/admin/hosts',
+    count: async () => (await body(http.GET('/v1/elastic-pools'))).items.filter(({ failures }) => failures > 0).length,
   },
   {
     label: ['Pools that have no price, or soon will', '没有或即将没有价格的资源池'],

@@ -16,6 +16,7 @@ import { actionsColumn } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { usePaging } from '@/ui/url';
 import { Described, NodeLines, PoolLink } from '../parts';
+import { ElasticPools } from './ElasticPools';
 import { Faults } from './Faults';
 import { InviteWorker, WorkerActions } from './workerActions';
 
@@ -112,6 +113,7 @@ export default function Hosts(): ReactNode {
     <Page title={t.title} description={t.about}>
       <Faults hosts={hosts} />
       <Workers />
+      <ElasticPools />
     </Page>
   );
 }
