@@ -26,6 +26,18 @@ fn refuse(request: &RankingRequest<'_>, clause: Clause, code: ReasonCode, detail
     (clause, if request.verbose { Reason::new(code, detail()) } else { code.into() })
 }
 
+/// What to report of a pool without chips: the models in its region's other pools, if there are any.
+fn no_chips_here(region: &Region) -> String {
+    let classes = region.digest.iter().flat_map(|digest| &digest.pools).flat_map(|pool| &pool.classes);
+    let models: std::collections::BTreeSet<&str> =
+        classes.filter_map(|class| Some(class.chip.as_ref()?.model.as_str())).collect();
+    if models.is_empty() {
+        "no chips".to_owned()
+    } else {
+        format!("no chips, and the region's other pools have {}", Vec::from_iter(models).join(", "))
+    }
+}
+
 /// Why a pin keeps a task from `place`. A probe's pin gives no reason.
 fn lacks_volumes(features: JobFeatures, place: impl std::fmt::Display) -> String {
     if features.contains(JobFeatures::LASTING_VOLUMES) {
@@ -310,7 +322,7 @@ pub(crate) fn fit(
         return Err(refuse(request, Clause::Chips, ReasonCode::ChipUnavailable, || {
             let models = pool.classes.iter().filter_map(|class| Some(class.chip.as_ref()?.model.as_str()));
             let models = Vec::from_iter(models.collect::<std::collections::BTreeSet<_>>());
-            let has = if models.is_empty() { "no chips".to_owned() } else { models.join(", ") };
+            let has = if models.is_empty() { no_chips_here(region) } else { models.join(", ") };
             format!("{place}/{} has {has}{}", pool.name, way.chips.memory_shortfall(&models).unwrap_or_default())
         }));
     };

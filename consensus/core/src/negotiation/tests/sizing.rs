@@ -162,6 +162,22 @@ fn failure(net: &Net, n: u64) -> Option<Reason> {
 }
 
 #[test]
+fn a_refusal_for_a_missing_chip_names_the_chips_of_the_regions_other_pools() {
+    let mut net = net(&[]);
+    let pools = Vec::from([("a", 0), ("gpus", 8), ("z", 0)].map(|(name, chips)| {
+        let mut pool = pool(1, chips);
+        name.clone_into(&mut pool.spec.name);
+        pool
+    }));
+    net.nodes[0].pools.clone_from(&pools);
+    net.feed(0, Input::Pools(pools));
+    net.gossip();
+    submit(&mut net, 1, json!({ "resources": { "chips": { "kind": "NPU", "milli": 1000 } } }));
+    let reason = failure(&net, 1).unwrap();
+    assert!(reason.code == ReasonCode::ChipUnavailable && reason.detail.contains("NVH800S80"), "{reason:?}");
+}
+
+#[test]
 fn a_task_that_no_region_can_accept_fails_with_the_field_and_the_limit() {
     let mut net = net(&[64]);
     assert!(submit(&mut net, 1, json!({ "max_runtime": "90d" })).is_some());
