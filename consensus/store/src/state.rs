@@ -8,7 +8,7 @@ use crate::{StoreError, options};
 use consensus_core::registry::Catalog;
 use consensus_core::registry::kv::KvRead;
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
-use rocksdb::{DB, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{DB, FlushOptions, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -27,6 +27,8 @@ const HEAD_BYTES: usize = 12;
 const ROW_BYTES: usize = 12;
 /// A snapshot is unpinned after this long without a read. The delay lets a reader install it before its next request.
 const PIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// The memtable is sized for bursts. It is also flushed at this age, or a trickle of writes would fill it over an hour.
+const FLUSH_AFTER: Duration = Duration::from_secs(300);
 
 /// The state database; follows the current generation. Cheap to clone.
 #[derive(Clone)]
@@ -38,6 +40,8 @@ pub struct StateDb {
     making: Arc<Mutex<()>>,
     /// Pinned snapshots that peers are reading in chunks, with the time of the last read.
     read: Arc<Mutex<BTreeMap<PathBuf, Instant>>>,
+    /// The next write from this time on starts a flush.
+    flush_due: Arc<Mutex<Instant>>,
 }
 
 /// A read handle for one generation. It stays valid after a newer generation is installed.
@@ -146,7 +150,8 @@ impl StateDb {
         }
         let reader = open_generation(root, generation, cache_bytes)?;
         let (root, current) = (Arc::new(root.to_owned()), Arc::new(RwLock::new(reader)));
-        Ok(Self { root, current, cache_bytes, making: Arc::default(), read: Arc::default() })
+        let flush_due = Arc::new(Mutex::new(Instant::now() + FLUSH_AFTER));
+        Ok(Self { root, current, cache_bytes, making: Arc::default(), read: Arc::default(), flush_due })
     }
 
     /// Returns a read handle for the current generation.
@@ -173,7 +178,18 @@ impl StateDb {
             .write_opt(batch, &memory_only)
             .map_err(|error| StoreError::rocks(&generation_path(&self.root, reader.generation), &error))?;
         reader.catalog.record(&changes);
-        Ok(())
+        self.flush_if_due(&reader)
+    }
+
+    fn flush_if_due(&self, reader: &StateReader) -> Result<(), StoreError> {
+        let (mut due, now) = (self.flush_due.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if now < *due {
+            return Ok(());
+        }
+        *due = now + FLUSH_AFTER;
+        let mut in_background = FlushOptions::default();
+        in_background.set_wait(false);
+        reader.db.flush_opt(&in_background).map_err(|error| StoreError::rocks(&reader.folder.path, &error))
     }
 
     /// Creates a snapshot of the current generation under `name`, using hard links, and removes older unpinned
@@ -438,5 +454,17 @@ mod tests {
         state.readers().clear();
         let third = state.checkpoint("3").unwrap();
         assert!(!first.is_there() && !second.is_there() && third.is_there());
+    }
+
+    #[test]
+    fn a_trickle_of_writes_is_flushed_by_age() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = StateDb::open(dir.path(), 8 << 20).unwrap();
+        let in_memtable = || state.reader().db.property_int_value("rocksdb.num-entries-active-mem-table").unwrap();
+        state.write(BTreeMap::from([(b"a".to_vec(), Some(vec![1]))])).unwrap();
+        assert_eq!(in_memtable(), Some(1));
+        *state.flush_due.lock().unwrap() = Instant::now();
+        state.write(BTreeMap::from([(b"b".to_vec(), Some(vec![2]))])).unwrap();
+        assert_eq!((in_memtable(), state.reader().get(b"b")), (Some(0), Some(vec![2])));
     }
 }

@@ -30,7 +30,7 @@ firmness = 'held'
 identifiers = []
 classes = []
 price = { currency = 'CNY', cpu_core_hour_micro = 100000, memory_gib_hour_micro = 1000, chip_hour_micro = 0 }";
-const SUBMISSIONS_AT_ONCE: usize = 16;
+const REQUESTS_AT_ONCE: usize = 16;
 const FILL_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Starts `runs` runs of one core on `workers` stand-ins that have just enough cores, and then measures for `seconds`.
@@ -48,8 +48,9 @@ pub async fn run(workers: u64, runs: u64, seconds: u64) -> anyhow::Result<Value>
 
     let (begun, pool) = (Instant::now(), pool_of(runs.div_ceil(workers).max(1))?);
     let mut stand_ins = Vec::new();
-    for number in 0..workers {
-        let dial = enrolled(&client, ring.folder(), &format!("w{number}")).await?;
+    let enrolments = futures::stream::iter(0..workers).map(|number| enrolled(&client, ring.folder(), number));
+    let mut enrolments = enrolments.buffer_unordered(REQUESTS_AT_ONCE);
+    while let Some(dial) = enrolments.try_next().await? {
         let (stand_in, stop) = (StandIn::new(pool.clone(), Arc::clone(&counts)), stop.clone());
         stand_ins.push(stand_in.clone());
         tokio::spawn(async move { serve_dialled(stand_in, &dial, stop).await });
@@ -61,7 +62,7 @@ pub async fn run(workers: u64, runs: u64, seconds: u64) -> anyhow::Result<Value>
 
     let begun = Instant::now();
     let submissions = futures::stream::iter(0..runs).map(|number| start_run(&client, number));
-    submissions.buffer_unordered(SUBMISSIONS_AT_ONCE).try_collect::<()>().await?;
+    submissions.buffer_unordered(REQUESTS_AT_ONCE).try_collect::<()>().await?;
     until(FILL_TIMEOUT, || async { running(&client).await.is_ok_and(|running| running == runs) }).await?;
     let start_s = begun.elapsed().as_secs_f64();
     eprintln!("all runs have started at the node with pid {pid}");
@@ -112,10 +113,11 @@ fn pool_of(cores: u64) -> anyhow::Result<PoolSpec> {
 }
 
 /// Enrols a worker, and keeps its certificate in `folder`.
-async fn enrolled(client: &Client, folder: &Path, name: &str) -> anyhow::Result<Dial> {
+async fn enrolled(client: &Client, folder: &Path, number: u64) -> anyhow::Result<Dial> {
+    let name = format!("w{number}");
     let invitation = client.post("/v1/workers:invite", json!({ "pool": "machines" })).await?;
     let token = WorkerToken::decode(invitation["token"].as_str().context("the invitation has no token")?)?;
-    let enrolled = enrol(&token, name).await?;
+    let enrolled = enrol(&token, &name).await?;
     let write = |kind: &str, text: &str| {
         let path = folder.join(format!("{name}.{kind}"));
         std::fs::write(&path, text)?;
