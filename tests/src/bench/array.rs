@@ -6,6 +6,7 @@ use super::place::empty_task;
 use crate::ring::{Ring, RingOptions, ended, submit};
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
@@ -29,12 +30,12 @@ async fn causeway(count: u64) -> anyhow::Result<f64> {
     Ok(seconds)
 }
 
-async fn hyperqueue(count: u64) -> anyhow::Result<f64> {
-    let folder = tempfile::Builder::new().prefix("causeway-hyperqueue-").tempdir()?;
+async fn hyperqueue(count: u64, folder: &Path) -> anyhow::Result<f64> {
+    std::fs::create_dir(folder)?;
     let mut python = Command::new("python3");
     let (count, at_once) = (count.to_string(), AT_ONCE.to_string());
     python.args(["-c", include_str!("hyperqueue_array.py"), count.as_str(), at_once.as_str()]);
-    let output = python.current_dir(folder.path()).output().await.context("starting python3")?;
+    let output = python.current_dir(folder).output().await.context("starting python3")?;
     ensure!(output.status.success(), "HyperQueue failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).lines().last().context("HyperQueue printed nothing")?.parse()?)
 }
@@ -48,9 +49,13 @@ async fn xargs(count: u64) -> anyhow::Result<f64> {
 /// Measures `rounds` times how many of `count` programs each runs in a second.
 pub async fn run(count: u64, rounds: usize) -> anyhow::Result<Value> {
     let (mut rates, mut limits) = (vec![[0.0; 2]; rounds], Vec::new());
+    // Deleted only at the end, because ext4 may be slow to create files just after many were deleted.
+    let logs = tempfile::Builder::new().prefix("causeway-hyperqueue-").tempdir()?;
     for (round, rates) in rates.iter_mut().enumerate() {
+        let folder = logs.path().join(round.to_string());
         for side in [round % 2, 1 - round % 2] {
-            rates[side] = count as f64 / if side == 0 { hyperqueue(count).await? } else { causeway(count).await? };
+            rates[side] =
+                count as f64 / if side == 0 { hyperqueue(count, &folder).await? } else { causeway(count).await? };
         }
         limits.push(count as f64 / xargs(count).await?);
     }
