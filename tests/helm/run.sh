@@ -12,7 +12,9 @@ work=$(mktemp -d --tmpdir causeway-helm.XXXXXX)
 chmod 755 "$work"
 export PROGRAMS PATH=$tools:$PATH CONTAINERS_STORAGE_CONF=$work/storage.conf CONTAINERS_CONF=$work/containers.conf
 export KUBECONFIG=${CAUSEWAY_BACKENDS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway/backends}/kubernetes/run/admin.kubeconfig
-printf '[storage]\ndriver = "vfs"\nrunroot = "%s"\ngraphroot = "%s"\n' "$work/run" "$work/graph" >"$CONTAINERS_STORAGE_CONF"
+# vfs copies the image for each container, but also works inside a container.
+if [ "$(stat -f -c %T "$work")" = overlayfs ]; then driver=vfs; else driver=overlay; fi
+printf '[storage]\ndriver = "%s"\nrunroot = "%s"\ngraphroot = "%s"\n' "$driver" "$work/run" "$work/graph" >"$CONTAINERS_STORAGE_CONF"
 printf '[engine]\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\nruntime = "runc"\n' >"$CONTAINERS_CONF"
 
 finish() {
@@ -20,6 +22,7 @@ finish() {
   podman rm --all --force --time 0 >/dev/null || true
   scripts/backends/kubernetes.sh down
   podman rmi --all --force >/dev/null || true
+  ! mountpoint -q "$work/graph/overlay" || umount "$work/graph/overlay"
   if [ "$code" = 0 ] && [ "${KEEP:-0}" != 1 ]; then rm -rf "$work"; else echo "test-helm: the pods' logs are in $work/pods" >&2; fi
 }
 trap finish EXIT
