@@ -59,7 +59,9 @@ async fn add_standby(ring: &mut Ring, ports: &[Port]) -> usize {
     let mesh = |config: &str| config.lines().find(|line| line.contains("quic-v1")).unwrap().to_owned();
     let [first, generated] = [0, at].map(|node| std::fs::read_to_string(&ring.nodes[node].config).unwrap());
     let [old_dir, new_dir] = [0, at].map(|node| ring.nodes[node].data_dir.display().to_string());
-    let config = first.replace(&listeners(&ports[..3]), &listeners(&ports[3..]));
+    let config = first.replace(&listeners(&ports[..3]), &listeners(&ports[3..6]));
+    // The node binds its HTTP port again when it takes over.
+    let config = config.replace("\"127.0.0.1:0\"", &format!("\"127.0.0.1:{}\"", ports[6].number));
     let config = config.replace(&mesh(&first), &mesh(&generated)).replace(&old_dir, &new_dir);
     std::fs::write(&ring.nodes[at].config, config).unwrap();
     let (token, file) = (stdout(ring, &["standby", "invite", "-q"]), ring.nodes[at].config.display().to_string());
@@ -79,7 +81,7 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     let host = SimulatedHost { vcpus: (8, 0), memory_mb: (32_000, 0), gpus: (2, 0) };
     cloud.lock().hosts.insert("host-0".to_owned(), host);
     cloud.lock().keeps_tokens = true;
-    let ports: Vec<Port> = (0..6).map(|_| Port::take().unwrap()).collect();
+    let ports: Vec<Port> = (0..7).map(|_| Port::take().unwrap()).collect();
     let each = vec![listeners(&ports[..3]) + &CLOUD.replace("URL", &cloud.url)];
     let options = RingOptions { backend: "fake", first_without_chips: true, each, ..RingOptions::default() };
     let mut ring = Ring::start(options).await.unwrap();
@@ -128,6 +130,10 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     let has_printed = || async { std::fs::read_to_string(&followed).unwrap() == "before\n" };
     until(WAIT_TIMEOUT, has_printed).await.expect("the log is followed");
 
+    let mut fences = Vec::new();
+    for id in [&on_worker, &on_cloud] {
+        fences.push(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["fence"].clone());
+    }
     ring.nodes[0].kill().unwrap();
     std::fs::remove_dir_all(&ring.nodes[0].data_dir).unwrap();
     ring.ready(standby).await.expect("the standby takes over");
@@ -139,9 +145,9 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     }
 
     // This client still names the first node.
-    for id in [&on_worker, &on_cloud] {
+    for (id, fence) in [&on_worker, &on_cloud].into_iter().zip(fences) {
         let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
-        assert!(task["state"] == "succeeded" && task["fence"].as_str().unwrap().ends_with(".1"), "{task}");
+        assert!(task["state"] == "succeeded" && task["fence"] == fence, "{task}");
         assert_eq!(output(&client, &task, "out").await.unwrap(), b"started\n");
     }
     for process in [&mut runner, &mut follow] {
