@@ -197,7 +197,9 @@ async fn failing_machines_are_released_reported_and_paused() {
 
     ok(&site.ring, "pool elastic burst --image missing");
     assert!(site.alert("machine_not_provisioned").await.contains("there is no image named missing"));
-    ok(&site.ring, "pool elastic burst --image good --join-timeout 5m");
+    // The task goes to a pool that works.
+    ok(&site.ring, "pool elastic other --from cloud --max 1");
     site.finish_runs(1).await;
     succeeded(&site.ring, &id).await;
+    assert!(site.get("/v1/pools/other/elastic").await["lead_time_ms"].is_u64());
 }

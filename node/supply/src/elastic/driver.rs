@@ -143,7 +143,10 @@ impl Elastic {
                 None => Progress::NotBegun,
                 Some(OperationPhase::Waiting | OperationPhase::Working) => Progress::Working,
                 Some(OperationPhase::Done) => Progress::Done,
-                Some(OperationPhase::Failed(reason)) => Progress::Failed(format!("{:.300}", reason.to_string())),
+                // The code's own sentence speaks of tasks.
+                Some(OperationPhase::Failed(reason)) => {
+                    Progress::Failed(format!("{:.300} ({})", reason.detail, reason.code.code()))
+                }
             };
             let facts = members.get(worker).map(|member| {
                 let place = member.slot.as_ref().and_then(|(class, server)| {
