@@ -1825,6 +1825,31 @@ export interface paths {
 		};
 		get: operations["sso_login"];
 	};
+	"/v1/standby": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["standby_status"];
+		delete: operations["standby_remove"];
+	};
+	"/v1/standby:invite": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["standby_invite"];
+	};
+	"/v1/standby:promote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["standby_promote"];
+	};
 	"/v1/statements": {
 		parameters: {
 			query?: never;
@@ -3488,6 +3513,9 @@ export interface components {
 			region?: string | null;
 			ttl_s?: number | null;
 		};
+		InviteStandby: {
+			ttl_s?: number | null;
+		};
 		InviteWorker: {
 			address?: string | null;
 			pool: string;
@@ -4820,6 +4848,7 @@ export interface components {
 				};
 				egress_gib_micro?: number;
 				has_tariff?: boolean;
+				lead_time_s?: number | null;
 				price_warnings?: components["schemas"]["PriceWarning"][];
 				require_chips?: boolean;
 				spot?: components["schemas"]["SpotView"] | null;
@@ -5713,6 +5742,7 @@ export interface components {
 			};
 			egress_gib_micro?: number;
 			has_tariff?: boolean;
+			lead_time_s?: number | null;
 			price_warnings?: components["schemas"]["PriceWarning"][];
 			require_chips?: boolean;
 			spot?: components["schemas"]["SpotView"] | null;
@@ -5773,6 +5803,9 @@ export interface components {
 			created_at: string;
 			description: string;
 			name: string;
+		};
+		PromoteStandby: {
+			force?: boolean;
 		};
 		ProposalView: {
 			region: string;
@@ -6374,6 +6407,27 @@ export interface components {
 			notice_ms: number;
 		};
 		StableKey: string;
+		StandbyInvitation: {
+			address: string;
+			expires_at: string;
+			token: string;
+		};
+		StandbyPeer: {
+			address: string;
+			silent_ms?: number | null;
+			url: string;
+			version: string;
+		};
+		StandbyStatus: {
+			automatic: boolean;
+			backlog_bytes: number;
+			generation: number;
+			in_sync: boolean;
+			last_error?: string | null;
+			peer?: components["schemas"]["StandbyPeer"] | null;
+			role: string;
+			state: string;
+		};
 		StartTime: string;
 		StartView: {
 			at: string;
@@ -16308,6 +16362,120 @@ export interface operations {
 			400: components["responses"]["E400"];
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
+		};
+	};
+	standby_status: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["StandbyStatus"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	standby_remove: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	standby_invite: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["InviteStandby"];
+			};
+		};
+		responses: {
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["StandbyInvitation"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	standby_promote: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PromoteStandby"];
+			};
+		};
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["StandbyStatus"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	settlement_statements: {
