@@ -1,7 +1,7 @@
 //! Changes of the active node, and what continues across them.
 
 use super::super::arrays::{start, task};
-use super::super::machines::{Machine, invite};
+use super::super::machines::{Machine, expect, invite};
 use super::{Pair, regions};
 use e2e::ring::{RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, until};
 use e2e::standby::Api;
@@ -37,6 +37,7 @@ async fn everything_continues_after_the_active_node_and_its_disk_are_lost() {
     pair.ring.put_secret(0, "platform", b"credential").unwrap();
 
     let worker = Machine::join(&pair.ring, "worker", &invite(&pair.ring));
+    expect(&pair.ring, "worker:ready:0", 1).await;
     let mut long = shell_task("long", "touch started; until [ -e go ]; do sleep 0.05; done; echo done > out", &["r0"]);
     long["max_runtime"] = json!("10m");
     let long = start(&client, &long).await;
@@ -131,7 +132,7 @@ async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
     let running = start(&pair.ring.client(0).unwrap(), &task("local", "sleep 50", json!({}))).await;
     pair.shows(0, &format!("/v1/tasks/{running}"), |task| task["state"] == "running").await;
     assert!(pair.cli(second, 5, "standby promote").contains("own machine"));
-    pair.cli(0, 0, &format!("task cancel {running}"));
+    pair.cli(0, 0, &format!("task cancel {running} --yes"));
     pair.shows(0, &format!("/v1/tasks/{running}"), |task| task["state"] == "cancelled").await;
 
     // Once from each side.
