@@ -75,7 +75,9 @@ impl Outbox {
                 let deliver = |mut link: Link| link.call::<Refusal>(&message).map(|_| link);
                 let delivered = match open.map(|(_, link)| deliver(link)) {
                     Some(Ok(link)) => Ok(link),
-                    _ => Link::dial(&peer.0, Purpose::Control, &peer.1).and_then(deliver),
+                    _ => Link::dial(&peer.0, Purpose::Control, &peer.1).and_then(deliver).inspect(|_| {
+                        *lock(&driver.last_error) = None;
+                    }),
                 };
                 match delivered {
                     Ok(link) => connection = Some((peer, link)),

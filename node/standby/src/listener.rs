@@ -128,7 +128,9 @@ fn serve_stream(standby: &Standby, link: &mut Link) -> io::Result<()> {
     }
     *lock(&driver.last_error) = None;
     let applied = stream::receive::run(link, &begin, &driver.layout, is_current);
-    if let Err(error) = &applied {
+    if let Err(error) = &applied
+        && is_current()
+    {
         driver.note_error(format!("the copy from the active node ended: {error}"));
         let _ = link.reply(&Response::Failed(error.to_string()));
     }

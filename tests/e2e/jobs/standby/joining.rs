@@ -59,4 +59,11 @@ async fn a_shared_secret_replaces_a_standby_whose_disk_is_lost() {
         pair.ring.nodes[second].kill().unwrap();
         std::fs::remove_dir_all(&pair.ring.nodes[second].data_dir).unwrap();
     }
+
+    // A node that has lost its records must not copy an empty region to its standby.
+    pair.ring.nodes[0].kill().unwrap();
+    std::fs::remove_dir_all(pair.ring.nodes[0].data_dir.join("records")).unwrap();
+    pair.ring.nodes[0].start().unwrap();
+    let refusal = pair.ring.nodes[0].wait_up(WAIT_TIMEOUT).await.err().unwrap().to_string();
+    assert!(refusal.contains("records are unusable"), "{refusal}");
 }
