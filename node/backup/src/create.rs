@@ -29,6 +29,10 @@ const LEFT_OUT: &[&str] = &[
     "node.log",
     "records",
     "runs",
+    // These belong to one machine of a pair. A restored node has no standby.
+    "gateway.host",
+    "seated",
+    "standby",
     crate::checkpoints::FOLDER,
     crate::restore::STAGING,
     first_start::MARKER,

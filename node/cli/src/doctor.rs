@@ -289,7 +289,9 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     match client.readiness().await.and_then(Reply::<Readiness>::parse) {
         Ok(readiness) => {
             for check in &readiness.checks {
-                findings.add(&format!("ready {}", check.name), Some(check.ok), &check.detail, "see the node's log");
+                // A standby fails this check by design.
+                let is_ok = check.ok || check.name == "role";
+                findings.add(&format!("ready {}", check.name), Some(is_ok), &check.detail, "see the node's log");
             }
         }
         Err(error) => findings.add("ready ready", Some(false), error.to_string(), "see the node's log"),

@@ -32,7 +32,8 @@ async fn handle(State((standby, metrics)): State<(Standby, Arc<Metrics>)>, reque
     let mut response = match path {
         "/livez" => "ok\n".into_response(),
         "/readyz" => {
-            let checks = vec![Check { name: "standby".to_owned(), ok: false, detail: passive_reason(&standby) }];
+            let name = if standby.is_demoted() { "role" } else { "standby" };
+            let checks = vec![Check { name: name.to_owned(), ok: false, detail: passive_reason(&standby) }];
             (StatusCode::SERVICE_UNAVAILABLE, axum::Json(Readiness { ready: false, checks })).into_response()
         }
         "/metrics" => {

@@ -25,6 +25,9 @@ async fn a_token_admits_one_standby_and_a_removed_one_ends() {
     pair.cli(second, 0, &join(&token, ""));
     pair.cli(second, 4, &join(&token, &format!(" --set data.dir={}", pair.ring.folder().join("third").display())));
     assert!(pair.cli(0, 5, "standby invite").contains("already has a standby"));
+    let backup = pair.ring.folder().join("backup.tar");
+    pair.cli(0, 0, &format!("backup {}", backup.display()));
+    assert!(!String::from_utf8_lossy(&std::fs::read(backup).unwrap()).contains("data/standby/"));
 
     pair.cli(0, 0, "standby remove --yes");
     let began = Instant::now();
