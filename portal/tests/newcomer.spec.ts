@@ -5,7 +5,7 @@ test('the manual needs no login, follows links to headings, and shows HTML as te
   await page.goto('/');
   await page.getByRole('link', { name: 'Manual' }).click();
   await page.getByRole('link', { name: 'Routes', exact: true }).click();
-  await page.getByRole('link', { name: 'access', exact: true }).first().click();
+  await page.getByRole('link', { name: 'permission', exact: true }).first().click();
   await expect(page.getByRole('heading', { name: 'Roles', exact: true })).toBeInViewport();
   await expectAccessible(page);
   await page.route('**/manual/docs/mail.md', (route) =>
