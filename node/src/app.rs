@@ -489,7 +489,7 @@ pub(crate) async fn run_with(config: NodeConfig, added_keys: AddedKeys) -> anyho
         Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
         let (folder, standby) = open_folder(&config, &added_keys)?;
         tokio::select! {
-            active = Box::pin(standby::until_active(&config, &standby)) => active?,
+            active = Box::pin(standby::until_active(&config, &added_keys, &standby)) => active?,
             signal = signals.stopped_by() => {
                 tracing::info!(signal, "received shutdown signal");
                 standby.leave().await;

@@ -95,13 +95,16 @@ pub async fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cli
     Ok(Exit::Ok)
 }
 
-/// Waits until the node reports its new role, and is ready if that is the active one.
+/// Waits until the node reports its new role, and is ready or in sync, which shows that the region runs again.
 async fn await_change(before: &StandbyStatus, wait: Duration, context: &Context) -> Result<(), CliError> {
     let began = Instant::now();
     let changed = async |client: Client| {
         let status = client.get_as::<StandbyStatus>(PATH, Vec::new()).await.ok()?;
         let has_changed = status.generation > before.generation || before.state == "blocked";
-        let is_ready = status.role != "active" || client.readiness().await.is_ok_and(|node| node["ready"] == true);
+        let is_ready = match status.role.as_str() {
+            "active" => client.readiness().await.is_ok_and(|node| node["ready"] == true),
+            _ => status.in_sync && status.state == "in_sync",
+        };
         (has_changed && is_ready).then_some(status.json)
     };
     loop {
@@ -112,7 +115,8 @@ async fn await_change(before: &StandbyStatus, wait: Duration, context: &Context)
             return context.output.one(&status, COLUMNS, "role");
         }
         if began.elapsed() >= wait {
-            let message = "the change has begun, but is not complete; see `causeway standby status` on both nodes";
+            let message =
+                "the change has begun, but is not complete; see `causeway standby status` and the logs of both nodes";
             return Err(CliError::Failed { message: message.to_owned(), exit: Exit::Unavailable });
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -7,11 +7,12 @@ use consensus_core::negotiation::LeasePhase;
 use futures::FutureExt as _;
 use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
-use node_config::NodeConfig;
+use node_config::{AddedKeys, NodeConfig};
 use node_http::state::ReadinessCheck;
 use node_standby::{Addresses, Region, Standby};
 use node_telemetry::background;
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -19,8 +20,42 @@ use tokio_util::sync::CancellationToken;
 const SERVE_AFTER: Duration = Duration::from_millis(500);
 const POLL_PERIOD: Duration = Duration::from_secs(2);
 
+/// Fails if another program holds a port that the region needs here. Otherwise that would show only after a takeover.
+fn check_ports(config: &NodeConfig, added_keys: &AddedKeys) -> anyhow::Result<()> {
+    let is_taken = |error: Option<io::Error>| error.is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
+    let listeners = [
+        ("gateway.listen", &added_keys.gateway.listen),
+        ("tickets.listen", &config.tickets.listen),
+        ("adapters.remote.listen", &config.adapters.remote.listen),
+        ("adapters.desk.listen", &config.adapters.desk.listen),
+    ];
+    let mut taken = listeners.into_iter().find(|(_, listen)| {
+        listen.parse::<SocketAddr>().is_ok_and(|address| is_taken(TcpListener::bind(address).err()))
+    });
+    for listen in &config.mesh.listen {
+        let parts: Vec<&str> = listen.split('/').collect();
+        let [_, _, ip, protocol, port, ..] = parts[..] else { continue };
+        let (Ok(ip), Ok(port)) = (ip.parse::<IpAddr>(), port.parse::<u16>()) else { continue };
+        let error =
+            if protocol == "udp" { UdpSocket::bind((ip, port)).err() } else { TcpListener::bind((ip, port)).err() };
+        if is_taken(error) {
+            taken = Some(("mesh.listen", listen));
+        }
+    }
+    match taken {
+        Some((key, listen)) => anyhow::bail!("this standby could not take over: {listen} (`{key}`) is already in use"),
+        None => Ok(()),
+    }
+}
+
 /// Serves the standby's API until the region may start here.
-pub(super) async fn until_active(config: &NodeConfig, standby: &Standby) -> anyhow::Result<()> {
+pub(super) async fn until_active(config: &NodeConfig, added_keys: &AddedKeys, standby: &Standby) -> anyhow::Result<()> {
+    if standby.is_demoted()
+        && let Err(error) = check_ports(config, added_keys)
+    {
+        standby.leave().await;
+        return Err(error);
+    }
     let addresses = crate::cli::announced(config);
     let mut active = Box::pin(standby.until_active(addresses));
     if !standby.is_demoted()

@@ -20,6 +20,11 @@ async fn a_token_admits_one_standby_and_a_removed_one_ends() {
     assert!(pair.cli(second, 5, &join(&token, " --set region.name=other")).contains("region.name"));
     assert!(pair.cli(0, 5, &format!("standby join {token} --config {}", pair.config(0))).contains("empty data folder"));
     pair.cli(second, 0, &join(&token, ""));
+    let occupant = std::net::TcpListener::bind(("127.0.0.1", pair.ports[4].number)).unwrap();
+    pair.ring.nodes[second].start().unwrap();
+    let refusal = pair.ring.nodes[second].wait_up(WAIT_TIMEOUT).await.err().unwrap().to_string();
+    assert!(refusal.contains("`adapters.remote.listen`) is already in use"), "{refusal}");
+    drop(occupant);
     pair.ring.nodes[second].start().unwrap();
     pair.in_sync(0).await;
     pair.cli(second, 0, &join(&token, ""));
