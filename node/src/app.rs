@@ -5,6 +5,7 @@
 //!   -> features (the first opens the gate) -> HTTP -> node.json                                   SIGTERM: the reverse order
 //! ```
 
+mod abandoned_runs;
 pub(crate) mod dictionary;
 pub(crate) mod features;
 pub mod gossip;

@@ -75,7 +75,10 @@ pub(super) async fn until_active(config: &NodeConfig, added_keys: &AddedKeys, st
     let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");
     super::systemd::notify();
-    active.await?;
+    tokio::select! {
+        outcome = &mut active => outcome?,
+        () = Box::pin(super::abandoned_runs::remove(config, standby)) => active.await?,
+    }
     drop(published);
     http.stop(Duration::from_millis(50)).await;
     Ok(())

@@ -144,6 +144,8 @@ async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
     pair.cli(second, 0, "standby promote");
     assert_eq!(pair.in_sync(0).await, 3);
 
+    let abandoned = start(&pair.ring.client(0).unwrap(), &task("abandoned", "sleep 50", json!({}))).await;
+    pair.shows(0, &format!("/v1/tasks/{abandoned}"), |task| task["state"] == "running").await;
     pair.add_user(0, "last").await;
     register(&pair.api(0), 3).await;
     pair.ring.nodes[0].kill().unwrap();
@@ -156,6 +158,12 @@ async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
         assert!(is_registered(&pair.api(second), number).await, "{number}");
     }
     assert!(!is_registered(&pair.api(second), 5).await);
+    let runs = pair.ring.nodes[0].data_dir.join("runs");
+    let is_left = || {
+        std::fs::read_dir(&runs).unwrap().flatten().any(|run| run.file_name().to_string_lossy().contains(&abandoned))
+    };
+    assert!(is_left());
     pair.ring.nodes[0].start().unwrap();
     assert_eq!(pair.in_sync(second).await, 4);
+    until(WAIT_TIMEOUT, || async { !is_left() }).await.expect("the former active node ends its runs");
 }
