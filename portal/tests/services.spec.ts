@@ -16,7 +16,7 @@ class Engine(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"data: [DONE]\\n\\n")
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Engine).serve_forever()`;
 
-test('a model is tried, scaled and taken down', async ({ page }) => {
+test('a model is tried, scaled and taken down', async ({ page, expectedErrors }) => {
   const document = { name: 'echo', command: ['python3', '-c', ENGINE], service: { model: 'echo-1' } };
   await call('PUT', '/v1/services/echo', document, HOME, 'browser');
   await openAs(page, 'submitter', '/tasks/services?project=browser');
@@ -31,6 +31,8 @@ test('a model is tried, scaled and taken down', async ({ page }) => {
   await page.getByRole('button', { name: 'Scale' }).click();
   await fillDialog(page, 'Scale', { 'Fewest replicas': '0', 'Most replicas': '0' });
   await expect(page.getByText('Scaled to zero')).toBeVisible();
+  // The service's page may refresh once more before the list replaces it.
+  expectedErrors.push(/404.*\/v1\/services\/echo/);
   await page.getByRole('button', { name: 'Take down' }).click();
   await fillDialog(page, 'Take down');
   await expect(page.getByText('This project has no services')).toBeVisible();
