@@ -155,19 +155,21 @@ pub(crate) async fn mention(pools: &[&str], client: &Client, context: &Context) 
     }
 }
 
-/// Makes a pool elastic or changes it. A pool that is added for a change which is then refused stays, empty.
+/// Makes a pool elastic or changes it. The node reports a missing pool only if the settings are valid.
 async fn set(pool: &str, change: &ChangeElastic, client: &Client, context: &Context) -> Result<Value, CliError> {
+    let path = format!("/v1/pools/{}/elastic", encode(pool));
+    let missing = match client.post(&path, json!(change)).await {
+        Err(error) if error.exit() == Exit::NotFound => error,
+        answer => return answer,
+    };
     let definition = format!("/v1/pool-definitions/{}", encode(pool));
-    match client.get(&definition, Vec::new()).await {
-        Err(error) if error.exit() == Exit::NotFound && change.source_pool.is_some() => {
-            let new =
-                DefinePool { definition: PoolDefinition::new(WORKERS_BACKEND.to_owned(), Vec::new()), revision: None };
-            client.call(Method::PUT, &definition, Extra::json(&new)).await?;
-            context.output.say(format!("added pool {pool}; `causeway pool change {pool}` sets its prices"));
-        }
-        found => drop(found?),
+    if !client.get(&definition, Vec::new()).await.is_err_and(|error| error.exit() == Exit::NotFound) {
+        return Err(missing);
     }
-    client.post(&format!("/v1/pools/{}/elastic", encode(pool)), json!(change)).await
+    let new = DefinePool { definition: PoolDefinition::new(WORKERS_BACKEND.to_owned(), Vec::new()), revision: None };
+    client.call(Method::PUT, &definition, Extra::json(&new)).await?;
+    context.output.say(format!("added pool {pool}; `causeway pool change {pool}` sets its prices"));
+    client.post(&path, json!(change)).await
 }
 
 pub(crate) async fn run(arguments: &ElasticArgs, context: &Context) -> Result<Exit, CliError> {

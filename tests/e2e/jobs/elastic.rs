@@ -119,6 +119,7 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     let ring = &site.ring;
     assert!(refusal(cli(ring, "pool elastic burst --from nowhere --max 3")).contains("this region has cloud"));
     assert!(refusal(cli(ring, "pool elastic burst --from cloud --max 3 --min 4")).contains("above the maximum"));
+    assert!(site.get("/v1/pool-definitions/burst").await.is_null(), "a refused change adds no pool");
     // The first machine to get here delays the other by more than the idle time.
     let setup = format!("mkdir {}/first 2>/dev/null || sleep 4", ring.folder().display());
     std::fs::write(ring.folder().join("setup.sh"), setup).unwrap();
@@ -145,6 +146,7 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     assert_eq!((task["state"].as_str(), task["runs"].as_u64()), (Some("succeeded"), Some(1)), "{task}");
     site.expect(&[]).await;
     assert_eq!(items(&site.get("/v1/workers").await).len(), 0);
+    up(ring, "workers").await.unwrap();
     let operations = items(&site.get("/v1/operations").await);
     assert_eq!(operations.iter().filter(|it| it["verb"] == "provision").count(), 2, "{operations:?}");
 

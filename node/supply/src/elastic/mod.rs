@@ -112,14 +112,15 @@ impl Elastic {
     /// Makes a pool of workers elastic, or changes its settings. Durable on return.
     pub(crate) async fn change(&self, name: &str, change: ChangeElastic) -> Result<ElasticPool, ApiError> {
         let (mut pools, workers) = (self.pools.lock().await, self.plugins().workers());
-        if !self.plugins().is_worker_pool(name) {
-            let detail = format!("there is no pool {name:?} with the backend `{WORKERS_BACKEND}`");
-            let hint = format!("Add one with `causeway pool add NAME --backend {WORKERS_BACKEND}`.");
-            return Err(ApiError::new(Code::Conflict, detail).hint(hint));
-        }
         // Fails if the node does not listen for workers.
         workers.token(None, [0; 32])?;
         let pool = settings::changed(pools.get(name), &change, workers.room_for(name), self.plugins())?;
+        // Checked last, so that a client adds the pool only for settings that are valid.
+        if !self.plugins().is_worker_pool(name) {
+            let detail = format!("there is no pool {name:?} with the backend `{WORKERS_BACKEND}`");
+            let hint = format!("Add one with `causeway pool add NAME --backend {WORKERS_BACKEND}`.");
+            return Err(ApiError::new(Code::NotFound, detail).hint(hint));
+        }
         self.replace(&mut pools, name, pool).await
     }
 

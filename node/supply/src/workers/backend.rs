@@ -143,7 +143,12 @@ impl Adapter for Workers {
     async fn health(&self) -> AdapterHealth {
         let workers = self.all();
         let ready = workers.iter().filter(|worker| worker.is_ready()).count();
-        AdapterHealth { ready: ready > 0, notes: vec![format!("{ready} of {} workers are ready", workers.len())] }
+        // An elastic pool has no workers while nothing waits.
+        let is_idle = workers.is_empty() && !self.vacant_abilities().is_empty();
+        AdapterHealth {
+            ready: ready > 0 || is_idle,
+            notes: vec![format!("{ready} of {} workers are ready", workers.len())],
+        }
     }
 
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
