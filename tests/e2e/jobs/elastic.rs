@@ -132,6 +132,11 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     };
     until(WAIT_TIMEOUT, is_known).await.unwrap();
 
+    // The reason is that of this pool, not that of the cordoned one that it is made from.
+    let id = site.submit(0, "too-large", 4).await;
+    let task = e2e::ring::ended(&ring.client(0).unwrap(), &id, WAIT_TIMEOUT).await.unwrap();
+    assert_eq!(task["reason"]["code"], "shape_too_large", "{task}");
+
     let id = site.submit(1, "gang", 2).await;
     site.expect(&["booting", "busy"]).await;
     let machines = site.machines();

@@ -113,6 +113,7 @@ pub(crate) fn judge(
         }));
     };
     let mut closest: Option<Refusal> = None;
+    let mut closeness = (false, 0);
     let mut best: Option<Ranked> = None;
     let mut best_is_down = false;
     // Regions without accelerators usually list no shapes, so skip the lookup and the allocation.
@@ -181,8 +182,11 @@ pub(crate) fn judge(
                         }
                     }
                     Err(refusal) => {
-                        if closest.as_ref().is_none_or(|c| refusal.1.code.precedence() > c.1.code.precedence()) {
-                            closest = Some(refusal);
+                        // Why a cordoned pool could never run the task matters less than why an open one cannot.
+                        let code = refusal.1.code;
+                        let own = (!pool.cordoned || code.is_retryable(), code.precedence());
+                        if closest.is_none() || own > closeness {
+                            (closest, closeness) = (Some(refusal), own);
                         }
                     }
                 }
