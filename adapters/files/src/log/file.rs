@@ -106,10 +106,6 @@ fn segment(path: &Path, offset: u64) -> PathBuf {
 
 /// Returns the offsets of a log's tail segments, in order.
 fn segments(path: &Path) -> io::Result<Vec<u64>> {
-    // A tail follows a complete head, so most logs need no listing.
-    if size(path)? < LIMIT_MIN / 2 {
-        return Ok(Vec::new());
-    }
     let prefix = format!("{}.", path.file_name().unwrap_or_default().display());
     let mut offsets = Vec::new();
     for entry in found(fs::read_dir(path.parent().unwrap_or(path)))?.into_iter().flatten() {

@@ -9,8 +9,8 @@ use crate::local::{Network, folder};
 use adapter_entry::{Entry, Listeners, Ranks};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
-use std::io::{self, Read as _};
-use std::os::fd::{AsFd as _, AsRawFd as _, IntoRawFd as _};
+use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
@@ -21,27 +21,22 @@ pub(super) fn listen(name: &str) -> Option<UnixListener> {
 
 /// Starts the server. Call this just before the `exec`. It forks twice, because a command may wait for all its children.
 pub(super) fn start(listener: &UnixListener, variables: &mut Variables, network: Network) {
-    let mut ranks = Ranks::prepare(variables).unwrap_or_else(|error| {
+    let ranks = Ranks::prepare(variables).unwrap_or_else(|error| {
         eprintln!("causeway: causeway-ssh and causeway-mpirun are not available: {error}");
         None
     });
-    let Ok((executed, unexecuted)) = io::pipe() else { return };
-    let unexecuted = unexecuted.into_raw_fd();
-    let between = sys::vfork(|| {
-        // The server has a copy of the supervisor's memory, with credentials that the command does not get.
-        if nix::sys::prctl::set_dumpable(false).is_ok() && matches!(sys::fork(), Ok(None)) {
-            sys::exit_after(|| {
-                // Until the `exec` closes the pipe, the command's process may share the supervisor's memory, so no client
-                // may act in the run.
-                let waited = nix::unistd::close(unexecuted).map_err(io::Error::from);
-                let waited = waited.and_then(|()| (&executed).read_to_end(&mut Vec::new()));
-                i32::from(waited.and_then(|_| serve(listener, variables, network, ranks.take())).is_err())
-            });
+    match sys::fork() {
+        Ok(Some(between)) => {
+            let _ = nix::sys::wait::waitpid(between, None);
         }
-        0
-    });
-    if let Ok(between) = between {
-        let _ = nix::sys::wait::waitpid(between, None);
+        Ok(None) => {
+            // The server has a copy of the supervisor's memory, with credentials that the command does not get.
+            if nix::sys::prctl::set_dumpable(false).is_ok() && matches!(sys::fork(), Ok(None)) {
+                sys::exit_after(|| i32::from(serve(listener, variables, network, ranks).is_err()));
+            }
+            sys::exit_now(0)
+        }
+        Err(_) => {}
     }
 }
 

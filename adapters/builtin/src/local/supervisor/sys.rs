@@ -4,7 +4,7 @@
 use nix::errno::Errno;
 use nix::libc;
 use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, clone, setns, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use nix::unistd::{ForkResult, Pid};
@@ -24,36 +24,6 @@ pub(super) fn fork() -> nix::Result<Option<Pid>> {
         ForkResult::Parent { child } => Ok(Some(child)),
         ForkResult::Child => Ok(None),
     }
-}
-
-/// Runs `body` in a child that shares this process's memory, and returns once that child has executed a program or
-/// exited. This saves copying the page tables and faulting the program in again. `body` returns the exit code.
-///
-/// No untrusted code may be able to trace or signal the child meanwhile, and it must not wait for this process.
-pub(super) fn vfork(mut body: impl FnMut() -> i32) -> io::Result<Pid> {
-    /// As much as a main thread has, since a process that the child forks stays on this stack.
-    const STACK_BYTES: usize = 8 << 20;
-    const GUARD_BYTES: usize = 64 << 10;
-    let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_STACK;
-    // SAFETY: a new mapping at an address that the kernel chooses.
-    let base =
-        unsafe { libc::mmap(std::ptr::null_mut(), STACK_BYTES, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0) };
-    if base == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the range is part of that mapping.
-    let child = Errno::result(unsafe { libc::mprotect(base, GUARD_BYTES, libc::PROT_NONE) }).and_then(|_| {
-        // SAFETY: the rest of the mapping is zeroed, and nothing else refers to it.
-        let stack =
-            unsafe { std::slice::from_raw_parts_mut(base.cast::<u8>().add(GUARD_BYTES), STACK_BYTES - GUARD_BYTES) };
-        let run = Box::new(|| -> isize { exit_after(&mut body) });
-        // SAFETY: the only thread of this process is suspended while the child uses its memory, so `body` runs as if
-        // it had been called. Descriptors are copied, and `body` only borrows their owners.
-        unsafe { clone(run, stack, CloneFlags::CLONE_VM | CloneFlags::CLONE_VFORK, Some(libc::SIGCHLD)) }
-    });
-    // SAFETY: the child no longer uses the stack.
-    unsafe { libc::munmap(base, STACK_BYTES) };
-    Ok(child?)
 }
 
 /// Restores a signal's default disposition. Rust ignores SIGPIPE, and executed programs would inherit that.

@@ -10,15 +10,13 @@ use cpi::reason::{Reason, ReasonCode};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 
 /// After the main process has exited, others that hold its output open may continue until they are silent this long.
 const LINGER_QUIET_MS: u64 = 1000;
 /// The same for processes that keep writing.
 const LINGER_MS_MAX: u64 = 5000;
-/// The longest explanation of a failed start. Every pipe holds this much without a reader.
-const FAILURE_BYTES_MAX: usize = 4096;
 
 impl Supervision<'_> {
     /// Runs the command. When this returns, the run has no processes.
@@ -55,7 +53,7 @@ impl Supervision<'_> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let sandbox = self.sandbox();
         let listener = entry::listen(self.name);
-        let run = || {
+        let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
                 let image = self.image.as_ref();
                 if let Some(why) = image.and_then(|image| image.unconfirmed.as_ref()) {
@@ -75,20 +73,13 @@ impl Supervision<'_> {
                 }
                 child::exec(&start.command, &variables)
             });
-            let why = error.to_string();
-            let _ = nix::unistd::write(&failure_end, &why.as_bytes()[..why.len().min(FAILURE_BYTES_MAX)]);
-            127
-        };
-        // An image's programs run before the command, and without a user id of its own a run is like any other process.
-        let main = if self.image.is_none() && self.record.uid.is_some() {
-            sys::vfork(run)?
-        } else {
-            sys::fork()?.unwrap_or_else(|| sys::exit_after(run))
+            let _ = File::from(failure_end).write_all(error.to_string().as_bytes());
+            sys::exit_now(127)
         };
         drop((output, failure_end));
         // A successful exec closes the pipe.
         let mut why = Vec::new();
-        let _ = File::from(failure).read_to_end(&mut why);
+        let _ = File::from(failure).take(4096).read_to_end(&mut why);
         if why.is_empty() {
             return Ok(Ok(main));
         }
