@@ -26,6 +26,8 @@ use tokio_util::sync::CancellationToken;
 const PERIOD: Duration = Duration::from_millis(500);
 /// Idle machines are checked for lasting volumes in one of so many rounds, and always before they are released.
 const VOLUME_ROUNDS: u64 = 60;
+/// The platform is asked about offline machines in one of so many rounds.
+const PLATFORM_ROUNDS: u64 = 60;
 
 type Demands = BTreeMap<(String, String), MachineDemand>;
 
@@ -85,6 +87,9 @@ impl Elastic {
         let demands = self.parts.negotiation.update(move |machine, now| machine.plan_growth(now, growths)).await?;
         for name in pools.keys().cloned().collect::<Vec<_>>() {
             let mut pool = pools[&name].clone();
+            if driver.rounds.is_multiple_of(PLATFORM_ROUNDS) {
+                self.give_up_deleted(&pool, &members).await;
+            }
             let demand = classes.get(&name).and_then(|class| demands.get(class)).cloned().unwrap_or_default();
             // A lasting volume is created only on a worker that exists.
             let is_wanted =
@@ -93,6 +98,7 @@ impl Elastic {
                 now_ms,
                 new_machines: demand.new_machines.max(u32::from(is_wanted)),
                 waiting_tasks: demand.waiting_tasks,
+                spare_machines: self.spare_machines((name.as_str(), &pool), &members).await?,
                 is_gone: !self.plugins().is_worker_pool(&name),
                 machines: self.observe(driver, (name.as_str(), &pool), &members, &demands)?,
             };
@@ -160,7 +166,7 @@ impl Elastic {
                     };
                 }
                 WorkerFacts {
-                    is_connected: member.is_connected,
+                    is_connected: member.offline_for.is_none(),
                     is_drained: member.is_drained,
                     is_open: place.is_some_and(|(demand, server)| demand.open.contains(server)),
                     is_used: is_busy || driver.with_volumes.contains(worker),

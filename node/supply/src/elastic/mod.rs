@@ -3,12 +3,14 @@
 //! The negotiator sees such a pool at its maximum size, with the missing servers closed, and counts the machines that
 //! the tasks in its calendar need. Machines are made and deleted by the durable operations on machines.
 //!
-//! `controller` decides, `driver` observes and acts, `state` is what is stored, `settings` checks changes, `boot` writes
-//! the script with which a machine joins, and `view` shows it all. This file is the service that the routes call.
+//! `controller` decides, `driver` observes and acts, `offline` handles lost machines, `state` is what is stored,
+//! `settings` checks changes, `boot` writes the script with which a machine joins, and `view` shows it all. This file
+//! is the service that the routes call.
 
 mod boot;
 mod controller;
 mod driver;
+mod offline;
 mod settings;
 mod state;
 mod view;

@@ -36,7 +36,7 @@ pub(super) struct ElasticPools {
 pub(crate) struct Member {
     /// Its class and server number.
     pub slot: Option<(String, u32)>,
-    pub is_connected: bool,
+    pub offline_for: Option<Duration>,
     pub is_drained: bool,
     /// Whether it may be getting a volume.
     pub is_busy: bool,
@@ -80,7 +80,7 @@ impl Workers {
             let worker = self.get(&name)?;
             let member = Member {
                 slot: worker.record.slot.as_ref().map(|slot| (slot.class.clone(), slot.server)),
-                is_connected: worker.adapter.connection().is_some(),
+                offline_for: worker.adapter.connection().is_none().then(|| worker.seen_at.elapsed()),
                 is_drained: worker.record.is_drained,
                 is_busy: busy.contains(&name),
                 problem: worker.problem.clone(),

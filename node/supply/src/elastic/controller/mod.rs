@@ -19,6 +19,9 @@ const RELEASE_RETRY_MS: u64 = 60_000;
 /// A release that takes longer is reported, and again after each such period.
 const RELEASE_OVERDUE_MS: u64 = 900_000;
 
+/// A pool that has not existed for this long was retired, and is turned off.
+const GONE_MS: u64 = 5_000;
+
 /// The state of an operation on a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Progress {
@@ -53,6 +56,8 @@ pub(super) struct Observation {
     /// The machines that waiting tasks need besides those that boot.
     pub new_machines: u32,
     pub waiting_tasks: u32,
+    /// The unused machines to keep for runs whose machine is offline.
+    pub spare_machines: u32,
     /// The pool of workers no longer exists.
     pub is_gone: bool,
     pub machines: BTreeMap<String, MachineFacts>,
@@ -105,18 +110,19 @@ impl Timers {
 #[derive(Debug, Default)]
 pub(super) struct Controller {
     timers: BTreeMap<String, Timers>,
+    gone_since: Option<u64>,
 }
 
 impl Controller {
     pub fn step(&mut self, pool: &mut Pool, seen: &Observation, rng: &mut impl Rng) -> Step {
         let (mut step, now_ms) = (Step::default(), seen.now_ms);
         self.timers.retain(|name, _| pool.machines.contains_key(name));
+        self.gone_since = seen.is_gone.then(|| self.gone_since.unwrap_or(now_ms));
+        pool.is_ending |= self.gone_since.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= GONE_MS);
         for (name, facts) in &seen.machines {
             self.advance(pool, (name, facts), now_ms, &mut step);
         }
-        let min = if pool.is_ending || seen.is_gone { 0 } else { pool.min as usize };
-        let spare = self.drain_idle(pool, seen, min, &mut step);
-        let wanted = seen.new_machines.max(min.saturating_sub(spare) as u32);
+        let wanted = seen.new_machines.max(self.drain_idle(pool, seen, &mut step) as u32);
         let headroom = if seen.is_gone { 0 } else { pool.headroom(now_ms) };
         for _ in 0..wanted.min(headroom) {
             let id = TaskId(rng.random());
@@ -212,8 +218,8 @@ impl Controller {
         step.events.push((name.clone(), event, cause));
     }
 
-    /// Drains the machines that are no longer needed. Returns how many of the others count towards the minimum.
-    fn drain_idle(&mut self, pool: &mut Pool, seen: &Observation, min: usize, step: &mut Step) -> usize {
+    /// Drains the machines that are no longer needed. Returns how many are missing from the minimum.
+    fn drain_idle(&mut self, pool: &mut Pool, seen: &Observation, step: &mut Step) -> usize {
         let (now_ms, revision) = (seen.now_ms, pool.revision);
         // A machine that reboots or is out of service counts for as long as a new one may take to join.
         let counts = |machine: &Machine, timers: &Timers| match machine.phase {
@@ -223,15 +229,17 @@ impl Controller {
             }
             Phase::Draining | Phase::Releasing { .. } => false,
         };
-        let (mut counted, mut unused) = (0, Vec::new());
+        let (mut counted, mut busy, mut unused) = (0_usize, 0_usize, Vec::new());
         for (name, machine) in &pool.machines {
             let Some(timers) = self.timers.get(name) else { continue };
             counted += usize::from(counts(machine, timers));
             let worker = seen.machines.get(name).and_then(|facts| facts.worker.as_ref());
+            busy += usize::from(counts(machine, timers) && worker.is_some_and(|worker| worker.is_used));
             if let Some(worker) = worker.filter(|worker| machine.phase == Phase::Joined && !worker.is_used) {
                 unused.push((counts(machine, timers), worker.is_open, timers.unused, name.clone()));
             }
         }
+        let min = if pool.is_ending { 0 } else { (pool.min as usize).max(busy + seen.spare_machines as usize) };
         // First those that do not count or take no work, then those that have been idle longest.
         unused.sort();
         let mut staying = pool.machines.values().filter(|it| it.is_booting() || it.phase == Phase::Joined).count();
@@ -247,7 +255,7 @@ impl Controller {
                 step.actions.push((name, Action::Drain));
             }
         }
-        counted
+        min.saturating_sub(counted)
     }
 }
 

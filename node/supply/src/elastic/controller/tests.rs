@@ -30,6 +30,8 @@ struct World {
     /// The probability of each fault.
     faults: f64,
     is_refusing: bool,
+    spare_machines: u32,
+    is_gone: bool,
     events: Vec<Event>,
 }
 
@@ -48,6 +50,8 @@ impl World {
             boot_s: 10,
             faults: 0.0,
             is_refusing: false,
+            spare_machines: 0,
+            is_gone: false,
             events: Vec::new(),
         }
     }
@@ -111,7 +115,8 @@ impl World {
             now_ms: self.now_ms,
             new_machines: if is_served { missing } else { 0 },
             waiting_tasks: u32::from(is_served),
-            is_gone: false,
+            spare_machines: self.spare_machines,
+            is_gone: self.is_gone,
             machines: self.stored.machines.iter().map(facts).collect(),
         }
     }
@@ -199,6 +204,29 @@ fn a_machine_that_reboots_is_kept_and_one_that_stays_offline_is_replaced() {
     connect(&mut world, false);
     world.run(2 * JOIN_TIMEOUT_S);
     assert_eq!(world.events[2..], [Event::Released, Event::Requested, Event::Joined]);
+}
+
+#[test]
+fn a_spare_machine_is_kept_while_a_run_is_stranded() {
+    let mut world = World::new(4, 0, 4);
+    world.gang = 1;
+    world.run(20);
+    world.workers.values_mut().for_each(|worker| worker.facts.is_connected = false);
+    world.spare_machines = 1;
+    world.run(3 * JOIN_TIMEOUT_S);
+    assert_eq!((world.count(Event::Requested), world.workers.len()), (2, 2));
+    world.spare_machines = 0;
+    world.run(IDLE_S + 10);
+    assert_eq!(world.workers.len(), 1);
+}
+
+#[test]
+fn the_machines_of_a_retired_pool_are_released() {
+    let mut world = World::new(5, 2, 3);
+    world.run(2);
+    world.is_gone = true;
+    world.run(15);
+    assert!(world.stored.is_ending && world.stored.machines.is_empty() && world.platform.is_empty());
 }
 
 #[test]
