@@ -4,6 +4,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
 use crate::{Client, Context, Extra, confirm};
 use clap::Subcommand;
+use node_api::node_file::NodeFile;
 use node_api::standby::{InviteStandby, PromoteStandby, StandbyInvitation, StandbyStatus};
 use reqwest::Method;
 use std::time::{Duration, Instant};
@@ -52,9 +53,30 @@ pub enum StandbyCommand {
     },
 }
 
+/// A standby has no accounts, so one on this machine is called with its API key even if a login is saved.
+async fn client_for(context: &Context) -> Result<Client, CliError> {
+    let usual = context.client();
+    if (usual.is_err() || context.wanted.data_dir.is_some())
+        && let Ok(target) = crate::find(&context.wanted, NodeFile::running())
+        && let Ok(local) = Client::new(target, context.request_timeout())
+        && is_standby(&local).await
+    {
+        return Ok(local);
+    }
+    usual
+}
+
+async fn is_standby(client: &Client) -> bool {
+    client.readiness().await.is_ok_and(|node| node["checks"][0]["name"] == "role")
+}
+
 /// Runs a subcommand.
 pub async fn run(command: StandbyCommand, context: &Context) -> Result<Exit, CliError> {
-    let (client, output) = (context.client()?, &context.output);
+    let client = match command {
+        StandbyCommand::Status | StandbyCommand::Promote { .. } => client_for(context).await?,
+        StandbyCommand::Invite { .. } | StandbyCommand::Remove { .. } => context.client()?,
+    };
+    let output = &context.output;
     match command {
         StandbyCommand::Invite { ttl } => {
             let request = InviteStandby { ttl_s: Some(ttl.as_secs()) };
@@ -98,21 +120,31 @@ pub async fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cli
 /// Waits until the node reports its new role, and is ready or in sync, which shows that the region runs again.
 async fn await_change(before: &StandbyStatus, wait: Duration, context: &Context) -> Result<(), CliError> {
     let began = Instant::now();
-    let changed = async |client: Client| {
+    let changed = async |client: &Client| {
         let status = client.get_as::<StandbyStatus>(PATH, Vec::new()).await.ok()?;
         let has_changed = status.generation > before.generation || before.state == "blocked";
         let is_ready = match status.role.as_str() {
             "active" => client.readiness().await.is_ok_and(|node| node["ready"] == true),
-            _ => status.in_sync && status.state == "in_sync",
+            _ => status.state == "in_sync",
         };
-        (has_changed && is_ready).then_some(status.json)
+        Some((has_changed && is_ready).then_some(status.json))
     };
     loop {
         // The node restarts meanwhile, so it is looked up again each time.
-        if let Ok(client) = context.client()
-            && let Some(status) = changed(client).await
-        {
-            return context.output.one(&status, COLUMNS, "role");
+        if let Ok(client) = client_for(context).await {
+            let outcome = changed(&client).await;
+            if let Some(Some(status)) = &outcome {
+                return context.output.one(status, COLUMNS, "role");
+            }
+            // A standby refuses a user's token, but the client then finds the active node.
+            if outcome.is_none()
+                && before.role == "active"
+                && is_standby(&client).await
+                && client.get("/v1/whoami", Vec::new()).await.is_ok()
+            {
+                context.output.say("the other node is now active");
+                return Ok(());
+            }
         }
         if began.elapsed() >= wait {
             let message =

@@ -59,7 +59,8 @@ impl Standby {
         }
         let Some(region) = self.0.region.get() else { return Some("the active node is starting".to_owned()) };
         if status.mode != Mode::Both || !status.in_sync {
-            return Some(CommandError::NotInSync.to_string());
+            let state = self.status().state.replace('_', " ");
+            return Some(format!("the standby is not in sync: it is {state}; see `causeway standby status`"));
         }
         if backlog > BACKLOG_BYTES_MAX && !force {
             return Some(format!("{} MiB of files are still being copied; retry, or use --force", backlog >> 20));
