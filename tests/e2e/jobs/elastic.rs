@@ -5,7 +5,7 @@ use e2e::bench::plugins::{Programs, entry, up};
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, kill_runs_below, shell_task, submit, until};
 use serde_json::{Value, json};
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -16,6 +16,7 @@ const UNTIL_GO: &str = "touch started; until [ -e go ]; do sleep 0.05; done; ech
 struct Site {
     ring: Ring,
     cloud: Child,
+    cloud_port: String,
     folder: tempfile::TempDir,
     _kept: (Programs, Port),
 }
@@ -49,7 +50,7 @@ impl Site {
         pools.resize(nodes, None);
         each.resize(nodes, String::new());
         let ring = Ring::start(RingOptions { nodes, each, pools, ..RingOptions::default() }).await.unwrap();
-        let site = Self { ring, cloud, folder, _kept: (programs, port) };
+        let site = Self { ring, cloud, cloud_port, folder, _kept: (programs, port) };
         site.ring.put_secret(0, "cloud/key", &std::fs::read(site.folder.path().join("key")).unwrap()).unwrap();
         up(&site.ring, "cloud").await.unwrap();
         site
@@ -209,4 +210,37 @@ async fn failing_machines_are_released_reported_and_paused() {
     site.finish_runs(1).await;
     succeeded(&site.ring, &id).await;
     assert!(site.get("/v1/pools/other/elastic").await["lead_time_ms"].is_u64());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_machine_that_dies_with_a_run_is_replaced() {
+    let site = Site::start(1).await;
+    ok(&site.ring, "pool elastic burst --from cloud --max 2");
+    let id = site.submit(0, "stranded", 1).await;
+    until(WAIT_TIMEOUT, || async { site.waiting_runs().len() == 1 }).await.unwrap();
+    ok(&site.ring, "pool elastic burst --join-timeout 12s");
+    let dead = site.machines().remove(0);
+    let pid = std::fs::read_to_string(dead.join("pid")).unwrap();
+    assert!(Command::new("kill").args(["-KILL", "--", &format!("-{pid}")]).status().unwrap().success());
+    kill_runs_below(&dead);
+    until(WAIT_TIMEOUT, || async { site.machines().len() == 2 }).await.unwrap();
+
+    // Once the platform has deleted it too, nothing waits for it.
+    let key = std::fs::read_to_string(site.folder.path().join("key")).unwrap();
+    let mut cloud = std::net::TcpStream::connect(format!("127.0.0.1:{}", site.cloud_port)).unwrap();
+    let name = dead.file_name().unwrap().to_str().unwrap();
+    cloud.write_all(format!("DELETE /machines/{name} HTTP/1.0\r\nx-key: {key}\r\n\r\n").as_bytes()).unwrap();
+    site.expect(&["busy"]).await;
+    site.finish_runs(1).await;
+    assert_eq!(succeeded(&site.ring, &id).await["runs"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retiring_a_pool_releases_its_machines() {
+    let site = Site::start(1).await;
+    ok(&site.ring, "pool elastic burst --from cloud --max 3 --min 2");
+    until(WAIT_TIMEOUT, || async { site.machines().len() == 2 }).await.unwrap();
+    ok(&site.ring, "pool retire burst --yes");
+    until(WAIT_TIMEOUT, || async { site.machines().is_empty() && site.pool().await.is_null() }).await.unwrap();
+    assert_eq!(items(&site.get("/v1/workers").await).len(), 0);
 }

@@ -27,7 +27,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// Idle machines are checked for lasting volumes in one of so many rounds, and always before they are released.
 const VOLUME_ROUNDS: u64 = 60;
 /// The platform is asked about offline machines in one of so many rounds.
-const PLATFORM_ROUNDS: u64 = 60;
+const PLATFORM_ROUNDS: u64 = 20;
 
 type Demands = BTreeMap<(String, String), MachineDemand>;
 

@@ -12,13 +12,14 @@ use node_api::problem::ApiError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A worker that is offline for less may only be reconnecting.
+/// A worker that is offline for less than this, and than its pool's join timeout, may only be reconnecting.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 const PLATFORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The names of a pool's machines that are offline for longer than that.
 fn lost(pool: &Pool, members: &BTreeMap<String, Member>) -> Vec<String> {
-    let is_lost = |name: &String| members.get(name).and_then(|it| it.offline_for).is_some_and(|it| it >= LOST_AFTER);
+    let limit = LOST_AFTER.min(Duration::from_millis(pool.join_timeout_ms));
+    let is_lost = |name: &String| members.get(name).and_then(|it| it.offline_for).is_some_and(|it| it >= limit);
     let joined = pool.machines.iter().filter(|(name, machine)| machine.phase == Phase::Joined && is_lost(name));
     joined.map(|(name, _)| name.clone()).collect()
 }

@@ -111,6 +111,8 @@ impl Timers {
 pub(super) struct Controller {
     timers: BTreeMap<String, Timers>,
     gone_since: Option<u64>,
+    /// When the lead time was last updated.
+    learned_ms: u64,
 }
 
 impl Controller {
@@ -202,8 +204,10 @@ impl Controller {
         let is_new_attempt = pool.failure.as_ref().is_none_or(|failure| machine.requested_ms > failure.at_ms);
         match event {
             Event::Joined => {
-                if timers.is_timed {
-                    pool.lead_ms = Some(pool.lead_ms.map_or(age_ms, |lead_ms| (3 * lead_ms + age_ms) / 4));
+                // One sample for each attempt, and a bounded one, so that an outage of the platform has little effect.
+                if timers.is_timed && machine.requested_ms >= self.learned_ms {
+                    let average = |lead_ms: u64| (3 * lead_ms + age_ms.min(2 * lead_ms)) / 4;
+                    (pool.lead_ms, self.learned_ms) = (Some(pool.lead_ms.map_or(age_ms, average)), now_ms);
                 }
                 if is_new_attempt && !pool.machines.values().any(Machine::is_booting) {
                     pool.failure = None;

@@ -230,6 +230,16 @@ fn the_machines_of_a_retired_pool_are_released() {
 }
 
 #[test]
+fn one_slow_attempt_raises_the_lead_time_by_at_most_a_quarter() {
+    let mut world = World::new(6, 1, 8);
+    world.run(20);
+    let usual_ms = world.stored.lead_ms.unwrap();
+    (world.stored.min, world.boot_s) = (8, JOIN_TIMEOUT_S - 10);
+    world.run(JOIN_TIMEOUT_S);
+    assert_eq!((world.count(Event::Joined), world.stored.lead_ms), (8, Some(usual_ms * 5 / 4)));
+}
+
+#[test]
 fn a_failing_platform_is_asked_ever_more_rarely() {
     let mut world = World::new(3, 4, 4);
     world.is_refusing = true;
