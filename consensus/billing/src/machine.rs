@@ -197,10 +197,7 @@ impl<S: Store> Billing<S> {
             Observation::Allocation(event) => {
                 return self.allocations.observe(book, &mut self.seller, &self.settlement.tariffs, at, event);
             }
-            Observation::Restarted { ref leases } => {
-                self.seller.downtime = book.state.alive_at..at;
-                self.seller.close_orphans(book, leases);
-            }
+            Observation::Restarted { ref leases } => self.seller.close_orphans(book, leases),
             _ => {}
         }
         self.seller.watch(book, at);

@@ -17,7 +17,6 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 /// Interval between checkpoints of the meters.
 const CHECKPOINT_MS: u64 = 1_000;
@@ -32,8 +31,6 @@ const GATHER_MS: u64 = 5_000;
 const PROMPT_BATCHES: (u64, u64) = (16, 1_000);
 /// A batch with this many receipts is not small.
 const GATHERED_ENOUGH: usize = 16;
-/// A cancellation that waited for this node arrives within this time of its start.
-const RECONNECT_MS: u64 = 30_000;
 
 /// The retransmission state for one buyer. A pass reads its outbox one batch at a time.
 struct Retry {
@@ -70,12 +67,6 @@ pub(crate) struct Seller {
     terms: BTreeMap<RunId, ChargingTerms>,
     /// When this node started, and the runs whose backends have not reported on them since.
     unreported: (Timestamp, BTreeSet<RunId>),
-    /// When this node was last down.
-    pub downtime: Range<Timestamp>,
-    /// The runs that began before that, and the time that each needs to stop.
-    restored: BTreeMap<RunId, u64>,
-    /// The cancelled runs whose end is observed next.
-    cancelled: BTreeSet<RunId>,
 }
 
 impl Seller {
@@ -92,9 +83,6 @@ impl Seller {
             extended: BTreeMap::new(),
             terms: BTreeMap::new(),
             unreported: Default::default(),
-            downtime: Timestamp(0)..Timestamp(0),
-            restored: BTreeMap::new(),
-            cancelled: BTreeSet::new(),
         }
     }
 
@@ -191,12 +179,6 @@ impl Seller {
             Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
             Fact::Requested(run, bytes) => crate::charging::streams::note_received(book, run, 0, bytes),
             Fact::Received(run, bytes) => crate::charging::streams::note_received(book, run, bytes, 0),
-            Fact::Restored(run, stop_ms) => {
-                self.restored.insert(run, stop_ms);
-            }
-            Fact::Cancelled(run) => {
-                self.cancelled.insert(run);
-            }
         }
     }
 
@@ -265,11 +247,7 @@ impl Seller {
                 }
             }
             Observation::Ended(run, outcome) => {
-                let is_cancelled = self.cancelled.remove(&run);
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_ended()) {
-                    if is_cancelled {
-                        self.waive_downtime(run, sale, at);
-                    }
                     sale.finish(at, &outcome);
                 }
             }
@@ -277,7 +255,6 @@ impl Seller {
             Observation::Settled(run) => {
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled) {
                     if !sale.is_ended() {
-                        self.waive_downtime(run, sale, at);
                         sale.supersede(at);
                     }
                     sale.settle();
@@ -287,7 +264,6 @@ impl Seller {
                         || at.0 > sale.meter.read_at.0 + LATE_ACK_MS;
                     self.issue(run, sale, Kind::Final, at);
                 }
-                self.restored.remove(&run);
             }
             Observation::Restarted { .. }
             | Observation::Task(_)
@@ -295,14 +271,6 @@ impl Seller {
             | Observation::Allocation(_) => {}
         }
         Ok(())
-    }
-
-    /// A buyer cannot stop a run while this node is down. If a run is stopped as soon as the node is back, it is charged
-    /// only until the node went down.
-    fn waive_downtime(&self, run: RunId, sale: &mut Sale, at: Timestamp) {
-        if self.restored.get(&run).is_some_and(|stop_ms| at.0 <= self.downtime.end.0 + RECONNECT_MS + stop_ms) {
-            sale.unmeter(self.downtime.start, at);
-        }
     }
 
     /// Rates the meter's reading and queues it as the run's next receipt.

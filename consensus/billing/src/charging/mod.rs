@@ -21,11 +21,9 @@ use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use consensus_core::extension::Extensions;
 use consensus_core::negotiation::{
-    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding, RunTime,
-    read_document,
+    ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding,
 };
 use consensus_core::time::Timestamp;
-use cpi::reason::ReasonCode;
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 
@@ -43,35 +41,20 @@ pub enum Fact {
     Requested(RunId, u64),
     /// Buyer: its streams have received this many more bytes of the run.
     Received(RunId, u64),
-    /// Provider: the run began before this node's start, and needs this many ms to stop.
-    Restored(RunId, u64),
-    /// Provider: the run has ended through a cancellation. It precedes the observation of that end.
-    Cancelled(RunId),
 }
 
 impl Fact {
     /// The facts in records that have become durable.
     pub fn of_records(records: &[Record], rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        let facts = records.iter().flat_map(|record| match record {
-            Record::Lease(lease) => [Self::of_lease(lease, &rows.of(record)), Self::of_cancellation(lease)],
-            _ => [None, None],
-        });
-        facts.flatten()
+        records.iter().filter_map(|record| match record {
+            Record::Lease(lease) => Self::of_lease(lease, &rows.of(record)),
+            _ => None,
+        })
     }
 
     /// The facts in the state that a node loaded at its start.
     pub fn of_restart(restored: &Restored, rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        let facts = restored.leases.iter().flat_map(|lease| {
-            let stop_ms = read_document(&lease.document).ok().map(|task| RunTime::of(&task).stop_ms);
-            let terms = Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt)));
-            [terms, stop_ms.map(|ms| Self::Restored(lease.attempt, ms))]
-        });
-        facts.flatten()
-    }
-
-    fn of_cancellation(lease: &LeaseRecord) -> Option<Self> {
-        let reason = lease.outcome.as_ref().filter(|_| lease.phase == LeasePhase::Ended)?.reason.as_ref()?;
-        (reason.code == ReasonCode::Cancelled).then_some(Self::Cancelled(lease.attempt))
+        restored.leases.iter().filter_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt))))
     }
 
     fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Option<Self> {

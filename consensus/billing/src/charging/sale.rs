@@ -129,20 +129,6 @@ impl Sale {
         self.note_span();
     }
 
-    /// Makes the running time since `from` free, if the run had started by then. Call it just before the meter stops.
-    pub(crate) fn unmeter(&mut self, from: Timestamp, now: Timestamp) {
-        let (Some(charging), meter) = (&mut self.charging, &mut self.meter) else { return };
-        let phase = meter.phase;
-        meter.enter(now, phase);
-        let has_started = charging.spans.first().is_some_and(|first| first.at < from);
-        if has_started {
-            let kept_ms = charging.reading(from, meter.usage.running_ms).running_ms;
-            meter.usage.unmetered_ms += meter.usage.running_ms - kept_ms;
-            meter.usage.running_ms = kept_ms;
-            charging.spans.retain(|span| span.at <= from);
-        }
-    }
-
     /// Begins a span if the meter is running, but has not been since the last one began.
     fn note_span(&mut self) {
         let Some(charging) = self.charging.as_mut().filter(|_| self.meter.phase == Phase::Running) else { return };

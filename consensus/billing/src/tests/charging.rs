@@ -238,27 +238,6 @@ fn a_transfer_of_a_stored_output_is_charged_once() {
 }
 
 #[test]
-fn a_run_whose_cancellation_waited_for_its_provider_is_charged_until_that_went_down() {
-    for (is_cancelled, later_ms, expected) in [(true, 2_000, 8_000), (true, 50_000, 78_000), (false, 2_000, 30_000)] {
-        let mut world = World::new(0);
-        let deal = start(&mut world, &[]);
-        world.pass(8_000);
-        let until = consensus_core::time::Timestamp(world.now.0 + 1_800_000);
-        world.nodes[1].is_down = true;
-        world.pass(20_000);
-        world.restart_extended(1, Some((deal.run, until)));
-        world.nodes[1].billing.note(Fact::Restored(deal.run, 10_000));
-        world.pass(later_ms);
-        if is_cancelled {
-            world.nodes[1].billing.note(Fact::Cancelled(deal.run));
-        }
-        succeed(&mut world, deal, 28_000 + later_ms, 0);
-        // Meters are stored once a second.
-        assert!((expected - 1_000..=expected).contains(&world.agreed(deal)), "{}", world.agreed(deal));
-    }
-}
-
-#[test]
 fn a_buyer_refuses_the_day_rate_at_night_and_egress_beyond_the_results() {
     for (amount, result_bytes) in [(8_000, 0), (2_000 + 2_000, 2 * GIB)] {
         let mut world = World::new(0);

@@ -71,14 +71,6 @@ async fn a_workspace_keeps_its_home_and_stops_when_idle() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_workspace_that_is_stopped_while_its_provider_is_down_is_not_charged_for_that() {
-    let mut ring = ring(2).await;
-    scenario(&ring, "outage", &[]);
-    ring.kill_and_restart(1).await.unwrap();
-    scenario(&ring, "returned", &[]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_without_streams_says_so() {
     let ring = Ring::start(RingOptions { nodes: 1, backend: "fake", ..RingOptions::default() }).await.unwrap();
     scenario(&ring, "unsupported", &[]);
