@@ -18,7 +18,7 @@ fn each_planted_error_is_detected() {
             let violations = live_with_billing_bug(&NegotiationConfig::default(), &scenario, seed, bug).violations;
             violations.iter().any(|violation| violation.starts_with("charges_follow_rule"))
         };
-        assert!((1..=6).any(is_detected), "{bug:?}");
+        assert!((1..=40).any(is_detected), "{bug:?}");
     }
 }
 

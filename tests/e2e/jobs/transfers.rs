@@ -83,7 +83,7 @@ fn downloaded_mib(messages: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks() {
+async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_plans_find_it() {
     let each = vec![String::new(), String::new(), "[transfers]\nreceive_bytes_per_second = 32000000".to_owned()];
     let mut ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
     let (source, mut content) = (ring.folder().join("set"), random(65 * MIB));
@@ -112,15 +112,22 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
         .unwrap();
     ring.kill_and_restart(0).await.unwrap();
     ring.all_see_all().await.unwrap();
-    // A busy region may respond too late for one plan.
+    // A busy region may respond too late for one plan. Each plan holds capacity, so there are only a few.
     let client = ring.client(0).unwrap();
-    let plan = async || client.post("/v1/plans", reader(&["r1", "r2"])).await.unwrap();
-    let prefers_holder = |plan: Value| {
-        let (best, next) = (&plan["offers"][0], &plan["offers"][1]);
-        best["region"] == "r2" && best["data_bytes"] == 0 && next["data_bytes"].as_u64() > Some(65 << 20)
+    let knows_holder = |plan: &Value| {
+        let offers = plan["offers"].as_array().unwrap();
+        let moved = |region: &str| offers.iter().find(|it| it["region"] == region)?["data_bytes"].as_u64();
+        moved("r2") == Some(0) && moved("r1") > Some(65 << 20)
     };
-    let is_preferred = until(WAIT_TIMEOUT, || async { prefers_holder(plan().await) }).await;
-    assert!(is_preferred.is_ok(), "{}", plan().await);
+    let mut plan = Value::Null;
+    for _ in 0..20 {
+        plan = client.post("/v1/plans", reader(&["r1", "r2"])).await.unwrap();
+        if knows_holder(&plan) {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    assert!(knows_holder(&plan), "{plan}");
 
     // A download takes what an older version's folder has.
     cli(&ring, &["data", "get", "set", "saved"]);

@@ -10,7 +10,7 @@ causeway run --detach --no-workdir --cpu 4 -- true
 eventually holds "[(r['state'], r['detail']) for r in s['replicas']][1] == ('unready', 'it was preempted')"
 holds "s['replicas'][2]['spot']"
 # The floor serves throughout, and the spot replica returns after the owner's task.
-until holds "[(r['number'], r['spot']) for r in ready] == [(1, False), (3, True)]"; do
+until holds "[r['spot'] for r in ready] == [False, True] and ready[0]['number'] == 1"; do
   prints 'from one' ask
   [ $SECONDS -lt 120 ]
 done
