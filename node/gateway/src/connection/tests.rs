@@ -1,3 +1,5 @@
+//! Tests of the HTTP client that runs inside a request's task.
+
 use super::*;
 use tokio::io::AsyncWriteExt as _;
 
