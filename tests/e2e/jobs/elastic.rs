@@ -209,7 +209,8 @@ async fn failing_machines_are_released_reported_and_paused() {
     ok(&site.ring, "pool elastic other --from cloud --max 1");
     site.finish_runs(1).await;
     succeeded(&site.ring, &id).await;
-    assert!(site.get("/v1/pools/other/elastic").await["lead_time_ms"].is_u64());
+    let has_learned = || async { site.get("/v1/pools/other/elastic").await["lead_time_ms"].is_u64() };
+    until(WAIT_TIMEOUT, has_learned).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -350,7 +350,13 @@ async fn parallel_streams_are_direct_if_the_member_has_a_tcp_address() {
 async fn a_direct_connection_needs_the_token_of_its_member() {
     let nodes = ring(3, TCP).await;
     let header = Bytes::from_static(b"h:");
-    within(nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true)).await.expect("served");
+    // While a connection is being replaced, the stream is an ordinary one and no token is granted.
+    within(async {
+        while !nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true).await.is_ok_and(|it| it.is_direct()) {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    })
+    .await;
     let link = |from: usize| nodes[from].mesh.core.link(MemberId(2)).expect("a member");
     // Member 3 presents what member 1 was granted, is refused, and asks for its own.
     let granted = std::mem::take(&mut *link(0).direct.lock().await);
