@@ -35,10 +35,12 @@ node:
   # "::" in an IPv6 cluster.
   listenIP: 0.0.0.0
   storage:
+    # For each pod. It holds the inputs, results and checkpoints of all tasks.
     size: 100Gi
     className: ""
   resources:
     requests: { cpu: 500m, memory: 512Mi }
+  priorityClassName: ""
   # `required` keeps the two pods on different machines. `preferred` also fits a cluster of one.
   antiAffinity: required
   nodeSelector: {}

@@ -158,6 +158,18 @@ def main() -> None:
     until("the plugin has followed", plugins[0].is_ready)
     go.touch()
     until("the long task succeeds in its first attempt", lambda: is_in_state(first, "long", "succeeded"))
+
+    larger = values | {"node": UNSCHEDULED | {"hosts": hosts, "storage": {"size": "4Ti"}}}
+    renamed = values | {"region": {"name": "other", "city": "G110100", "country": "CN"}}
+    for changed, refusal in [(larger, "--cascade=orphan"), (renamed, "cannot change")]:
+        try:
+            helm("upgrade", "east", changed)
+        except RuntimeError as error:
+            assert refusal in str(error), error
+        else:
+            raise AssertionError(f"no refusal with {refusal}")
+    run("kubectl", "-n", NAMESPACE, "delete", "statefulset", "east", "--cascade=orphan", "--timeout=60s")
+    helm("upgrade", "east", larger)
     assert first.exec("causeway", "task", "logs", "long") == "before\nafter\n"
     submit(second, "last", "true")
     until("a task that was submitted at the standby succeeds", lambda: is_in_state(second, "last", "succeeded"))

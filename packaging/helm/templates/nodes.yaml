@@ -1,8 +1,18 @@
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $region := dig "metadata" "annotations" "causeway.network/region" $.Values.region.name . }}
+{{- if ne $region $.Values.region.name }}{{ fail (printf "region.name is %s and cannot change" $region) }}{{ end }}
+{{- if ne (dig "metadata" "annotations" "causeway.network/storage" $.Values.node.storage.size .) $.Values.node.storage.size }}
+{{- fail (printf "to change node.storage.size, first enlarge the claims data-%s-N and run `kubectl -n %s delete statefulset %s --cascade=orphan`" $.Release.Name $.Release.Namespace $.Release.Name) }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "causeway.labels" (list . "node") | nindent 4 }}
+  annotations:
+    causeway.network/region: {{ quote .Values.region.name }}
+    causeway.network/storage: {{ quote .Values.node.storage.size }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ include "causeway.nodes" . }}
@@ -23,6 +33,7 @@ spec:
       automountServiceAccountToken: false
       # On SIGTERM, the active node hands over to the standby.
       terminationGracePeriodSeconds: 60
+      priorityClassName: {{ quote .Values.node.priorityClassName }}
       nodeSelector: {{ toJson .Values.node.nodeSelector }}
       tolerations: {{ toJson .Values.node.tolerations }}
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "causeway.labels" (list . "node") | fromYaml)) }}
