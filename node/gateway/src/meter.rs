@@ -37,12 +37,14 @@ pub(crate) struct Meter {
     is_complete: bool,
 }
 
-/// The number after the last occurrence of a name, if it is complete.
+/// The last complete number that follows a name. The name may also occur as a string value, with no number after it.
 fn count_after(name: &Finder<'_>, text: &[u8]) -> Option<u64> {
-    let after = &text[name.find_iter(text).last()? + name.needle().len()..];
-    let value = after.trim_ascii_start().strip_prefix(b":")?.trim_ascii_start();
-    let digits = &value[..value.iter().position(|byte| !byte.is_ascii_digit())?];
-    str::from_utf8(digits).ok()?.parse::<u32>().ok().map(u64::from)
+    let count_at = |start: usize| {
+        let value = text[start + name.needle().len()..].trim_ascii_start().strip_prefix(b":")?.trim_ascii_start();
+        let digits = &value[..value.iter().position(|byte| !byte.is_ascii_digit())?];
+        str::from_utf8(digits).ok()?.parse::<u32>().ok().map(u64::from)
+    };
+    name.find_iter(text).filter_map(count_at).last()
 }
 
 fn has_no_choices(event: &[u8]) -> bool {
@@ -145,6 +147,15 @@ mod tests {
             assert_eq!(pass(events(false), &stream, size), (stream.clone(), COUNTED));
             assert_eq!(pass(events(true), &stream, size), (stream.replace(USAGE, ""), COUNTED));
             assert_eq!(pass(Meter::default(), &USAGE[6..], size), (USAGE[6..].to_owned(), COUNTED));
+        }
+    }
+
+    #[test]
+    fn a_text_that_equals_the_name_of_a_count_does_not_hide_it() {
+        let body =
+            r#"{"usage":{"prompt_tokens":120,"completion_tokens":34},"text":["completion_tokens","prompt_tokens"]}"#;
+        for size in 1..=body.len() {
+            assert_eq!(pass(Meter::default(), body, size).1, COUNTED);
         }
     }
 

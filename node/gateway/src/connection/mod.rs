@@ -184,6 +184,8 @@ impl Connection {
                 Next::Bytes(left) => self.take(left, data).map_or(Next::End, Next::Bytes),
                 Next::Chunk(left) => self.take(left, data).map_or(Next::ChunkEnd, Next::Chunk),
                 Next::UntilClose => self.take(u64::MAX, data).map_or(Next::End, |_| Next::UntilClose),
+                // httparse reads a line without digits as the last chunk.
+                Next::ChunkSize if !self.unread[0].is_ascii_hexdigit() => return Err(invalid("invalid chunk size")),
                 Next::ChunkSize => {
                     let Status::Complete((length, size)) = httparse::parse_chunk_size(&self.unread).map_err(invalid)?
                     else {
