@@ -106,6 +106,10 @@ fn segment(path: &Path, offset: u64) -> PathBuf {
 
 /// Returns the offsets of a log's tail segments, in order.
 fn segments(path: &Path) -> io::Result<Vec<u64>> {
+    // The beginning is written first, and many runs leave a stream empty.
+    if !path.try_exists()? {
+        return Ok(Vec::new());
+    }
     let prefix = format!("{}.", path.file_name().unwrap_or_default().display());
     let mut offsets = Vec::new();
     for entry in found(fs::read_dir(path.parent().unwrap_or(path)))?.into_iter().flatten() {

@@ -11,6 +11,7 @@ use std::path::Path;
 
 /// How much is read from one pipe before the other sources get their turn. No pipe holds more by default.
 const TURN_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 64 << 10;
 /// How much of each stream's end is kept in memory.
 const TAIL_BYTES: usize = 4 << 10;
 
@@ -48,20 +49,23 @@ impl Logs {
 
     /// Copies the available data. Returns whether there was any.
     pub fn pump(&mut self) -> bool {
-        let (mut chunk, mut copied) = ([0; 64 << 10], false);
+        // Not zeroed: in a forked process, that would be a page fault for every page of it.
+        let (mut chunk, mut copied) = (Vec::with_capacity(CHUNK_BYTES), false);
         for ((pipe, tail), stream) in self.pipes.iter_mut().zip(&mut self.tails).zip(STREAMS) {
-            for _ in 0..TURN_BYTES / chunk.len() {
-                match pipe.as_mut().map(|pipe| pipe.read(&mut chunk)) {
-                    Some(Ok(count @ 1..)) => {
-                        self.writer.write(stream, &chunk[..count]);
-                        tail.extend_from_slice(&chunk[count.saturating_sub(TAIL_BYTES)..count]);
-                        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
-                        copied = true;
-                    }
-                    Some(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => break,
-                    Some(_) => *pipe = None,
-                    None => break,
+            for _ in 0..TURN_BYTES / CHUNK_BYTES {
+                let Some(source) = pipe else { break };
+                chunk.clear();
+                let read = source.take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
+                if !chunk.is_empty() {
+                    self.writer.write(stream, &chunk);
+                    tail.extend_from_slice(&chunk[chunk.len().saturating_sub(TAIL_BYTES)..]);
+                    tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+                    copied = true;
+                }
+                match read {
+                    Ok(CHUNK_BYTES) => {}
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Ok(_) | Err(_) => *pipe = None,
                 }
             }
         }

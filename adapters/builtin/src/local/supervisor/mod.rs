@@ -93,6 +93,8 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
     // Keep Ctrl-C at the node's terminal from reaching the launcher.
     let _ = nix::unistd::setsid();
     std::env::set_current_dir(runs_dir)?;
+    // Cached here once for all supervisors.
+    super::clock::boot_id();
     let signals = block(Signal::SIGCHLD)?;
     let mut lines = Lines::default();
     let Some(first) = lines.read_blocking(&mut socket)? else { return Ok(()) };
