@@ -106,7 +106,7 @@ fn matches(pattern: &[char], name: &[char]) -> bool {
 fn match_one(pattern: &[char], c: char) -> Option<usize> {
     let first = *pattern.first()?;
     let start = if matches!(pattern.get(1), Some('!' | '^')) { 2 } else { 1 };
-    let end = (start + 1..pattern.len()).find(|at| first == '[' && pattern[*at] == ']');
+    let end = if first == '[' { (start + 1..pattern.len()).find(|at| pattern[*at] == ']') } else { None };
     let Some(end) = end else { return (first == '?' || first == c).then_some(1) };
     let (mut class, mut is_member) = (&pattern[start..end], false);
     loop {
