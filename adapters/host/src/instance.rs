@@ -392,15 +392,14 @@ impl Instance {
     /// Sends heartbeats and checks limits until the process exits.
     pub(super) async fn monitor(&self) {
         let timing = &self.setting.timing;
-        let mut beats = tokio::time::interval(timing.heartbeat());
-        beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut used = VecDeque::new();
+        let (mut due, mut used) = (tokio::time::Instant::now(), VecDeque::new());
         loop {
             tokio::select! {
-                _ = beats.tick() => {}
+                () = tokio::time::sleep_until(due) => {}
                 () = self.gone() => return,
             }
-            match tokio::time::timeout(timing.heartbeat(), self.ask_health()).await {
+            due = tokio::time::Instant::now() + self.setting.heartbeat();
+            match tokio::time::timeout_at(due, self.ask_health()).await {
                 Ok(Ok(_)) => self.missed.store(0, Ordering::Relaxed),
                 Ok(Err(status)) if breaks_protocol(&status) => {
                     self.record_violation(&format!("health: {}", status_text(&status)));

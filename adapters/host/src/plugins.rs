@@ -97,6 +97,8 @@ pub struct PluginHost {
     /// A private temporary folder for sockets, whose paths must be short.
     sockets: tempfile::TempDir,
     pub(super) units: Units,
+    /// How many of the units are workers.
+    pub(super) workers: Arc<std::sync::atomic::AtomicUsize>,
     pub(super) listener: Option<PluginListener>,
     stop: CancellationToken,
     gateway: std::sync::Mutex<Option<Arc<RunnerGateway>>>,
@@ -133,6 +135,7 @@ impl PluginHost {
             config,
             sockets,
             units: Units::default(),
+            workers: Arc::default(),
             listener: None,
             stop: CancellationToken::new(),
             gateway: std::sync::Mutex::default(),
@@ -277,6 +280,7 @@ impl PluginHost {
             gateway: None,
             containers: self.containers.clone(),
             groups: self.groups.clone(),
+            workers: name.starts_with(crate::enrolment::WORKER_PREFIX).then(|| Arc::clone(&self.workers)),
         };
         let mut hints = None;
         if let Some(gateway) = gateway {

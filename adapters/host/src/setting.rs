@@ -10,8 +10,13 @@ use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
 use cpi::resource::PoolSpec;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+
+/// With hundreds of workers, the interval between the heartbeats of one is this much for each.
+const HEARTBEAT_PER_WORKER: Duration = Duration::from_millis(5);
 
 /// Everything needed to start a plugin process.
 #[derive(Clone)]
@@ -36,6 +41,16 @@ pub(super) struct Setting {
     pub(super) containers: Option<Arc<Containers>>,
     /// The parent of the processes' cgroups.
     pub(super) groups: Option<Arc<Groups>>,
+    /// For a worker: how many workers the node has.
+    pub(super) workers: Option<Arc<AtomicUsize>>,
+}
+
+impl Setting {
+    /// The interval between heartbeats, and the time limit of each.
+    pub(super) fn heartbeat(&self) -> Duration {
+        let workers = self.workers.as_ref().map_or(0, |count| count.load(Ordering::Relaxed));
+        self.timing.heartbeat().max(HEARTBEAT_PER_WORKER * workers as u32)
+    }
 }
 
 /// A plugin's connection to the runner gateway.

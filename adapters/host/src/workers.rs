@@ -34,7 +34,9 @@ impl PluginHost {
             limits: Limits::default(),
         };
         let adapter = self.new_plugin(spec, Vec::new(), None, events);
-        lock(&self.units).insert(worker_plugin(name), Arc::clone(&adapter.unit));
+        if lock(&self.units).insert(worker_plugin(name), Arc::clone(&adapter.unit)).is_none() {
+            self.workers.fetch_add(1, Ordering::Relaxed);
+        }
         adapter
     }
 
@@ -48,6 +50,7 @@ impl PluginHost {
             futures::future::join_all(runs.iter().map(|key| adapter.cancel(*key, 0))).await;
         }
         self.remove(&plugin).await?;
+        self.workers.fetch_sub(1, Ordering::Relaxed);
         let _ = tokio::fs::remove_dir_all(&adapter.unit.setting.files_dir).await;
         Ok(())
     }

@@ -32,7 +32,7 @@ impl Workers {
     /// The names of the workers that have the run, or that its lease names, by rank.
     pub(super) async fn names_of(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
         let known = self.names_for(key);
-        if known.is_empty() { Ok(self.remember(key, &self.leases_of(key).await?)) } else { Ok(known) }
+        if known.is_empty() { Ok(self.remember(key, &self.leases_of(vec![key]).await?)) } else { Ok(known) }
     }
 
     /// Those of the run's workers that are still enrolled.
@@ -191,7 +191,7 @@ impl Adapter for Workers {
         }
         let worker = match self.worker_of(request.key).await? {
             Some(worker) => worker,
-            None if !self.leases_of(request.key).await?.is_empty() => {
+            None if !self.leases_of(vec![request.key]).await?.is_empty() => {
                 return Err(AdapterError::fatal(ReasonCode::AdapterDown, "the run's worker was removed"));
             }
             None => self.any_worker_for(&request)?,

@@ -194,18 +194,11 @@ impl Workers {
         self.read_leases(|machine| machine.provider().leases().map(|lease| Arc::clone(&lease.record)).collect()).await
     }
 
-    /// Like [`Self::leases`], for one run.
-    async fn leases_of(&self, key: RunKey) -> Result<Vec<ProviderRun>, AdapterError> {
-        let attempt = Attempt { task: key.task, fence: key.fence };
-        self.read_leases(move |machine| machine.provider().lease_record(attempt).cloned().into_iter().collect()).await
-    }
-
-    /// Like [`Self::leases`], for the runs that have a rank on a server with the number of this worker's.
-    async fn leases_near(&self, worker: &Worker) -> Result<Vec<ProviderRun>, AdapterError> {
-        let server = worker.record.slot.as_ref().map(|slot| slot.server);
+    /// Like [`Self::leases`], for some runs.
+    async fn leases_of(&self, keys: Vec<RunKey>) -> Result<Vec<ProviderRun>, AdapterError> {
+        let attempts = keys.into_iter().map(|key| Attempt { task: key.task, fence: key.fence });
         self.read_leases(move |machine| {
-            let records = machine.provider().leases().map(|lease| &lease.record);
-            records.filter(|lease| lease.servers().any(|it| Some(it) == server)).cloned().collect()
+            attempts.filter_map(|it| machine.provider().lease_record(it).cloned()).collect()
         })
         .await
     }
@@ -254,6 +247,9 @@ impl Workers {
 
     /// Records the workers that `leases` name for a run, and returns them by rank. A removed one has an empty name.
     fn remember(&self, key: RunKey, leases: &[ProviderRun]) -> Vec<String> {
+        if let Some(names) = lock(&self.runs).get(&key) {
+            return names.clone();
+        }
         let name = |lease: &ProviderRun| {
             let all = lock(&self.workers);
             let worker = all.values().find(|worker| worker.record.is_server(&lease.pool, &lease.class, lease.server));

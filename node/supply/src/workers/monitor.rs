@@ -5,8 +5,7 @@ use super::roster::{Hardware, Record, Slot, assign};
 use super::{Worker, Workers, key_of};
 use adapter_contract::contract::{Adapter as _, RunState};
 use adapter_contract::sync::lock;
-use node_tasks::negotiation::ProviderRun;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
@@ -59,7 +58,8 @@ impl Workers {
         let adapter = &worker.adapter;
         let runs = adapter.list().await.map_err(|error| error.to_string())?;
         // Read after the runs, so that each of them that has a lease is recognized.
-        let leases = self.leases_near(worker).await.map_err(|error| error.to_string())?;
+        let keys: BTreeSet<_> = runs.iter().map(|run| run.key).collect();
+        let leases = self.leases_of(Vec::from_iter(keys)).await.map_err(|error| error.to_string())?;
         let mut orphans = 0;
         for run in runs {
             if worker.leases(&leases).any(|lease| key_of(lease) == run.key) {
@@ -84,11 +84,11 @@ impl Workers {
         let pools = adapter.inventory().await.map_err(|error| error.to_string())?;
         let class = pools.into_iter().flat_map(|pool| pool.classes).next();
         let class = class.ok_or("it reports no usable hardware; its chip may be missing from the dictionary")?;
-        self.place(&worker.record.name, Hardware { capacity: class.per_server, chip: class.chip }, &leases).await
+        self.place(&worker.record.name, Hardware { capacity: class.per_server, chip: class.chip }).await
     }
 
     /// Stores the worker's features, and gives it a slot that matches its hardware.
-    async fn place(&self, name: &str, hardware: Hardware, leases: &[ProviderRun]) -> Result<(), String> {
+    async fn place(&self, name: &str, hardware: Hardware) -> Result<(), String> {
         let _one = self.writing.lock().await;
         let worker = self.get(name).ok_or("it was removed")?;
         // Chips that are missing through a fault are withheld. Their class must stay, or its tasks would fail.
@@ -99,7 +99,7 @@ impl Workers {
             {
                 slot.clone()
             }
-            _ if worker.leases(leases).next().is_some() => {
+            Some(_) if worker.leases(&self.leases().await.map_err(|error| error.to_string())?).next().is_some() => {
                 return Err("its hardware has changed; it gets a new class when its runs have ended".to_owned());
             }
             _ => {
