@@ -46,6 +46,11 @@ impl Negotiator {
         self.origin.held_runs(now)
     }
 
+    /// Whether an open task that this node holds has a budget of its own.
+    pub fn holds_budgeted_task(&self) -> bool {
+        self.origin.holds_budgeted_task()
+    }
+
     /// Shows on the task of a run that this node holds or provides that its money runs out, or with `None` that it no
     /// longer does. The warning may be lost, and a repeated one is shown once. A holder of an earlier release gets only
     /// a line in the task's history.

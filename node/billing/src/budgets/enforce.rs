@@ -11,16 +11,18 @@ use consensus_billing::estimate::{Activity, RunCost};
 use consensus_billing::money::{MICRO_MAX, Money, decimal};
 use consensus_billing::prepaid::Holder;
 use consensus_billing::spending::Spending;
-use consensus_core::negotiation::{Allowance, BUDGET_PRINCIPAL, Funds, Input};
+use consensus_core::negotiation::{Allowance, BUDGET_PRINCIPAL, Funds, Input, Negotiator};
 use cpi::ids::TaskId;
 use node_alerts::NewAlert;
 use node_api::problem::ApiError;
 use node_telemetry::background::Ticks;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The interval while nothing is limited. The tallies must go on, for a budget that is set later.
+const TALLY_EVERY: Duration = Duration::from_secs(5);
 /// How often the tallies are stored while the same runs go on.
 const STORE_EVERY_MS: u64 = 10_000;
 
@@ -109,6 +111,13 @@ fn left(limits: &[Limit]) -> ByProject {
 }
 
 impl StoredBudgets {
+    /// The projects that have a budget or a prepaid account.
+    fn watched_projects(&self) -> BTreeSet<String> {
+        let accounts = self.prepaid.keys().into_iter();
+        let prepaid = accounts.filter_map(|key| if let Holder::Project(name) = key.0 { Some(name) } else { None });
+        self.budgets.values().map(|budget| budget.project.clone()).chain(prepaid).collect()
+    }
+
     /// The runs of `snapshot` with the terms of their tasks.
     fn runs<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = (&'a RunCost, &'a TaskTerms)> {
         snapshot.runs.iter().filter_map(|run| Some((run, self.tasks.get(&run.run.task)?)))
@@ -177,10 +186,24 @@ impl StoredBudgets {
 impl Budgets {
     /// Checks the budgets until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
-        let mut ticks = Ticks::new(CHECK_EVERY, &stop);
-        while ticks.next().await {
-            stop.run_until_cancelled(self.check()).await;
-        }
+        let (mut ticks, mut due) = (Ticks::new(CHECK_EVERY, &stop), Instant::now());
+        let checks = async {
+            while ticks.next().await {
+                if due <= Instant::now() || self.has_limits().await {
+                    due = Instant::now() + TALLY_EVERY;
+                    self.check().await;
+                }
+            }
+        };
+        stop.run_until_cancelled(checks).await;
+    }
+
+    /// Whether there is a budget or a balance to enforce. In doubt there is.
+    async fn has_limits(&self) -> bool {
+        let stored = self.stored.lock().await;
+        let has_stored = stored.has_funds || !stored.budgets.is_empty() || !stored.prepaid.keys().is_empty();
+        drop(stored);
+        has_stored || self.negotiation.inspect(Negotiator::holds_budgeted_task).await.unwrap_or(true)
     }
 
     pub(super) async fn check(&self) {
@@ -208,7 +231,7 @@ impl Budgets {
             return self.allow(stored, allowances).await;
         };
         stored.estimates = std::mem::take(&mut snapshot.estimates);
-        stored.tasks = self.task_terms(&snapshot, std::mem::take(&mut stored.tasks)).await?;
+        stored.tasks = self.task_terms(&snapshot, std::mem::take(&mut stored.tasks), stored.watched_projects()).await?;
         self.check_accounts(stored, &snapshot).await?;
         let (spending, limits) = (&snapshot.spending, limits(stored, &snapshot.spending));
         let committed = stored.with_stops(&snapshot, spending.clone(), Activity::Running);

@@ -13,7 +13,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::task::Budget;
 use node_api::problem::ApiError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All money at one instant.
 pub(super) struct Snapshot {
@@ -100,11 +100,13 @@ impl Budgets {
         read.await?.map_err(internal)
     }
 
-    /// The terms of the tasks in `snapshot`. `known` saves reading their documents again.
+    /// The terms of the tasks in `snapshot`. `known` saves reading their documents again, and is brought up to date only
+    /// for the tasks that have a budget or belong to one of `projects`.
     pub(super) async fn task_terms(
         &self,
         snapshot: &Snapshot,
         mut known: BTreeMap<TaskId, TaskTerms>,
+        projects: BTreeSet<String>,
     ) -> Result<BTreeMap<TaskId, TaskTerms>, ApiError> {
         if snapshot.runs.is_empty() && snapshot.budgeted.is_empty() {
             return Ok(BTreeMap::new());
@@ -114,8 +116,13 @@ impl Budgets {
             let mut tasks: BTreeMap<TaskId, Vec<&RunCost>> = budgeted.into_iter().map(|id| (id, Vec::new())).collect();
             runs.iter().for_each(|run| tasks.entry(run.run.task).or_default().push(run));
             // A task that cannot be read must not keep the other budgets from being enforced.
-            let terms =
-                |(id, open): (TaskId, Vec<_>)| Some((id, accounts.task_terms(id, known.remove(&id), &open).ok()?));
+            let terms = |(id, open): (TaskId, Vec<&RunCost>)| {
+                let is_watched = open.first().is_none_or(|run| projects.contains(run.project.as_str()));
+                match known.remove(&id) {
+                    Some(terms) if terms.budget.is_none() && !is_watched => Some((id, terms)),
+                    known => Some((id, accounts.task_terms(id, known, &open).ok()?)),
+                }
+            };
             Ok(tasks.into_iter().filter_map(terms).collect())
         });
         query.await

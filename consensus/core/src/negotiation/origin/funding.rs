@@ -172,6 +172,10 @@ impl Origin {
         held
     }
 
+    pub(crate) fn holds_budgeted_task(&self) -> bool {
+        self.tasks.values().any(|task| task.wishes.budget.is_some())
+    }
+
     /// Shows or withdraws the warning of a run's provider or, without `from`, of this node.
     pub(crate) fn warn_of_funds(
         &mut self,
