@@ -53,7 +53,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Frees the slot of a task that a region accepted after `delay`, not counting round trips.
+    /// Frees the slot of a task that was bound to a region after `delay`, not counting round trips.
     pub fn placed(mut self, delay: Duration) {
         self.delay = Some(delay);
     }

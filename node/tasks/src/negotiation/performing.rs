@@ -98,6 +98,7 @@ impl Driver {
 
     pub(super) fn send(&mut self, to: MemberId, message: Extended<Message>) {
         match &message.value {
+            Message::Bound(run) => self.undecided.bound(run.task),
             Message::Release(run) => drop(self.statements.take_offer(to, *run)),
             Message::Ask(ask) if ask.mode == AskMode::CommitIf => self.read_model.note_asked(ask.task, to),
             Message::Award(award) => self.read_model.note_asked(award.task, to),

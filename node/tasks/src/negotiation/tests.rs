@@ -108,6 +108,19 @@ fn members() -> KnownMembers {
     known
 }
 
+/// The provider, 2, shares the city of the origin, 1, so the other two are the custodians.
+fn four_members() -> KnownMembers {
+    let known = KnownMembers::default();
+    let members = [(1, "G110100"), (2, "G110100"), (3, "G210200"), (4, "G330700")].map(|(number, city)| {
+        let member = MemberId(number);
+        let signing_keys = vec![key(member).verifying_key().to_bytes()];
+        let place = RegionPlace { city: city.to_owned(), ..place(member) };
+        (member, KnownMember { place, active: true, signing_keys })
+    });
+    known.set(members.into_iter().collect());
+    known
+}
+
 fn pool(servers: u32) -> OwnPool {
     let per_server = Quantity { cpu_milli: 8_000, memory_bytes: 32 * GIB, storage_bytes: 100 * GIB, chip_milli: 0 };
     let class = ServerClass { name: "s".to_owned(), cpu_model: "X".to_owned(), chip: None, per_server, servers };

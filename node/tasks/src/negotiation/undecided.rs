@@ -1,45 +1,67 @@
 //! The admission slots of tasks that await their first decision.
+//!
+//! A placed task keeps its slot until its custodians have stored the binding. Otherwise a flood would be admitted as fast
+//! as providers accept it, and pile up in custody, where retransmissions add to the load.
 
 use crate::admission::Slot;
+use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{Directory, EventKind, Record};
 use cpi::ids::TaskId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Round trips in a placement: ask and offer, award and acceptance.
+/// Round trips to the provider in a placement: ask and offer, award and acceptance.
 const ROUND_TRIPS: u64 = 2;
 
-/// Each task's slot, and when the task was sent to the driver.
+struct Admitted {
+    slot: Slot,
+    /// When the task was sent to the driver.
+    since: Instant,
+    /// The part of the decision's time that distances explain.
+    round_trips: Duration,
+}
+
 #[derive(Default)]
-pub(super) struct Undecided(BTreeMap<TaskId, (Slot, Instant)>);
+pub(super) struct Undecided(BTreeMap<TaskId, Admitted>);
+
+/// The round trips to the task's provider, and one to its nearest other custodian.
+fn round_trips(custody: &CustodyRecord, directory: &Directory) -> Duration {
+    let rtt_ms = |member| directory.get(member)?.rtt_ms.map(u64::from);
+    let provider_ms = custody.binding.as_ref().and_then(|binding| rtt_ms(binding.provider));
+    let custodian_ms = custody.seats().filter(|member| *member != custody.holder()).filter_map(rtt_ms).min();
+    Duration::from_millis(ROUND_TRIPS * provider_ms.unwrap_or(0) + custodian_ms.unwrap_or(0))
+}
 
 impl Undecided {
     pub fn insert(&mut self, task: TaskId, slot: Slot, since: Instant) {
-        self.0.insert(task, (slot, since));
+        self.0.insert(task, Admitted { slot, since, round_trips: Duration::ZERO });
     }
 
     pub fn remove(&mut self, task: TaskId) {
         self.0.remove(&task);
     }
 
-    /// Frees the slots of the tasks that `records` show as placed, waiting or ended.
+    /// Frees the slot of a task whose binding is committed.
+    pub fn bound(&mut self, task: TaskId) {
+        if let Some(Admitted { slot, since, round_trips }) = self.0.remove(&task) {
+            slot.placed(since.elapsed().saturating_sub(round_trips));
+        }
+    }
+
+    /// Frees the slots of the tasks that `records` show as waiting or ended.
     pub fn observe(&mut self, records: &[Record], directory: &Directory) {
         for record in records {
-            let (task, provider) = match record {
-                Record::Event(event) if event.kind == EventKind::Accepted => (event.task, event.member),
-                Record::Event(event) if matches!(event.kind, EventKind::Waiting | EventKind::TimedOut) => {
-                    (event.task, None)
+            let task = match record {
+                Record::Event(event) if matches!(event.kind, EventKind::Waiting | EventKind::TimedOut) => event.task,
+                Record::Custody(custody) if custody.end.is_some() => custody.task,
+                Record::Custody(custody) if custody.binding.is_some() => {
+                    self.0.entry(custody.task).and_modify(|it| it.round_trips = round_trips(custody, directory));
+                    continue;
                 }
-                Record::Custody(custody) if custody.end.is_some() => (custody.task, None),
                 _ => continue,
             };
-            let Some((slot, since)) = self.0.remove(&task) else { continue };
-            match provider {
-                Some(provider) => {
-                    let rtt_ms = directory.get(provider).and_then(|region| region.rtt_ms).unwrap_or(0);
-                    slot.placed(since.elapsed().saturating_sub(Duration::from_millis(ROUND_TRIPS * u64::from(rtt_ms))));
-                }
-                None => slot.not_placed(since.elapsed()),
+            if let Some(Admitted { slot, since, .. }) = self.0.remove(&task) {
+                slot.not_placed(since.elapsed());
             }
         }
     }

@@ -24,3 +24,21 @@ async fn tasks_free_their_slots_when_they_are_placed_wait_or_are_refused() {
     one.stop().await;
     two.stop().await;
 }
+
+#[tokio::test]
+async fn an_accepted_task_keeps_its_slot_until_a_custodian_has_the_binding() {
+    let (dir, hub) = (tempfile::tempdir().unwrap(), Hub::default());
+    let start = |number, servers| start_knowing(&hub, MemberId(number), dir.path(), servers, false, four_members());
+    let (origin, mut provider) = (start(1, 0), start(2, 4));
+    for number in [3, 4] {
+        origin.handle.feed(Input::Rtt { member: MemberId(number), rtt_ms: Some(1) }).await.unwrap();
+    }
+    introduce(&origin, &mut provider).await;
+    let slot = origin.handle.admission().admit("default").await.unwrap();
+    origin.handle.submit_admitted(submission(1), Some(slot)).await.unwrap();
+    until(&origin, submission(1).task, |task| task.custody.binding.is_some()).await;
+    assert_eq!(origin.handle.admission().in_use(), 1);
+    let _custodian = start(3, 0);
+    until(&origin, submission(1).task, |task| task.summary.state == TaskState::Running).await;
+    assert_eq!(origin.handle.admission().in_use(), 0);
+}

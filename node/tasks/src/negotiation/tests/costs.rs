@@ -31,15 +31,7 @@ fn take_sent(hub: &Hub) -> [u64; 2] {
 
 #[tokio::test]
 async fn a_placement_takes_a_bounded_number_of_syncs_frames_and_messages() {
-    let (dir, hub, known) = (tempfile::tempdir().unwrap(), Hub::default(), KnownMembers::default());
-    // The provider shares the origin's city, so the other two are the custodians.
-    let members = [(1, "G110100"), (2, "G110100"), (3, "G210200"), (4, "G330700")].map(|(number, city)| {
-        let member = MemberId(number);
-        let signing_keys = vec![key(member).verifying_key().to_bytes()];
-        let place = RegionPlace { city: city.to_owned(), ..place(member) };
-        (member, KnownMember { place, active: true, signing_keys })
-    });
-    known.set(members.into_iter().collect());
+    let (dir, hub, known) = (tempfile::tempdir().unwrap(), Hub::default(), four_members());
     let mut regions = [(1, 0), (2, 4), (3, 0), (4, 0)]
         .map(|(number, servers)| start_knowing(&hub, MemberId(number), dir.path(), servers, true, known.clone()));
     for at in 0..regions.len() {
