@@ -22,6 +22,7 @@ use std::time::Duration;
 
 /// Interval for noticing decay, new members and new pools. New evidence is passed on at once.
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(50);
 /// Entries read at once, and at most for one page. A filtered page can therefore be short although more entries match.
 const SCAN_ROWS: (usize, usize) = (256, 16_384);
 
@@ -79,7 +80,11 @@ impl Credit {
             {
                 sent = Some(scores);
             }
+            // Each member sends changes, and the scores take time in the square of the members.
+            let pause = (PAUSE_PER_MEMBER * self.parts.members.load().len() as u32).min(REFRESH_EVERY);
+            let earliest = tokio::time::sleep(pause);
             let _ = tokio::time::timeout(REFRESH_EVERY, changes.changed()).await;
+            earliest.await;
         }
     }
 

@@ -94,6 +94,10 @@ impl Familiar {
         written.blocking_recv().unwrap_or(Err(StoreError::Stopped))
     }
 
+    pub fn is_flushed(&self) -> bool {
+        lock(&self.unwritten).is_empty()
+    }
+
     /// Removes the rows of expired and long unused keys. Blocks.
     pub fn prune(&self, now: Timestamp) -> Result<(), StoreError> {
         self.flush()?;

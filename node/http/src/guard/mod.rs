@@ -92,6 +92,8 @@ impl Guard {
             let (guard, prunes) = (self.clone(), Instant::now() >= prune_at);
             if prunes {
                 prune_at = Instant::now() + PRUNE_EVERY;
+            } else if guard.0.familiar.is_flushed() {
+                continue;
             }
             let work = move || if prunes { guard.0.familiar.prune(Timestamp::now()) } else { guard.0.familiar.flush() };
             if let Ok(Err(error)) = tokio::task::spawn_blocking(work).await {
