@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `f` | a CSV or xlsx file of pools |
 //! | `x` | the XML parts of a workbook, which the target zips |
-//! | `j` | an sbatch script or a Kubernetes Job |
+//! | `j` | an sbatch script, a Kubernetes, PyTorch or Volcano job, or a file of SkyPilot or dstack |
 //! | `t` | a tariff |
 
 use crate::{SEPARATOR, Target, parts, tagged};
@@ -28,6 +28,7 @@ pub(crate) const TARGET: Target = Target {
             --constraint=|--container-image=|--no-requeue|hetjob|$SLURM_MEM_PER_CPU|$SLURM_ARRAY_TASK_STEP|\
             $SLURM_JOB_NAME|#!/usr/bin/env python|envFrom|fieldRef|workingDir|initContainers|imagePullSecrets|\
             PyTorchJob|pytorchReplicaSpecs|Master|Worker|subdomain|shards-0.|--ntasks-per-gpu=|END_OF_JOB|\
+            dev-environment|any_of|image_id|workdir|nodes: |${{|$SKYPILOT_NODE_IPS|[$USD]|&quot;GB&quot;|#,##0.00|\
             terminationGracePeriodSeconds|ephemeral-storage|$(|\u{feff}|\u{85}|\u{2028}|\u{a0}|\r\n",
     check: |input| match input {
         [b'f', file @ ..] => pools_as_saved(file),
@@ -72,6 +73,54 @@ spec:
         resources:
           requests: { cpu: 500m, memory: 1Gi }
           limits: { memory: 16G, nvidia.com/gpu: 2 }
+"#;
+
+const PYTORCH: &str = "kind: PyTorchJob
+spec:
+  nprocPerNode: '8'
+  pytorchReplicaSpecs:
+    Master: { template: { spec: { containers: [{ image: a, command: [printenv, RANK] }] } } }
+    Worker: { replicas: 3, template: { spec: { containers: [{ image: a, command: [printenv, RANK] }] } } }
+";
+
+const VOLCANO: &str = r#"apiVersion: batch.volcano.sh/v1alpha1
+kind: Job
+spec:
+  minAvailable: 4
+  maxRetry: 2
+  plugins: { env: [], pytorch: ["--master=chief", "--worker=worker", "--port=2222"] }
+  tasks:
+  - { name: worker, replicas: 3, template: { spec: { containers: [{ image: a, command: [printenv, RANK] }] } } }
+  - { name: chief, replicas: 1, template: { spec: { containers: [{ image: a, command: [printenv, RANK] }] } } }
+"#;
+
+const SKYPILOT: &str = "num_nodes: 2
+resources:
+  accelerators: {A100:8, H100:4}
+  memory: 32+
+  use_spot: true
+envs: { SIZE: 3.10, HF_TOKEN: x }
+file_mounts: { /data: s3://corpus/2026 }
+setup: echo set up
+run: echo $SKYPILOT_NODE_RANK $SIZE
+";
+
+const SKYPILOT_SERVICE: &str = "name: My_Model
+service:
+  readiness_probe: { path: /v1/models, initial_delay_seconds: 1800 }
+  replica_policy: { min_replicas: 0, max_replicas: 3, base_ondemand_fallback_replicas: 1 }
+resources: { ports: 8080, use_spot: true }
+run: serve
+";
+
+const DSTACK: &str = r#"type: service
+env: [HF_TOKEN, MODEL=a=b]
+commands:
+  - echo $MODEL $DSTACK_GPUS_NUM
+port: 80:8000
+model: Qwen/Qwen3-8B
+replicas: 1..4
+resources: { gpu: "24GB..:2", disk: 100GB.. }
 "#;
 
 const TARIFF: &str = r#"name = "a"
@@ -130,6 +179,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds.extend([node_import::TEMPLATE, TYPED].map(|csv| tagged(b'f', csv)));
     seeds.extend([1, 2, 3, WORKBOOK.len()].map(|count| tagged(b'x', xml(count))));
     seeds.extend([SCRIPT, JOB, include_str!("../../../examples/sbatch/pi.sbatch")].map(|text| tagged(b'j', text)));
+    seeds.extend([PYTORCH, VOLCANO, SKYPILOT, SKYPILOT_SERVICE, DSTACK].map(|text| tagged(b'j', text)));
     seeds
 }
 

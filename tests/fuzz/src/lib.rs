@@ -8,7 +8,9 @@ mod documents;
 mod identifiers;
 mod imports;
 pub mod numbers;
+mod peers;
 mod receipts;
+mod texts;
 mod tokens;
 mod wire;
 
@@ -34,6 +36,8 @@ pub const TARGETS: &[Target] = &[
     wire::ENVELOPE,
     documents::TASK,
     documents::FILTER,
+    peers::TARGET,
+    texts::TARGET,
     imports::TARGET,
     tokens::TARGET,
     receipts::TARGET,
