@@ -16,6 +16,9 @@ const BLOCK_CACHE_BYTES: usize = 16 << 20;
 const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 /// Files kept open by one database.
 const OPEN_FILES_MAX: i32 = 128;
+/// A key's first byte names its table. The memtable searches for a new key's place from that of the table's previous
+/// key, which is usually near. The C API has no setter for this.
+const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1";
 
 static BLOCK_CACHE: LazyLock<Cache> = LazyLock::new(|| Cache::new_lru_cache(BLOCK_CACHE_BYTES));
 
@@ -31,7 +34,7 @@ pub(super) fn options() -> Options {
     table.set_partition_filters(true);
     table.set_metadata_block_size(4096);
     table.set_pin_top_level_index_and_filter(true);
-    let mut options = Options::default();
+    let mut options = Options::default().get_options_from_string(INSERT_HINTS).expect("a valid constant");
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
@@ -44,6 +47,17 @@ pub(super) fn options() -> Options {
     options.set_max_log_file_size(1 << 20);
     // The default mode silently drops acknowledged entries after a corrupt record. Only a torn tail may be dropped.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    options
+}
+
+/// Options for the records. Every flush spans all tables, so each compaction of level 0 rewrites the whole next level,
+/// which is therefore kept small. New keys cluster in each table, so small files spare most of the levels below.
+pub(super) fn records() -> Options {
+    let mut options = options();
+    options.set_level_zero_file_num_compaction_trigger(8);
+    options.set_max_bytes_for_level_base(32 << 20);
+    options.set_target_file_size_base(8 << 20);
+    options.set_target_file_size_multiplier(2);
     options
 }
 

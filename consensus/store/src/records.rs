@@ -85,7 +85,7 @@ impl Records {
     /// Fails if the folder is not writable, the disk is full, another process has the database open, or it has
     /// corruption other than a torn tail.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let db = Arc::new(options::open(path, &options::options())?);
+        let db = Arc::new(options::open(path, &options::records())?);
         let replica = ReplicaSlot::default();
         let syncer = Syncer::start_replicated("records-sync", db.clone(), path.to_owned(), replica.clone())?;
         Ok(Self { inner: Arc::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica }) })
