@@ -129,10 +129,30 @@ pub(crate) struct History {
     pub idle_ms: u64,
 }
 
-impl History {
+/// What a running task adds to its stored [`History`]. Only this is in memory, because a whole history takes 40 KiB.
+#[derive(Debug)]
+pub(super) struct Unsaved {
+    periods: Vec<Period>,
+    /// The time of the latest sample, whether saved or not.
+    last_ms: Option<u64>,
+    fence: Option<Fence>,
+    pub power: Option<ChipPower>,
+    idle_ms: u64,
+}
+
+impl Unsaved {
+    pub fn after(stored: &History) -> Self {
+        let History { fence, power, idle_ms, .. } = *stored;
+        Self { periods: Vec::new(), last_ms: stored.recent.last().map(|last| last.until_ms), fence, power, idle_ms }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.periods.is_empty()
+    }
+
     /// Adds the samples that the `ranks` of the run under `fence` gave at `now_ms`.
     pub fn add(&mut self, (fence, ranks): (Fence, u32), samples: &[Sample], now_ms: u64) {
-        let last_ms = self.recent.last().map(|last| last.until_ms);
+        let last_ms = self.last_ms;
         let is_same_run = self.fence.replace(fence) == Some(fence);
         let since_ms = last_ms.filter(|_| is_same_run).map_or(PERIOD_MS_MIN, |last| now_ms.saturating_sub(last));
         // The clock may have been set back.
@@ -143,6 +163,19 @@ impl History {
             let before = self.power.filter(|power| power.fence == fence).map(|power| power.mean);
             self.power = Some(ChipPower { fence, mean: before.unwrap_or_default().plus(period.power) });
         }
+        self.last_ms = Some(period.until_ms);
+        self.periods.push(period);
+    }
+
+    /// The whole history.
+    pub fn added_to(&self, mut stored: History) -> History {
+        self.periods.iter().for_each(|period| stored.push(*period));
+        History { fence: self.fence, power: self.power, idle_ms: self.idle_ms, ..stored }
+    }
+}
+
+impl History {
+    fn push(&mut self, period: Period) {
         self.recent.push(period);
         self.recent.drain(..self.recent.len().saturating_sub(RECENT_MAX));
         self.merge(period);
@@ -193,11 +226,20 @@ mod tests {
     #[test]
     fn two_weeks_on_64_chips_fit_a_small_row_with_exact_means_and_peaks() {
         let (mut history, count) = (History::default(), 14 * 24 * 120);
+        let (mut unsaved, mut never_saved) = (Unsaved::after(&history), Unsaved::after(&history));
         for index in 0..count {
             let sample = rank(if index % 2 == 0 { 600 } else { 1000 }, if index == 77 { 9 } else { 1 });
             // Half of the ranks are sometimes missing.
-            history.add((fence(1), 8), &vec![sample; if index % 5 == 0 { 4 } else { 8 }], index * 30_000);
+            let samples = vec![sample; if index % 5 == 0 { 4 } else { 8 }];
+            unsaved.add((fence(1), 8), &samples, index * 30_000);
+            never_saved.add((fence(1), 8), &samples, index * 30_000);
+            if index % 20 == 19 {
+                assert_eq!(unsaved.periods.len(), 20, "saved samples leave memory");
+                history = unsaved.added_to(history);
+                unsaved = Unsaved::after(&history);
+            }
         }
+        assert_eq!(history, never_saved.added_to(History::default()));
         assert!((PERIODS_MAX / 2..=PERIODS_MAX).contains(&history.periods.len()), "{}", history.periods.len());
         assert!(serde_json::to_vec(&history).unwrap().len() < 80 << 10);
         let summary = history.summary().unwrap();
@@ -214,7 +256,9 @@ mod tests {
     fn idle_time_and_power_belong_to_one_run_and_gaps_are_not_measured() {
         let mut history = History::default();
         let mut add = |attempt, load, now_ms| {
-            history.add((fence(attempt), 1), &[rank(load, 1)], now_ms);
+            let mut unsaved = Unsaved::after(&history);
+            unsaved.add((fence(attempt), 1), &[rank(load, 1)], now_ms);
+            history = unsaved.added_to(history.clone());
             (history.idle_ms, history.power.unwrap().mean.measured_ms())
         };
         assert_eq!([add(1, 0, 10_000), add(1, 49, 40_000)], [(0, 5_000), (30_000, 35_000)]);

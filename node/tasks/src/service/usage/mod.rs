@@ -11,10 +11,10 @@ use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_contract::usage::{CHIPS_MAX, Sample};
 use consensus_core::negotiation::TaskState;
-use consensus_store::RecordBatch;
+use consensus_store::{RecordBatch, StoreError};
 use cpi::ids::{Fence, MemberId, TaskId};
 use futures::StreamExt as _;
-use history::{ChipPower, History, Period};
+use history::{ChipPower, History, Period, Unsaved};
 use node_api::tasks::usage::{ChipUsageView, RankUsageView, TaskUsageView, UsagePoint};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -33,6 +33,8 @@ const READER_WAIT: Duration = Duration::from_secs(4);
 /// An older sample is not shown as the current one.
 const CURRENT_MS: u64 = 90_000;
 const SAVE_EVERY: Duration = Duration::from_secs(600);
+/// Histories in one write. Each takes up to 80 KiB.
+const SAVES_AT_ONCE: usize = 32;
 const CALLS_AT_ONCE: usize = 32;
 /// Chips that are idle for this long are flagged. Loading data or saving a checkpoint takes less.
 const IDLE_FLAG_MS: u64 = 30 * 60_000;
@@ -44,9 +46,8 @@ struct Tracked {
     began: Instant,
     asked: Instant,
     saved: Instant,
-    is_changed: bool,
-    /// Read from the disk at the first sample.
-    history: Option<History>,
+    /// `None` until the first sample.
+    unsaved: Option<Unsaved>,
     latest: Vec<Sample>,
 }
 
@@ -97,8 +98,7 @@ impl TaskService {
             began: now,
             asked: now,
             saved: now,
-            is_changed: false,
-            history: None,
+            unsaved: None,
             latest: Vec::new(),
         });
         if tracked.fence != fence {
@@ -126,34 +126,45 @@ impl TaskService {
         if tracked.ranks == 0 {
             tracked.ranks = self.find(key.task).ok().as_ref().and_then(ranks_of).unwrap_or(1).max(1);
         }
-        if tracked.history.is_none() {
-            tracked.history = self.read_model().records().usage(key.task).ok();
+        if tracked.unsaved.is_none() {
+            tracked.unsaved = self.read_model().records().usage(key.task).ok().as_ref().map(Unsaved::after);
         }
-        let Some(history) = &mut tracked.history else { return };
+        let Some(unsaved) = &mut tracked.unsaved else { return };
         samples.truncate(tracked.ranks as usize);
         samples.iter_mut().for_each(|sample| sample.chips.truncate(CHIPS_MAX));
-        history.add((key.fence, tracked.ranks), &samples, now_ms());
-        (tracked.latest, tracked.is_changed) = (samples, true);
+        unsaved.add((key.fence, tracked.ranks), &samples, now_ms());
+        tracked.latest = samples;
     }
 
     /// Saves the histories that are due, and forgets the tasks that are not `running`. Without that, saves all.
     async fn save_usage(&self, running: Option<&BTreeMap<TaskId, (MemberId, Fence)>>) {
         let is_running = |task: &TaskId| running.is_some_and(|running| running.contains_key(task));
-        let mut batch = RecordBatch::default();
-        for (task, tracked) in lock(&self.usage.0).iter_mut() {
-            let is_due = tracked.is_changed && (!is_running(task) || tracked.saved.elapsed() >= SAVE_EVERY);
-            // The rows of a task that has been removed would stay for ever.
-            if let Some(history) = tracked.history.as_ref().filter(|_| is_due && self.find(*task).is_ok()) {
-                TaskRecords::put_usage(&mut batch, *task, history);
-                (tracked.saved, tracked.is_changed) = (Instant::now(), false);
+        let is_due = |(task, tracked): &(&TaskId, &Tracked)| !is_running(task) || tracked.saved.elapsed() >= SAVE_EVERY;
+        let due: Vec<TaskId> = lock(&self.usage.0).iter().filter(is_due).map(|(task, _)| *task).collect();
+        for tasks in due.chunks(SAVES_AT_ONCE) {
+            if let Err(error) = self.write_usage(tasks).await {
+                tracing::warn!(%error, "failed to save the usage of tasks");
             }
         }
-        if !batch.is_empty()
-            && let Err(error) = self.read_model().records().records().commit(batch).await
-        {
-            tracing::warn!(%error, "failed to save the usage of tasks");
-        }
         lock(&self.usage.0).retain(|task, _| is_running(task));
+    }
+
+    /// Writes under the lock, so that a reader finds each sample exactly once. The future waits for the sync.
+    fn write_usage(&self, tasks: &[TaskId]) -> impl Future<Output = Result<(), StoreError>> + use<> {
+        let (mut live, mut batch, records) = (lock(&self.usage.0), RecordBatch::default(), self.read_model().records());
+        for task in tasks {
+            // The rows of a task that has been removed would stay for ever.
+            if let Some(Tracked { unsaved: Some(unsaved), saved, .. }) = live.get_mut(task)
+                && !unsaved.is_empty()
+                && self.find(*task).is_ok()
+                && let Ok(stored) = records.usage(*task)
+            {
+                let history = unsaved.added_to(stored);
+                TaskRecords::put_usage(&mut batch, *task, &history);
+                (*unsaved, *saved) = (Unsaved::after(&history), Instant::now());
+            }
+        }
+        records.records().commit(batch)
     }
 
     /// The task's history and its latest samples. A running task is sampled first, unless that has just been done.
@@ -166,13 +177,14 @@ impl TaskService {
                 let _ = tokio::time::timeout(READER_WAIT, self.sample(binding.provider, vec![key])).await;
             }
         }
-        let tracked = lock(&self.usage.0).get(&id).and_then(|it| Some((it.history.clone()?, it.latest.clone())));
-        let Some((history, latest)) = tracked else {
-            let stored = self.read_model().records().usage(id).map_err(crate::records::TaskRecordsError::from)?;
+        let live = lock(&self.usage.0);
+        let stored = self.read_model().records().usage(id).map_err(crate::records::TaskRecordsError::from)?;
+        let Some(Tracked { unsaved: Some(unsaved), latest, .. }) = live.get(&id) else {
             return Ok((stored, Vec::new()));
         };
+        let history = unsaved.added_to(stored);
         let is_recent = history.recent.last().is_some_and(|last| now_ms().saturating_sub(last.until_ms) < CURRENT_MS);
-        Ok((history, if binding.is_some() && is_recent { latest } else { Vec::new() }))
+        Ok((history, if binding.is_some() && is_recent { latest.clone() } else { Vec::new() }))
     }
 
     /// Returns a task's usage. One that has not been placed has none.
@@ -204,7 +216,7 @@ impl TaskService {
 
     /// The measured power of the chips of a task's latest run.
     pub(super) fn chip_power(&self, id: TaskId) -> Option<ChipPower> {
-        let tracked = lock(&self.usage.0).get(&id).and_then(|tracked| tracked.history.as_ref()?.power);
+        let tracked = lock(&self.usage.0).get(&id).and_then(|tracked| tracked.unsaved.as_ref()?.power);
         tracked.or_else(|| self.read_model().records().chip_power(id).ok().flatten())
     }
 }
