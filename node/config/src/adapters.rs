@@ -119,6 +119,7 @@ section! {
         /// Milliseconds that a call waits for a plugin that is being started or replaced, 100 to 60000.
         pub wait_ms: u64 = 5_000,
         /// Heartbeat interval in milliseconds, 100 to 60000. A heartbeat that is a full interval late counts as missed.
+        /// For workers, it is at least 5 ms times their number.
         pub heartbeat_ms: u64 = 1_000,
         /// Consecutive heartbeats that may be missed before the process is replaced, 1 to 100.
         pub heartbeats_missed_max: u32 = 3,
