@@ -276,7 +276,7 @@ impl Node {
             .context("reading the stored responses for idempotency keys")?;
         state.set_extensions(app.extensions);
         let api = node_standby::routes::guard(crate::http::router(state.clone()), standby.clone());
-        let http = node_http::server::serve(state.limits().clone(), api).await?;
+        let http = node_http::server::serve_selected(state.limits().clone(), api).await?;
         standby.set_http_address(http.address());
         if let Some(certificate) = http.certificate() {
             machine_metrics::watch_certificate(state.metrics(), certificate.expiry());

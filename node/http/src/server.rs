@@ -5,15 +5,19 @@ use crate::certificate::Certificate;
 use crate::state::AppState;
 use crate::{document, middleware};
 use axum::Router;
+use axum::extract::{ConnectInfo, Request};
 use axum_server::Handle;
 use axum_server::accept::NoDelayAcceptor;
 use axum_server::tls_rustls::RustlsAcceptor;
 use node_api::auth;
 use node_api::problem::{ApiError, Code};
 use node_config::HttpConfig;
+use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpSocket;
+use tower::{Service as _, service_fn};
 use utoipa_axum::router::OpenApiRouter;
 
 /// Connections that may wait to be accepted. Beyond that the kernel drops them, and their clients retry only after a
@@ -73,14 +77,32 @@ fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Serves `router` with the settings in `limits` until [`HttpServer::stop`] is called.
 pub async fn serve(limits: HttpConfig, router: Router) -> Result<HttpServer, ServeError> {
+    serve_selected(limits, always(router)).await
+}
+
+fn always(router: Router) -> impl Fn() -> Router + Send + Sync {
+    // Turns handlers into services once, not for each request.
+    let router: Router = router.with_state(());
+    move || router.clone()
+}
+
+/// Like [`serve`], but calls `select` for the router of each request. Unlike a layer, that costs nothing while unused.
+pub async fn serve_selected(
+    limits: HttpConfig,
+    select: impl Fn() -> Router + Send + Sync + 'static,
+) -> Result<HttpServer, ServeError> {
     let certificate = match limits.tls() {
         true => Some(Certificate::open(&limits.tls_cert, &limits.tls_key).await.map_err(ServeError::Tls)?),
         false => None,
     };
-    start(&limits.listen, certificate, router)
+    start(&limits.listen, certificate, Arc::new(select))
 }
 
-fn start(text: &str, certificate: Option<Certificate>, router: Router) -> Result<HttpServer, ServeError> {
+fn start(
+    text: &str,
+    certificate: Option<Certificate>,
+    select: Arc<dyn Fn() -> Router + Send + Sync>,
+) -> Result<HttpServer, ServeError> {
     let listen: SocketAddr = text.parse().map_err(|_| ServeError::Address { listen: text.to_owned() })?;
     if !listen.ip().is_loopback() && certificate.is_none() {
         return Err(ServeError::NoTls { listen });
@@ -89,7 +111,14 @@ fn start(text: &str, certificate: Option<Certificate>, router: Router) -> Result
     let listener = bind(listen).map_err(io)?;
     let address = listener.local_addr().map_err(io)?;
     let handle = Handle::new();
-    let app = router.into_make_service_with_connect_info::<SocketAddr>();
+    let app = service_fn(move |peer: SocketAddr| {
+        let select = Arc::clone(&select);
+        std::future::ready(Ok::<_, Infallible>(service_fn(move |mut request: Request<hyper::body::Incoming>| {
+            request.extensions_mut().insert(ConnectInfo(peer));
+            // A router is always ready.
+            select().call(request)
+        })))
+    });
     let mut server = axum_server::from_tcp(listener).map_err(io)?.handle(handle.clone());
     server.http_builder().http1().timer(hyper_util::rt::TokioTimer::new()).header_read_timeout(Duration::from_secs(15));
     let task = if let Some(certificate) = &certificate {
@@ -104,7 +133,7 @@ fn start(text: &str, certificate: Option<Certificate>, router: Router) -> Result
 impl HttpServer {
     /// Serves `router` on another address, with this server's certificate and its renewals.
     pub fn serve_also(&self, listen: &str, router: Router) -> Result<Self, ServeError> {
-        start(listen, self.certificate.clone(), router)
+        start(listen, self.certificate.clone(), Arc::new(always(router)))
     }
 
     /// The bound address.

@@ -78,15 +78,20 @@ async fn promote(
     Ok((StatusCode::ACCEPTED, Json(before)))
 }
 
-/// Puts the pair's layer in front of the active node's whole API.
-pub fn guard(api: Router, standby: Standby) -> Router {
-    api.layer(axum::middleware::from_fn_with_state(standby, in_pair))
+/// Selects the router for a request to the active node: `api`, behind the pair's layer while there is a pair.
+pub fn guard(api: Router, standby: Standby) -> impl Fn() -> Router + Send + Sync {
+    let (api, guarded): (Router, _) = (api.with_state(()), std::sync::OnceLock::new());
+    move || {
+        if standby.0.driver.addresses.borrow().urls.is_empty() {
+            return api.clone();
+        }
+        guarded
+            .get_or_init(|| api.clone().layer(axum::middleware::from_fn_with_state(standby.clone(), in_pair)))
+            .clone()
+    }
 }
 
 async fn in_pair(State(standby): State<Standby>, request: Request, next: Next) -> Response {
-    if standby.0.driver.addresses.borrow().urls.is_empty() {
-        return next.run(request).await;
-    }
     let path = request.uri().path().to_owned();
     let is_exempt = path.starts_with("/v1/standby") || path.starts_with("/openai/");
     let is_write = !matches!(*request.method(), Method::GET | Method::HEAD) && !is_exempt;
