@@ -200,3 +200,25 @@ async fn names_and_quotas_stay_within_a_project() {
     admin.post("/v1/tasks/limited/cancel", json!({})).await.unwrap();
     assert_eq!(ended(&bob, &array, WAIT_TIMEOUT).await.unwrap()["state"], "cancelled");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_usage_and_receipts_of_an_array_lead_to_its_elements() {
+    let mut ring = one_node().await;
+    let client = ring.client(0).unwrap();
+    let array = start(&client, &task("sweep", "sleep 600", json!({ "array": "1-2" }))).await;
+    let both_run = || async {
+        let running = list(&client, Some(&array)).await.iter().filter(|task| task["state"] == "running").count();
+        running == 2 && get(&client, &array).await["state"] == "running"
+    };
+    until(WAIT_TIMEOUT, both_run).await.unwrap();
+    let elements = list(&client, Some(&array)).await;
+    for top in [cli(&ring, 0, &["top"]), cli(&ring, 0, &["top", "sweep"])] {
+        assert!(elements.iter().all(|element| top.contains(&text(&element["short_id"]))), "{top}");
+    }
+    let receipts = causeway(&ring.nodes[0].data_dir, &["receipt", "list", "--task", "sweep"]).unwrap();
+    assert!(String::from_utf8_lossy(&receipts.stderr).contains("--task NAME.INDEX"), "{receipts:?}");
+    cli(&ring, 0, &["cancel", "sweep", "--yes"]);
+    ended(&client, &array, WAIT_TIMEOUT).await.unwrap();
+    ring.nodes[0].kill().unwrap();
+    assert!(cli(&ring, 6, &["top", "sweep"]).contains("give its whole id"));
+}

@@ -138,6 +138,11 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
                 Some(name) => Some(task_id(&context.client()?, &name).await?),
                 None => None,
             };
+            if let Some(id) = &task
+                && crate::task::is_array(context, id).await
+            {
+                output.say("an array's receipts belong to its elements: use --task NAME.INDEX, or leave --task out");
+            }
             let mut query = list.query();
             query.extend([("task", task), ("side", side), ("state", state), ("project", context.project())]);
             let mut page = context.client()?.list("/v1/receipts", query, list.all).await?;

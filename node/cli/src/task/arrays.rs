@@ -32,5 +32,15 @@ pub(super) async fn id_of(name: &str, context: &Context) -> Result<String, CliEr
     if name.parse::<TaskId>().is_ok() {
         return Ok(name.to_owned());
     }
-    Ok(context.client()?.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(name)), Vec::new()).await?.id.clone())
+    let task = context.client()?.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(name)), Vec::new()).await;
+    if matches!(task, Err(CliError::Connect { .. })) {
+        context.output.say("to read or cancel a task while its origin is down, give its whole id");
+    }
+    Ok(task?.id.clone())
+}
+
+/// Whether the node confirms that this task is an array.
+pub(crate) async fn is_array(context: &Context, id: &str) -> bool {
+    let Ok(client) = context.client() else { return false };
+    client.get(&format!("/v1/tasks/{id}"), Vec::new()).await.is_ok_and(|task| task["array"].is_object())
 }

@@ -26,6 +26,8 @@ mod top;
 mod verbs;
 pub(crate) mod volume_copy;
 
+pub(crate) use arrays::is_array;
+
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, column, items, print, wide};

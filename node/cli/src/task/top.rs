@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, arguments: TopArgs) -> Result<(), Cli
     loop {
         let text = match &id {
             Some(id) => of_task(context, id).await?,
-            None => of_running(context).await?,
+            None => of_running(context, None).await?,
         };
         let clears = arguments.watch && is_table(&context.output) && std::io::stdout().is_terminal();
         // Unlike `print`, this ends the loop when the reader has gone.
@@ -84,17 +84,25 @@ fn idle_time(usage: &TaskUsageView) -> Option<DurationText> {
     usage.chips_idle.then(|| DurationText::from_secs(usage.chips_idle_s / 60 * 60))
 }
 
-async fn of_running(context: &Context) -> Result<String, CliError> {
+/// The running tasks, or those of one `array`. An array uses nothing itself, so its elements take its place.
+async fn of_running(context: &Context, array: Option<&str>) -> Result<String, CliError> {
     let client = context.client()?;
-    let query = vec![("state", Some("running".to_owned())), ("project", context.project())];
-    let page = client.list("/v1/tasks", query, false).await?;
-    let mut rows = Vec::new();
-    for task in crate::output::items(&page) {
-        rows.push(row_of(&client, task.clone()));
+    let (mut rows, mut has_more, mut lists) = (Vec::new(), false, vec![array.map(str::to_owned)]);
+    while let Some(array) = lists.pop() {
+        let project = context.project().filter(|_| array.is_none());
+        let query = vec![("state", Some("running".to_owned())), ("project", project), ("array", array)];
+        let page = client.list("/v1/tasks", query, false).await?;
+        has_more |= page["next_page_token"].is_string();
+        for task in crate::output::items(&page) {
+            match task["id"].as_str().filter(|_| task["array"].is_object()) {
+                Some(id) => lists.push(Some(id.to_owned())),
+                None => rows.push(row_of(&client, task.clone())),
+            }
+        }
     }
     let items: Vec<Value> = futures::stream::iter(rows).buffered(TASKS_AT_ONCE).collect().await;
-    if page["next_page_token"].is_string() {
-        context.output.say(format!("these are the newest {} running tasks", items.len()));
+    if has_more {
+        context.output.say(format!("these are only {} of the running tasks", items.len()));
     }
     context.output.list_text(&json!({ "items": items }), TASKS, "id")
 }
@@ -135,6 +143,7 @@ async fn of_task(context: &Context, id: &str) -> Result<String, CliError> {
     let table = match (rows.is_empty(), &usage.summary) {
         (false, _) => output.list_text(&json!({ "items": rows }), RANKS, "rank")?,
         (true, Some(_)) => String::new(),
+        (true, None) if super::is_array(context, id).await => of_running(context, Some(id)).await?,
         (true, None) => {
             "No sample: the task has not run for long enough, or its pool does not measure usage.\n".to_owned()
         }
