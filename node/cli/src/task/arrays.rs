@@ -32,8 +32,9 @@ pub(super) async fn id_of(name: &str, context: &Context) -> Result<String, CliEr
     if name.parse::<TaskId>().is_ok() {
         return Ok(name.to_owned());
     }
-    let task = context.client()?.get_as::<TaskView>(&format!("/v1/tasks/{}", encode(name)), Vec::new()).await;
-    if matches!(task, Err(CliError::Connect { .. })) {
+    let path = format!("/v1/tasks/{}", encode(name));
+    let task = async { context.client()?.get_as::<TaskView>(&path, Vec::new()).await }.await;
+    if matches!(task, Err(CliError::Connect { .. } | CliError::NoNode(_))) {
         context.output.say("to read or cancel a task while its origin is down, give its whole id");
     }
     Ok(task?.id.clone())
