@@ -8,6 +8,7 @@ use crate::store::ArtifactStore;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_api::problem::{ApiError, Code};
 use node_api::storage::DeletedResults;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -66,14 +67,14 @@ impl ArtifactStore {
 
     /// The artifacts that `task` and its ended runs have pinned.
     pub fn artifacts_of(&self, task: TaskId) -> BTreeSet<ContentDigest> {
-        self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| &pin.digests).copied().collect()
+        self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()
     }
 
     fn change_pin(&self, task: TaskId, change: impl FnOnce(&mut Pin)) -> io::Result<()> {
         let (owner, mut pins) = (PinOwner::Task(task), self.pins());
-        let mut pin = pins.get(&owner).cloned().unwrap_or_else(|| Pin::empty(owner));
+        let mut pin = pins.get(&owner).map_or_else(|| Pin::empty(owner), Cow::into_owned);
         change(&mut pin);
-        if pins.get(&owner) != Some(&pin) {
+        if pins.get(&owner).as_deref() != Some(&pin) {
             pin.made_ms = now_ms();
             self.write_pin(owner, &pin)?;
             pins.insert(owner, pin);

@@ -107,11 +107,13 @@ impl ArtifactStore {
 
     /// Removes input folders of runs without a pin, which a crash during cleanup can leave behind.
     pub(super) fn clear_unclaimed_inputs(&self) -> io::Result<()> {
+        let claimed = || -> BTreeSet<PathBuf> { self.pins().of_runs().map(|(key, _)| self.inputs_of(key)).collect() };
+        let claimed_before = claimed();
         for entry in std::fs::read_dir(self.root().join("inputs"))? {
-            let entry = entry?;
-            let is_claimed = self.pins().owners().any(|owner| entry.file_name() == *folder_name(*owner));
-            if !is_claimed {
-                remove(&entry.path())?;
+            let path = entry?.path();
+            // The run may have been pinned since.
+            if !claimed_before.contains(&path) && !claimed().contains(&path) {
+                remove(&path)?;
             }
         }
         Ok(())

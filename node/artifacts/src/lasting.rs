@@ -7,6 +7,7 @@ use bytes::{Buf as _, Bytes};
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::problem::{ApiError, Code};
 use node_storage::encrypted::content::Source;
+use std::borrow::Cow;
 use std::io::{self, Read};
 
 /// The time of a lasting pin. No release finds it old enough to remove.
@@ -18,13 +19,13 @@ impl ArtifactStore {
     /// Adds `digests` to the lasting pin `id`. Durable on return. Blocking.
     pub fn pin_lasting(&self, id: TaskId, digests: impl IntoIterator<Item = ContentDigest>) -> io::Result<()> {
         let (owner, mut pins) = (PinOwner::Task(id), self.pins());
-        let mut pin = pins.get(&owner).cloned().unwrap_or_else(|| Pin { made_ms: NEVER_MS, ..Pin::empty(owner) });
+        let mut pin = pins.get(&owner).map_or_else(|| Pin::made_at(owner, NEVER_MS), Cow::into_owned);
         for digest in digests {
             pins.cached.remove(&digest);
             pins.claimed.remove(&digest);
             pin.digests.insert(digest);
         }
-        if pins.get(&owner) != Some(&pin) {
+        if pins.get(&owner).as_deref() != Some(&pin) {
             self.write_pin(owner, &pin)?;
             pins.insert(owner, pin);
         }
@@ -49,9 +50,7 @@ impl ArtifactStore {
     }
 
     fn all_lasting_pins(&self) -> Vec<TaskId> {
-        let pins = self.pins();
-        let lasting = pins.owners().filter(|owner| pins.get(owner).is_some_and(|pin| pin.made_ms == NEVER_MS));
-        lasting.map(PinOwner::task).collect()
+        self.pins().tasks_made(|made_ms| made_ms == NEVER_MS)
     }
 
     /// Removes a lasting pin. Its artifacts stay as cached copies, which are evicted if their space is needed. Blocking.

@@ -1,9 +1,10 @@
 //! Pins protect artifacts from garbage collection and list the members that may fetch them.
 
 use adapter_contract::contract::RunKey;
-use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, TaskId};
 pub(super) use node_api::time::now_ms;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -62,11 +63,15 @@ pub(super) struct Pin {
 
 impl Pin {
     pub fn empty(owner: PinOwner) -> Self {
+        Self::made_at(owner, now_ms())
+    }
+
+    pub fn made_at(owner: PinOwner, made_ms: u64) -> Self {
         let (task, run) = match owner {
             PinOwner::Task(task) => (Some(task), None),
             PinOwner::Run(key) => (None, Some(key)),
         };
-        Self { task, run, made_ms: now_ms(), ..Self::default() }
+        Self { task, run, made_ms, ..Self::default() }
     }
 
     pub fn owner(&self) -> Option<PinOwner> {
@@ -78,11 +83,65 @@ impl Pin {
     }
 }
 
+/// A pin in memory. Every ended task has one until its results expire, so the usual kind is stored in a compact form.
+#[derive(Debug)]
+enum Entry {
+    /// A pin that has only a few digests.
+    Compact {
+        digests: Box<[ContentDigest]>,
+        made_ms: u64,
+    },
+    Full(Box<Pin>),
+}
+
+impl Entry {
+    /// Every read of a compact pin copies its digests.
+    const COMPACT_DIGESTS_MAX: usize = 16;
+
+    fn new(owner: PinOwner, pin: Pin) -> Self {
+        if pin.digests.len() <= Self::COMPACT_DIGESTS_MAX {
+            let compact = Self::Compact { digests: pin.digests.iter().copied().collect(), made_ms: pin.made_ms };
+            if *compact.pin(owner) == pin {
+                return compact;
+            }
+        }
+        Self::Full(Box::new(pin))
+    }
+
+    fn pin(&self, owner: PinOwner) -> Cow<'_, Pin> {
+        match self {
+            Self::Compact { digests, made_ms } => {
+                Cow::Owned(Pin { digests: digests.iter().copied().collect(), ..Pin::made_at(owner, *made_ms) })
+            }
+            Self::Full(pin) => Cow::Borrowed(pin),
+        }
+    }
+
+    fn made_ms(&self) -> u64 {
+        match self {
+            Self::Compact { made_ms, .. } => *made_ms,
+            Self::Full(pin) => pin.made_ms,
+        }
+    }
+}
+
+/// The least and the greatest owner among the runs of `task`.
+fn runs_of(task: TaskId) -> (PinOwner, PinOwner) {
+    let run = |counter, member, attempt| {
+        PinOwner::Run(RunKey { task, fence: Fence { epoch: Epoch { counter, member: MemberId(member) }, attempt } })
+    };
+    (run(0, 0, 0), run(u64::MAX, u64::MAX, u32::MAX))
+}
+
+/// The bounds of all task ids. Owners sort by kind first: tasks, then runs.
+const FIRST_TASK: TaskId = TaskId([0; 16]);
+const LAST_TASK: TaskId = TaskId([u8::MAX; 16]);
+
 /// All pins, indexed by artifact.
 #[derive(Debug, Default)]
 pub struct Pins {
-    pins: BTreeMap<PinOwner, Pin>,
-    by_digest: BTreeMap<ContentDigest, BTreeSet<PinOwner>>,
+    pins: BTreeMap<PinOwner, Entry>,
+    by_digest: BTreeSet<(ContentDigest, PinOwner)>,
     /// The owners of pins with expendable artifacts.
     with_expendable: BTreeSet<PinOwner>,
     /// Unpinned files of released runs. They only save a later transfer.
@@ -92,47 +151,45 @@ pub struct Pins {
 }
 
 impl Pins {
-    pub(super) fn get(&self, owner: &PinOwner) -> Option<&Pin> {
-        self.pins.get(owner)
+    pub(super) fn get(&self, owner: &PinOwner) -> Option<Cow<'_, Pin>> {
+        self.pins.get(owner).map(|entry| entry.pin(*owner))
     }
 
-    pub(super) fn owners(&self) -> impl Iterator<Item = &PinOwner> {
-        self.pins.keys()
+    /// The pins of all runs.
+    pub(super) fn of_runs(&self) -> impl Iterator<Item = (RunKey, Cow<'_, Pin>)> {
+        self.pins.range(runs_of(FIRST_TASK).0..).filter_map(|(owner, entry)| match owner {
+            PinOwner::Run(key) => Some((*key, entry.pin(*owner))),
+            PinOwner::Task(_) => None,
+        })
     }
 
     pub(super) fn insert(&mut self, owner: PinOwner, pin: Pin) {
         self.remove(&owner);
-        for digest in &pin.digests {
-            self.by_digest.entry(*digest).or_default().insert(owner);
-        }
+        self.by_digest.extend(pin.digests.iter().map(|digest| (*digest, owner)));
         if !pin.expendable.is_empty() {
             self.with_expendable.insert(owner);
         }
-        self.pins.insert(owner, pin);
+        self.pins.insert(owner, Entry::new(owner, pin));
     }
 
     pub(super) fn remove(&mut self, owner: &PinOwner) -> bool {
-        let Some(pin) = self.pins.remove(owner) else { return false };
+        let Some(entry) = self.pins.remove(owner) else { return false };
         self.with_expendable.remove(owner);
-        for digest in &pin.digests {
-            if let Some(owners) = self.by_digest.get_mut(digest) {
-                owners.remove(owner);
-                if owners.is_empty() {
-                    self.by_digest.remove(digest);
-                }
-            }
+        for digest in &entry.pin(*owner).digests {
+            self.by_digest.remove(&(*digest, *owner));
         }
         true
     }
 
     /// Whether any pin names `digest`.
     pub fn is_pinned(&self, digest: &ContentDigest) -> bool {
-        self.by_digest.contains_key(digest)
+        self.pinning(digest).next().is_some()
     }
 
     /// The owners of all pins that name `digest`.
-    pub(super) fn pinning(&self, digest: &ContentDigest) -> impl Iterator<Item = PinOwner> {
-        self.by_digest.get(digest).into_iter().flatten().copied()
+    pub(super) fn pinning(&self, digest: &ContentDigest) -> impl DoubleEndedIterator<Item = PinOwner> {
+        let all = (*digest, PinOwner::Task(FIRST_TASK))..=(*digest, runs_of(LAST_TASK).1);
+        self.by_digest.range(all).map(|(_, owner)| *owner)
     }
 
     /// Whether `owner` has marked `digest` as expendable.
@@ -142,20 +199,20 @@ impl Pins {
 
     /// The artifacts that are expendable for all of their owners.
     pub(super) fn expendable(&self) -> BTreeSet<ContentDigest> {
-        let marked = self.with_expendable.iter().filter_map(|owner| self.get(owner)).flat_map(|pin| &pin.expendable);
-        marked.filter(|digest| self.pinning(digest).all(|owner| self.is_expendable(owner, digest))).copied().collect()
+        let marked =
+            self.with_expendable.iter().filter_map(|owner| self.get(owner)).flat_map(|pin| pin.expendable.clone());
+        marked.filter(|digest| self.pinning(digest).all(|owner| self.is_expendable(owner, digest))).collect()
     }
 
     /// The tasks that have `digest` as a verified input or result. A task may appear more than once.
     pub(super) fn tasks_with(&self, digest: &ContentDigest) -> Vec<TaskId> {
-        let owners = self.by_digest.get(digest).into_iter().flatten().rev();
-        owners.map(PinOwner::task).filter(|task| self.names(*task, digest)).collect()
+        self.pinning(digest).rev().map(|owner| owner.task()).filter(|task| self.names(*task, digest)).collect()
     }
 
     /// Whether `member` may fetch `digest` for `task`: a pin of that task names both.
     pub(super) fn may_read(&self, member: MemberId, task: TaskId, digest: &ContentDigest) -> bool {
         let is_reader = |pin: &Pin| pin.readers.contains(&member) || pin.grants.contains(&(member, *digest));
-        self.of_task(task).any(|pin| pin.digests.contains(digest) && is_reader(pin))
+        self.of_task(task).any(|pin| pin.digests.contains(digest) && is_reader(&pin))
     }
 
     /// Whether a pin of `task` names `digest` as verified content.
@@ -167,36 +224,31 @@ impl Pins {
     /// has ended, and until then may list inputs that its origin only claims to have.
     pub(super) fn owners_of(&self, task: TaskId, digest: &ContentDigest) -> impl Iterator<Item = PinOwner> {
         let verified = self.of_task(task).filter(|pin| pin.run.is_none() || !pin.readers.is_empty());
-        verified.filter(move |pin| pin.digests.contains(digest)).filter_map(Pin::owner)
+        verified.filter(move |pin| pin.digests.contains(digest)).filter_map(|pin| pin.owner())
     }
 
-    pub(super) fn of_task(&self, task: TaskId) -> impl Iterator<Item = &Pin> {
-        use cpi::ids::{Epoch, Fence};
-        let fence = |counter, member, attempt| Fence { epoch: Epoch { counter, member: MemberId(member) }, attempt };
-        let first = PinOwner::Run(RunKey { task, fence: fence(0, 0, 0) });
-        let last = PinOwner::Run(RunKey { task, fence: fence(u64::MAX, u64::MAX, u32::MAX) });
-        self.pins.get(&PinOwner::Task(task)).into_iter().chain(self.pins.range(first..=last).map(|(_, pin)| pin))
+    pub(super) fn of_task(&self, task: TaskId) -> impl Iterator<Item = Cow<'_, Pin>> {
+        let (first, last) = runs_of(task);
+        let runs = self.pins.range(first..=last).map(|(owner, entry)| entry.pin(*owner));
+        self.get(&PinOwner::Task(task)).into_iter().chain(runs)
     }
 
     /// Returns run pins whose results were stored before `ms`. Pins without readers hold the inputs of a queued run and
     /// never expire.
     pub(super) fn runs_before(&self, ms: u64) -> Vec<PinOwner> {
-        let old = |pin: &&Pin| pin.made_ms < ms && !pin.readers.is_empty();
-        self.pins.values().filter(old).filter_map(|pin| pin.run.map(PinOwner::Run)).collect()
+        let old = self.of_runs().filter(|(_, pin)| pin.made_ms < ms && !pin.readers.is_empty());
+        old.map(|(key, _)| PinOwner::Run(key)).collect()
     }
 
     /// Runs that have inputs pinned, and no results.
     pub(super) fn staged(&self) -> Vec<RunKey> {
-        self.pins.values().filter(|pin| pin.readers.is_empty()).filter_map(|pin| pin.run).collect()
+        self.of_runs().filter(|(_, pin)| pin.readers.is_empty()).map(|(key, _)| key).collect()
     }
 
-    /// Tasks with pins that were made before `ms`.
-    pub(super) fn tasks_before(&self, ms: u64) -> Vec<TaskId> {
-        let old = |(owner, pin): (&PinOwner, &Pin)| match owner {
-            PinOwner::Task(task) => (pin.made_ms <= ms).then_some(*task),
-            PinOwner::Run(_) => None,
-        };
-        self.pins.iter().filter_map(old).collect()
+    /// The tasks whose pin was last changed at a time that `wanted` accepts.
+    pub(super) fn tasks_made(&self, wanted: impl Fn(u64) -> bool) -> Vec<TaskId> {
+        let tasks = self.pins.range(..=PinOwner::Task(LAST_TASK));
+        tasks.filter(|(_, entry)| wanted(entry.made_ms())).map(|(owner, _)| owner.task()).collect()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -225,4 +277,65 @@ pub(super) fn read_pins(folder: &Path) -> io::Result<Pins> {
 /// Converts `time` to Unix milliseconds.
 pub(super) fn ms_of(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+
+    fn any_owner() -> impl Strategy<Value = PinOwner> {
+        let task = prop_oneof![Just(FIRST_TASK), Just(TaskId([7; 16])), Just(LAST_TASK)];
+        task.prop_flat_map(|task| prop_oneof![Just(PinOwner::Task(task)), Just(runs_of(task).0), Just(runs_of(task).1)])
+    }
+
+    fn any_pin() -> impl Strategy<Value = (PinOwner, Pin)> {
+        let digests = btree_set((0..24_u8).prop_map(|byte| ContentDigest([byte; 32])), 0..20);
+        (any_owner(), digests, 0..4_u64, 0..10).prop_map(|(owner, digests, made_ms, extra)| {
+            let mut pin = Pin { digests: digests.clone(), ..Pin::made_at(owner, made_ms) };
+            match extra {
+                0 => pin.readers = [MemberId(1)].into(),
+                1 => pin.grants = digests.iter().map(|digest| (MemberId(2), *digest)).collect(),
+                2 => pin.expendable = digests,
+                3 => pin.abandoned = digests,
+                4 => pin.is_deleted = true,
+                _ => {}
+            }
+            (owner, pin)
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn pins_and_their_indexes_agree_with_a_plain_map(steps in vec((any_pin(), any::<bool>()), 1..30)) {
+            let (mut pins, mut model) = (Pins::default(), BTreeMap::new());
+            for ((owner, pin), is_removal) in steps {
+                if is_removal {
+                    prop_assert_eq!(pins.remove(&owner), model.remove(&owner).is_some());
+                } else {
+                    pins.insert(owner, pin.clone());
+                    model.insert(owner, pin);
+                }
+                let found = pins.get(&owner);
+                prop_assert_eq!(found.as_deref(), model.get(&owner));
+            }
+            for digest in (0..24).map(|byte| ContentDigest([byte; 32])) {
+                let owners = model.iter().filter(|(_, pin)| pin.digests.contains(&digest)).map(|(owner, _)| *owner);
+                prop_assert_eq!(pins.pinning(&digest).collect::<Vec<_>>(), owners.collect::<Vec<_>>());
+            }
+            let tasks: Vec<_> = model.values().filter(|pin| pin.made_ms < 2).filter_map(|pin| pin.task).collect();
+            prop_assert_eq!(pins.tasks_made(|made_ms| made_ms < 2), tasks);
+            let runs: Vec<_> = model.values().filter_map(|pin| pin.run).collect();
+            prop_assert_eq!(pins.of_runs().map(|(key, _)| key).collect::<Vec<_>>(), runs);
+        }
+    }
+
+    #[test]
+    fn the_pin_of_an_ordinary_task_is_compact() {
+        let owner = PinOwner::Task(FIRST_TASK);
+        let pin = Pin { digests: [1, 2, 3].map(|byte| ContentDigest([byte; 32])).into(), ..Pin::empty(owner) };
+        assert!(matches!(Entry::new(owner, pin), Entry::Compact { .. }));
+        assert!(size_of::<Entry>() <= 32);
+    }
 }

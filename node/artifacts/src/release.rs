@@ -3,6 +3,7 @@
 use crate::pins::{PinOwner, Pins};
 use crate::store::ArtifactStore;
 use cpi::ids::ContentDigest;
+use std::borrow::Cow;
 use std::io;
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
@@ -22,7 +23,7 @@ impl ArtifactStore {
     }
 
     pub(super) fn unpin_one(&self, pins: &mut Pins, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
-        if let Some(mut pin) = pins.get(&owner).cloned()
+        if let Some(mut pin) = pins.get(&owner).map(Cow::into_owned)
             && pin.digests.remove(digest)
         {
             pin.expendable.remove(digest);
@@ -56,7 +57,7 @@ impl ArtifactStore {
     /// quota at the next recount. Pinning it again removes the mark. Blocking.
     pub fn mark_expendable(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
         let mut pins = self.pins();
-        if let Some(mut pin) = pins.get(&owner).filter(|pin| pin.digests.contains(digest)).cloned()
+        if let Some(mut pin) = pins.get(&owner).filter(|pin| pin.digests.contains(digest)).map(Cow::into_owned)
             && pin.expendable.insert(*digest)
         {
             self.write_pin(owner, &pin)?;

@@ -9,6 +9,7 @@ use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::cipher::content_length;
 use node_storage::encrypted::content::{Content, Source};
 use node_storage::encrypted::keys::{NodeKeys, OpenStoreError};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -259,7 +260,7 @@ impl ArtifactStore {
         readers: impl IntoIterator<Item = MemberId>,
     ) -> io::Result<()> {
         let mut pins = self.pins();
-        let before = pins.get(&owner).cloned();
+        let before = pins.get(&owner).map(Cow::into_owned);
         let mut pin = before.clone().unwrap_or_else(|| Pin::empty(owner));
         if pin.is_deleted {
             return Ok(());
@@ -327,7 +328,7 @@ impl ArtifactStore {
 
     /// Returns the tasks whose pin last changed at or before Unix time `ms`.
     pub fn tasks_pinned_before(&self, ms: u64) -> Vec<TaskId> {
-        self.pins().tasks_before(ms)
+        self.pins().tasks_made(|made_ms| made_ms <= ms)
     }
 
     /// Whether a pin of `task` names `digest` and lets `member` read it.

@@ -357,6 +357,11 @@ impl TaskReadModel {
         Ok(self.records.summary(id)?.map(|summary| summary.state))
     }
 
+    /// Returns the stored form of the `Owner` of one of this origin's tasks. Reads no rows.
+    pub(crate) fn principal(&self, id: TaskId) -> Option<Box<str>> {
+        self.read().labels.get(&id).map(|labels| labels.principal.clone())
+    }
+
     /// Whether this node stores the task as a custodian for another origin.
     pub fn is_kept(&self, task: TaskId) -> bool {
         self.read().kept.contains(&task)

@@ -44,11 +44,9 @@ impl Counter {
             store.project_bytes().recount(|| {
                 uploads.count_uploads()?;
                 for id in store.tasks_pinned_before(u64::MAX) {
-                    if let Some(project) = read_model.task(id)?.as_ref().and_then(|task| project_of(&read_model, task))
-                    {
-                        store.count_task(id, project);
-                    } else if let Some(principal) = read_model.deferred().read(id, |task| task.row.principal.clone()) {
-                        store.count_task(id, node_api::access::Owner::parse(&principal).project);
+                    let of_deferred = || read_model.deferred().read(id, |task| task.row.principal.as_str().into());
+                    if let Some(principal) = read_model.principal(id).or_else(of_deferred) {
+                        store.count_task(id, Owner::parse(&principal).project);
                     }
                 }
                 Ok::<_, TaskRecordsError>(())
