@@ -121,7 +121,7 @@ section! {
         /// neither dials nor accepts relayed connections.
         pub use_relays: bool = true,
         /// Milliseconds between round-trip measurements to a peer, 200 to 60000. Ranking and Raft's timers use the
-        /// results.
+        /// results. With more than four peers, a steady round trip over QUIC is measured less often, at least every 30 s.
         pub ping_interval_ms: u64 = 2_000,
         /// Initial delay in milliseconds before redialling a lost peer, 50 to 60000. It doubles up to `redial_ms_max`.
         pub redial_ms_min: u64 = 200,

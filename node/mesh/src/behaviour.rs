@@ -9,7 +9,7 @@ use libp2p::core::Transport as _;
 use libp2p::core::upgrade::Version;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{SwarmBuilder, connection_limits, gossipsub, identify, identity, noise, ping, relay, tcp, yamux};
+use libp2p::{SwarmBuilder, connection_limits, gossipsub, identify, identity, noise, relay, tcp, yamux};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -35,7 +35,7 @@ const PER_PEER_MAX: u32 = 4;
 #[derive(NetworkBehaviour)]
 pub(super) struct Members {
     pub identify: identify::Behaviour,
-    pub ping: ping::Behaviour,
+    pub ping: libp2p_stream::Behaviour,
     pub gossip: gossipsub::Behaviour,
     pub streams: libp2p_stream::Behaviour,
     pub relay_server: Toggle<relay::Behaviour>,
@@ -77,7 +77,7 @@ pub(super) fn build(
                 .with_agent_version(format!("causeway/{}", settings.version))
                 .with_cache_size(0),
         ),
-        ping: ping::Behaviour::new(ping::Config::new().with_interval(settings.ping_interval).with_timeout(idle)),
+        ping: libp2p_stream::Behaviour::new(),
         gossip,
         streams: libp2p_stream::Behaviour::new(),
         relay_server: settings.relay.then(|| relays::server(me)).into(),

@@ -5,6 +5,7 @@ use crate::endpoint::server::Registration;
 use crate::gossip::Subscription;
 use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
+use crate::ping::Pinger;
 use crate::roster::Roster;
 use crate::stats::{Stats, add};
 use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, capabilities};
@@ -38,6 +39,10 @@ pub(super) enum Command {
     Subscribe(&'static str),
     /// A peer misbehaved on a stream.
     Penalise { peer: PeerId, by: f64 },
+    /// Update a peer's score, since its penalties decay.
+    Rescore(PeerId),
+    /// A peer no longer responds to pings: close its connection.
+    Unresponsive(PeerId),
     /// Names in a peer's addresses were resolved.
     Dial { peer: PeerId, addresses: Vec<Multiaddr> },
 }
@@ -67,6 +72,7 @@ pub(super) struct Core {
     /// What each connected member announced on its current connection.
     pub capabilities: watch::Sender<BTreeMap<MemberId, Capabilities>>,
     pub control: Control,
+    pub pinger: Pinger,
     pub commands: mpsc::UnboundedSender<Command>,
     pub publishes: mpsc::Sender<(&'static str, Bytes)>,
     pub events: broadcast::Sender<PeerEvent>,

@@ -100,22 +100,22 @@ async fn read_frames(
             Ok(frame) => frame,
             Err(ended) => return ended,
         };
+        let wants_response = frame.kind == FrameKind::Request;
         match frame.kind {
-            FrameKind::OneWay => {
-                if let Channel::Class(class) = channel
-                    && !core.is_muted(link.member, class)
+            FrameKind::OneWay if let Channel::Class(class) = channel => {
+                if !core.is_muted(link.member, class)
                     && let Some(handler) = core.handlers.frames.get(&class)
                 {
                     frame.trace.sync_scope(|| handler.on_frame(link.member, class, frame.payload));
                 }
             }
-            FrameKind::Request => match Arc::clone(&permits).try_acquire_owned() {
+            FrameKind::Request | FrameKind::OneWay => match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
                     let (server, responses, from) = (Arc::clone(core), responses.clone(), link.member);
                     let trace = frame.trace;
                     let mut served = Box::pin(trace.scope(async move {
                         let response = answer(&server, from, channel, frame).await;
-                        if let Some(response) = response {
+                        if let Some(response) = response.filter(|_| wants_response) {
                             let _ = responses.send(response).await;
                         }
                         drop(permit);
@@ -133,9 +133,11 @@ async fn read_frames(
                 }
                 Err(_) => {
                     add(&core.stats.class(channel).busy, 1);
-                    let busy = Frame { kind: FrameKind::Busy, payload: Bytes::new(), deadline_ms: 0, ..frame };
-                    // If the response queue is full too, the peer's request times out.
-                    let _ = responses.try_send(busy);
+                    if wants_response {
+                        let busy = Frame { kind: FrameKind::Busy, payload: Bytes::new(), deadline_ms: 0, ..frame };
+                        // If the response queue is full too, the peer's request times out.
+                        let _ = responses.try_send(busy);
+                    }
                 }
             },
             other @ (FrameKind::Response | FrameKind::Failed | FrameKind::Busy) => {

@@ -71,6 +71,11 @@ impl Lane {
         self.enqueue(FrameKind::OneWay, 0, 0, payload, condition)
     }
 
+    /// Queues a one-way frame whose handler may take up to `deadline`.
+    pub fn notify(&self, payload: Bytes, deadline: Duration) -> Result<(), MeshError> {
+        self.enqueue(FrameKind::OneWay, 0, u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX), payload, None)
+    }
+
     /// Queues a request and waits for its response.
     pub async fn request(&self, payload: Bytes, deadline: Duration) -> Result<Bytes, MeshError> {
         let correlation = self.shared.next_correlation.fetch_add(1, Ordering::Relaxed);

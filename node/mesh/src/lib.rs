@@ -31,6 +31,7 @@ mod lane;
 mod link;
 mod members_only;
 mod peers;
+mod ping;
 mod pipe;
 mod relays;
 mod roster;
@@ -105,6 +106,7 @@ impl Mesh {
         let listening = listen(&mut swarm, &config.settings).await?;
 
         let mut control = swarm.behaviour().members.inner.streams.new_control();
+        let mut ping_control = swarm.behaviour().members.inner.ping.new_control();
         let mut join_control = swarm.behaviour().join.new_control();
         let (commands, commands_in) = mpsc::unbounded_channel();
         let (publishes, publishes_in) = mpsc::channel(PUBLISHES_MAX);
@@ -125,6 +127,11 @@ impl Mesh {
             subscriptions: ArcSwap::default(),
             capabilities: tokio::sync::watch::Sender::default(),
             control: control.clone(),
+            pinger: ping::Pinger {
+                control: ping_control.clone(),
+                interval: config.settings.ping_interval,
+                timeout: config.settings.idle_timeout,
+            },
             commands,
             publishes,
             events: broadcast::channel(EVENTS_MAX).0,
@@ -140,6 +147,8 @@ impl Mesh {
             let incoming = control.accept(channel.protocol()).expect(twice);
             core.tasks.spawn(supervise("mesh_streams", inbound::accept(Arc::clone(&core), channel, incoming)));
         }
+        let incoming = ping_control.accept(libp2p::ping::PROTOCOL_NAME).expect(twice);
+        core.tasks.spawn(supervise("mesh_pings", ping::serve(Arc::clone(&core), incoming)));
         let incoming = join_control.accept(join::PROTOCOL).expect(twice);
         core.tasks.spawn(supervise("mesh_joins", join::serve(Arc::clone(&core), incoming)));
         let (judging, judging_in) = mpsc::channel(gossip::VALIDATION_QUEUE_MAX);

@@ -35,6 +35,7 @@ pub(super) struct Link {
     lanes: Vec<Option<Lane>>,
     state: Mutex<LinkState>,
     inbound: Mutex<[Option<CancellationToken>; Channel::COUNT]>,
+    inbound_pings: Mutex<CancellationToken>,
 }
 
 #[derive(Default)]
@@ -44,13 +45,14 @@ pub(super) struct LinkState {
     pub round_trips: RoundTrips,
     pub last_seen: Option<Instant>,
     pub address: Option<String>,
+    pub is_quic: bool,
     pub relay: Option<MemberId>,
     pub agent: Option<String>,
     pub score: f64,
 }
 
 impl Link {
-    /// Creates the link and starts its lanes.
+    /// Creates the link and starts its lanes and pings.
     pub fn start(core: &Arc<Core>, member: MemberId, peer: PeerId) -> Arc<Self> {
         let (connected, _) = watch::channel(false);
         let cancel = core.stop.child_token();
@@ -60,7 +62,7 @@ impl Link {
             lane
         };
         let lanes = Channel::all().map(|it| (it.class() != StreamClass::Bulk).then(|| start(it))).collect();
-        Arc::new(Self {
+        let link = Arc::new(Self {
             member,
             peer,
             connected,
@@ -74,7 +76,10 @@ impl Link {
             lanes,
             state: Mutex::default(),
             inbound: Mutex::default(),
-        })
+            inbound_pings: Mutex::default(),
+        });
+        core.tasks.spawn(crate::ping::measure(Arc::clone(core), Arc::clone(&link)));
+        link
     }
 
     /// Whether this node redials the member whenever it is disconnected.
@@ -104,6 +109,14 @@ impl Link {
         if let Some(older) = inbound.get_mut(channel.index()).and_then(|slot| slot.replace(token.clone())) {
             older.cancel();
         }
+        token
+    }
+
+    /// Like [`Self::replace_inbound`], for the stream of the member's pings.
+    pub fn replace_pings(&self) -> CancellationToken {
+        let token = self.cancel.child_token();
+        let mut current = self.inbound_pings.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *current, token.clone()).cancel();
         token
     }
 

@@ -5,12 +5,14 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Round trips kept per peer: at the default ping interval about four minutes.
+/// Round trips kept per peer: at least four minutes at the default ping interval.
 const WINDOW: usize = 128;
 /// The number of latest round trips whose minimum is taken as the path's latency: 16 s at the default ping interval.
 const MINIMUM_WINDOW: usize = 8;
 /// Weight of a new round trip in the average, as 1/8 (the smoothing of RFC 6298).
 const SMOOTHING: i64 = 8;
+/// A round trip may always differ from the estimates by this much, and still confirm them.
+const JITTER: Duration = Duration::from_millis(25);
 
 /// One peer as the node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -77,6 +79,12 @@ impl RoundTrips {
         self.recent_us.iter().rev().take(MINIMUM_WINDOW).min().copied().map(Duration::from_micros)
     }
 
+    /// Whether `rtt` confirms both the average and the minimum, to within a quarter.
+    pub fn is_expected(&self, rtt: Duration) -> bool {
+        let confirms = |estimate: Duration| rtt.abs_diff(estimate) <= JITTER.max(estimate / 4);
+        self.smoothed().is_some_and(confirms) && self.minimum().is_some_and(confirms)
+    }
+
     pub fn p99(&self) -> Option<Duration> {
         let mut sorted: Vec<u64> = self.recent_us.iter().copied().collect();
         sorted.sort_unstable();
@@ -102,6 +110,19 @@ mod tests {
             trips.record(Duration::from_millis(10));
         }
         assert_eq!(trips.p99(), Some(Duration::from_millis(10)), "old round trips leave the window");
+    }
+
+    #[test]
+    fn a_changed_round_trip_is_unexpected_until_both_estimates_have_followed() {
+        let mut trips = RoundTrips::default();
+        let mut unexpected = |ms| {
+            let rtt = Duration::from_millis(ms);
+            let samples = (0..40).map(|_| (trips.is_expected(rtt), trips.record(rtt)).0);
+            samples.filter(|is_expected| !is_expected).count()
+        };
+        assert_eq!([10, 30].map(&mut unexpected), [1, 0]);
+        assert!((MINIMUM_WINDOW..16).contains(&unexpected(600)));
+        assert!((MINIMUM_WINDOW..32).contains(&unexpected(10)));
     }
 
     #[test]

@@ -15,8 +15,9 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use libp2p::core::ConnectedPoint;
 use libp2p::gossipsub::{self, MessageAcceptance, PublishError};
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, identify, ping, relay};
+use libp2p::{Multiaddr, PeerId, identify, relay};
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -86,6 +87,16 @@ impl SwarmTask {
                 }
             }
             Command::Penalise { peer, by } => self.penalise(peer, by),
+            Command::Rescore(peer) => {
+                let penalty = self.penalties.get(&peer).map_or(0.0, |(sum, since)| decayed(*sum, since.elapsed()));
+                self.score(&peer, penalty);
+            }
+            Command::Unresponsive(peer) => {
+                if let Some(connection) = self.swarm.behaviour().members.connections().of(&peer) {
+                    tracing::debug!(%peer, "pings timed out; closing connection");
+                    self.swarm.close_connection(connection);
+                }
+            }
             Command::Dial { peer, addresses } => self.dial(peer, addresses),
         }
     }
@@ -141,22 +152,22 @@ impl SwarmTask {
         *sum = decayed(*sum, now - *since) + by;
         *since = now;
         let sum = *sum;
-        let score = self.score(&peer, sum);
-        if let Some(link) = self.core.link_of_peer(&peer) {
-            link.with_state(|state| state.score = score);
-        }
+        self.score(&peer, sum);
         if sum >= PENALTY_MAX {
             tracing::warn!(%peer, penalty = sum, "disconnecting misbehaving peer");
             let _ = self.swarm.disconnect_peer_id(peer);
         }
     }
 
-    /// Passes a peer's current penalty to gossipsub and returns its total score.
-    fn score(&mut self, peer: &PeerId, penalty: f64) -> f64 {
+    /// Passes a peer's current penalty to gossipsub and records its total score.
+    fn score(&mut self, peer: &PeerId, penalty: f64) {
         let gossip = &mut self.swarm.behaviour_mut().members.inner.gossip;
         // Gossipsub has no score for a peer until they have exchanged subscriptions.
         let known = gossip.set_application_score(peer, -penalty);
-        gossip.peer_score(peer).filter(|_| known).unwrap_or(-penalty)
+        let score = gossip.peer_score(peer).filter(|_| known).unwrap_or(-penalty);
+        if let Some(link) = self.core.link_of_peer(peer) {
+            link.with_state(|state| state.score = score);
+        }
     }
 
     fn publish(&mut self, topic: &str, payload: Bytes) {
@@ -276,6 +287,7 @@ impl SwarmTask {
         };
         link.with_state(|state| {
             state.address = (!endpoint.is_relayed()).then(|| address.to_string());
+            state.is_quic = !endpoint.is_relayed() && address.iter().any(|part| part == Protocol::QuicV1);
             state.relay = relay;
             state.last_seen = Some(Instant::now());
         });
@@ -318,25 +330,6 @@ impl SwarmTask {
 
     fn on_member_event(&mut self, event: MembersEvent) {
         match event {
-            MembersEvent::Ping(ping::Event { peer, connection, result }) => match result {
-                Ok(rtt) => {
-                    let penalty = self.penalties.get(&peer).map_or(0.0, |(sum, since)| decayed(*sum, since.elapsed()));
-                    let score = self.score(&peer, penalty);
-                    if let Some(link) = self.core.link_of_peer(&peer) {
-                        link.with_state(|state| {
-                            state.round_trips.record(rtt);
-                            state.last_seen = Some(Instant::now());
-                            state.score = score;
-                        });
-                    }
-                }
-                // Join-only connections do not support ping.
-                Err(ping::Failure::Unsupported) => {}
-                Err(error) => {
-                    tracing::debug!(%peer, %error, "ping failed; closing connection");
-                    self.swarm.close_connection(connection);
-                }
-            },
             MembersEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
                 if let Some(link) = self.core.link_of_peer(&peer_id) {
                     let agent: String = info.agent_version.chars().take(64).collect();
@@ -372,6 +365,7 @@ impl SwarmTask {
             }
             MembersEvent::Identify(_)
             | MembersEvent::Gossip(_)
+            | MembersEvent::Ping(())
             | MembersEvent::Streams(())
             | MembersEvent::RelayClient(_)
             | MembersEvent::RelayServer(_) => {}

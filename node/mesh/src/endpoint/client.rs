@@ -41,6 +41,10 @@ pub enum CallError {
     Mesh(MeshError),
 }
 
+fn named(endpoint: &str, request: &[u8]) -> Bytes {
+    [&[endpoint.len() as u8], endpoint.as_bytes(), request].concat().into()
+}
+
 impl MeshHandle {
     /// Calls `endpoint` at `member`, which may be this node. It does not retry.
     pub async fn call<Q, R>(&self, endpoint: Endpoint<Q, R>, member: MemberId, request: &Q) -> Result<R, CallError> {
@@ -48,6 +52,15 @@ impl MeshHandle {
         let request = endpoint.request.encode(request).map_err(invalid)?;
         let response = self.exchange(endpoint.name, endpoint.route, member, &request, endpoint.timeout).await?;
         endpoint.response.decode(&response).map_err(invalid)
+    }
+
+    /// Calls `endpoint` at every connected member, without responses. A member that is busy or lacks it misses the call.
+    pub fn broadcast<Q>(&self, endpoint: Endpoint<Q, ()>, request: &Q) -> Result<(), MessageError> {
+        let frame = named(endpoint.name, &endpoint.request.encode(request)?);
+        for link in self.core.links.load().values() {
+            let _ = link.lane(Channel::Calls).and_then(|lane| lane.notify(frame.clone(), endpoint.timeout));
+        }
+        Ok(())
     }
 
     async fn exchange(
@@ -69,8 +82,8 @@ impl MeshHandle {
             other => CallError::Mesh(other),
         };
         if route.is_none_or(|route| matches!(route, Route::Topic(_)) && has_calls() == Some(true)) {
-            let frame = [&[endpoint.len() as u8], endpoint.as_bytes(), request].concat();
-            let response = self.request_on(member, Channel::Calls, frame.into(), timeout).await.map_err(failed)?;
+            let frame = named(endpoint, request);
+            let response = self.request_on(member, Channel::Calls, frame, timeout).await.map_err(failed)?;
             match (response.first(), route) {
                 (Some(&SERVED), _) => return Ok(response.slice(1..)),
                 (Some(&NOT_STARTED), None) => return Err(CallError::Refused { member, message: STARTING.to_owned() }),

@@ -99,6 +99,23 @@ async fn capabilities_and_routes_follow_an_upgrade_and_a_downgrade() {
 }
 
 #[tokio::test]
+async fn a_broadcast_is_served_in_order_and_gets_no_response() {
+    const NUMBER: Endpoint<u8, ()> = Endpoint::new("test.number");
+    let (first, (sender, mut received)) = (start(1, TCP).await, mpsc::unbounded_channel());
+    let second = connect(&first, false).await;
+    second.serve(NUMBER, sender, |sender, from, number| async move {
+        sender.send((from, number)).map_err(|it| it.to_string())
+    });
+    first.mesh.broadcast(Endpoint::<u8, ()>::new("test.unknown"), &0).unwrap();
+    (1..=3).for_each(|number| first.mesh.broadcast(NUMBER, &number).unwrap());
+    first.mesh.call(NUMBER, PEER, &4).await.unwrap();
+    for number in 1..=4 {
+        assert_eq!(received.try_recv(), Ok((MemberId(1), number)));
+    }
+    assert_eq!(second.core.stats.class(Channel::Calls).frames_out.load(std::sync::atomic::Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
 async fn soft_state_is_sent_again_after_a_change_and_a_restart() {
     const STATE: Endpoint<u8, ()> = Endpoint::new("test.state");
     let (first, (state, current)) = (start(1, TCP).await, tokio::sync::watch::channel(0));

@@ -9,7 +9,7 @@ use consensus_core::catalogue::{FETCH_BYTES_MAX, FETCH_TIMEOUT_MS, REPORT_BYTES_
 use consensus_core::negotiation::{DigestPace, Negotiator};
 use consensus_core::time::Monotonic;
 use cpi::ids::MemberId;
-use node_mesh::{CallError, Endpoint, GossipTopic, GossipVerdict, MeshHandle, TopicHandler};
+use node_mesh::{CallError, Endpoint, MeshHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-const REPORTS: GossipTopic = GossipTopic::new("/causeway/capacity/1.0.0", REPORT_BYTES_MAX, (20, 100));
+/// Not gossip, which would cost each receiver a signature check: a member that the author cannot reach can neither fetch
+/// its pages nor place tasks there, so nothing needs forwarding.
+const REPORT: Endpoint<Encoded, ()> = Endpoint::new("catalogue.report").bytes_max(2 * REPORT_BYTES_MAX, 16);
 const FETCH: Endpoint<Encoded, Encoded> = Endpoint::new("catalogue.fetch")
     .timeout(Duration::from_millis(FETCH_TIMEOUT_MS - 500))
     .bytes_max(FETCH_BYTES_MAX, FETCH_BYTES_MAX);
@@ -30,21 +32,6 @@ const REPORTS_WAITING_MAX: usize = 1_024;
 struct Encoded {
     #[serde(with = "node_mesh::base64")]
     bytes: Bytes,
-}
-
-struct ReportQueue(mpsc::Sender<(MemberId, Report)>);
-
-impl TopicHandler for ReportQueue {
-    fn on_message(&self, author: MemberId, payload: Bytes) -> GossipVerdict {
-        // An unreadable report may be of a newer release, so its sender is not penalised.
-        let is_queued = Report::from_bytes(&payload).is_ok_and(|report| self.0.try_send((author, report)).is_ok());
-        if is_queued { GossipVerdict::Accept } else { GossipVerdict::Ignore }
-    }
-
-    /// A member that the author cannot reach can neither fetch its pages nor place tasks there.
-    fn should_forward(&self, _: MemberId) -> bool {
-        false
-    }
 }
 
 pub(super) struct Exchange {
@@ -66,7 +53,10 @@ impl Exchange {
     pub fn new(mesh: MeshHandle, pools: Arc<PoolService>) -> Self {
         let (queue, reports) = mpsc::channel(REPORTS_WAITING_MAX);
         let publisher: Arc<Mutex<Option<Publisher>>> = Arc::default();
-        mesh.subscribe(REPORTS, Arc::new(ReportQueue(queue)));
+        mesh.serve(REPORT, queue, |queue, author, request: Encoded| async move {
+            let report = Report::from_bytes(&request.bytes).map_err(|error| error.to_string())?;
+            queue.try_send((author, report)).map_err(|error| error.to_string())
+        });
         mesh.serve(FETCH, Arc::clone(&publisher), |publisher, _, request: Encoded| async move {
             let served = lock(&publisher).as_ref().unwrap_or(&Publisher::default()).serve(&request.bytes);
             served.map(|bytes| Encoded { bytes }).map_err(|error| error.to_string())
@@ -100,7 +90,7 @@ impl Exchange {
         self.pools.set_catalogue(member, None);
     }
 
-    /// Gossips a report if one is due.
+    /// Broadcasts a report if one is due.
     pub async fn publish(&mut self, incarnation: u64, has_changed: bool, pace: DigestPace) {
         if has_changed || self.supply.is_none() {
             self.supply = self.pools.negotiation.inspect(Negotiator::supply).await.ok();
@@ -108,8 +98,8 @@ impl Exchange {
         let Some(supply) = &self.supply else { return };
         let report =
             lock(&self.publisher).get_or_insert_with(|| Publisher::new(incarnation)).publish(self.now(), supply, pace);
-        if let Some(Err(error)) = report.map(|report| self.mesh.gossip(REPORTS, report)) {
-            tracing::debug!(%error, "failed to gossip capacity report");
+        if let Some(Err(error)) = report.map(|bytes| self.mesh.broadcast(REPORT, &Encoded { bytes })) {
+            tracing::debug!(%error, "failed to send capacity report");
         }
     }
 
