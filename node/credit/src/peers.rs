@@ -22,8 +22,11 @@ const ENDPOINT: Endpoint<Request, Result<Value, Refusal>> =
     RegistryTopic::Credit.endpoint("credit", Codec::json(), Codec::json()).bytes_max(4 * BYTES_MAX + 1024, 2 << 20);
 /// The most entries that one response has, which keeps it within a frame.
 const ENTRIES_MAX: usize = 100;
-/// How often changed ratings are sent.
+/// How often changed ratings are sent in a small federation.
 const CHANGES_EVERY: Duration = Duration::from_secs(10);
+/// The interval for each member of a larger one. Each list costs its receiver a signature check and a synced write, so
+/// this bounds the lists that a node receives.
+const CHANGES_EVERY_PER_MEMBER: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -69,7 +72,8 @@ impl Credit {
         let (me, mut sent) = (self.parts.me, BTreeMap::<MemberId, Instant>::new());
         let mut published = BTreeMap::new();
         loop {
-            tokio::time::sleep(CHANGES_EVERY).await;
+            let members = u32::try_from(self.active_members().len()).unwrap_or(u32::MAX);
+            tokio::time::sleep(CHANGES_EVERY.max(CHANGES_EVERY_PER_MEMBER * members)).await;
             let scores = self.state().ledger.ratings(now(), me, &self.active_members());
             sent.retain(|_, at| scores == published && at.elapsed() < Duration::from_millis(PUBLISH_EVERY_MS));
             published = scores;
