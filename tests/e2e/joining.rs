@@ -92,6 +92,7 @@ async fn a_join_needs_approval_at_two_nodes() {
 
     let unknown = causeway(&ring.nodes[1].data_dir, &["member", "approve", "r9"]).expect("starts");
     assert_eq!(unknown.status.code(), Some(3), "no such region: {}", String::from_utf8_lossy(&unknown.stderr));
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("member list --pending"));
 }
 
 /// A node's view of a member.

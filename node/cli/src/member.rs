@@ -342,7 +342,14 @@ async fn approve(
         [one] => ApproveRequest { request: (*one).to_owned() },
         [] => {
             // The region may already be admitted, by the invitation alone or by other members' approvals.
-            let answer = client.get_as::<MemberView>(&format!("/v1/members/{}", encode(region)), Vec::new()).await?;
+            let mut answer = client.get_as::<MemberView>(&format!("/v1/members/{}", encode(region)), Vec::new()).await;
+            if let Err(CliError::Problem(problem)) = &mut answer
+                && problem.status == 404
+            {
+                let hint = "A join request takes a few seconds to arrive. `causeway member list --pending` shows those that have.";
+                problem.hint = hint.to_owned();
+            }
+            let answer = answer?;
             if answer.state == "waiting" {
                 return Err(CliError::usage(format!(
                     "no request of {region} begins with {}",

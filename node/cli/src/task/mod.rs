@@ -318,7 +318,11 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let client = TaskClient::open(context, &id)?;
             let mut task = wait_for_end(&client, context.limit(), false).await?;
             overview::complete(&client, &mut task).await;
+            overview::await_receipt(&client, &mut task).await;
             show_status(&output.refreshed(), &task)?;
+            if output.format == Format::Table {
+                overview::warn_of_provisional_cost(output, &task);
+            }
             top::show_summary(&client, &task).await?;
             report::show(&client, &task).await;
             return verdict(&task);

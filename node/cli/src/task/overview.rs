@@ -183,33 +183,47 @@ pub(super) async fn report_contact(client: &TaskClient<'_>, on_change: impl Fn(b
     }
 }
 
-/// Reports where and how long an ended task ran, and its cost.
-pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
-    let mut task = task.clone();
-    let is_open = |sum: &Value| sum["state"] != "confirmed" && sum["state"] != "disputed";
-    let is_metering = |task: &Value| items(&task["cost"]["totals"]).iter().any(is_open);
-    add_cost(client, &mut task).await;
-    // The last receipt arrives just after the end. Scripts do not wait for it.
+fn is_metering(task: &Value) -> bool {
+    items(&task["cost"]["totals"]).iter().any(|sum| sum["state"] != "confirmed" && sum["state"] != "disputed")
+}
+
+/// A pool without prices has no currency.
+fn is_free(task: &Value) -> bool {
+    items(&task["cost"]["totals"]).iter().all(|sum| sum["currency"] == "XXX")
+}
+
+/// Updates the cost of an ended task until its last receipt arrives, just after the end. Scripts do not wait for it.
+pub(super) async fn await_receipt(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     let deadline = Instant::now() + RECEIPT_TIMEOUT;
     while client.output.draws() && is_metering(&task.json) && Instant::now() < deadline {
         tokio::time::sleep(RECEIPT_TIMEOUT / 10).await;
-        add_cost(client, &mut task).await;
+        add_cost(client, task).await;
     }
+}
+
+/// Warns if the cost of an ended task is an estimate, which may include time that is not charged.
+pub(super) fn warn_of_provisional_cost(output: &Output, task: &Reply<TaskView>) {
+    if is_metering(&task.json) && !is_free(&task.json) {
+        output.say(format!(
+            "the last receipt is not signed yet; `causeway status {}` will show the final cost",
+            task.short_id
+        ));
+    }
+}
+
+/// Reports where and how long an ended task ran, and its cost.
+pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) {
+    let mut task = task.clone();
+    add_cost(client, &mut task).await;
+    await_receipt(client, &mut task).await;
     let label = if is_metering(&task.json) { "provisional cost" } else { "cost" };
     let mut text = format!("{} {}", task.name, task.state);
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
-    // A pool without prices has no currency.
-    let is_free = items(&task.json["cost"]["totals"]).iter().all(|sum| sum["currency"] == "XXX");
-    let charge = if is_free { "no charge".to_owned() } else { format!("{label} {cost}") };
+    let charge = if is_free(&task.json) { "no charge".to_owned() } else { format!("{label} {cost}") };
     client.output.say(if cost.is_empty() { text } else { format!("{text}; {charge}") });
-    if is_metering(&task.json) && !is_free {
-        client.output.say(format!(
-            "the last receipt is not signed yet; `causeway status {}` will show the final cost",
-            task.short_id
-        ));
-    }
+    warn_of_provisional_cost(client.output, &task);
     if let Some(place) = task.place.as_ref().filter(|_| task.state == "succeeded") {
         let document = part(client, "/document").await;
         let outputs = items(&document["document"]["outputs"]).iter();

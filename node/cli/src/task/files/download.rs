@@ -242,6 +242,9 @@ async fn save_all(
             }
         }
     }
+    if failure.is_some() && saved > 0 {
+        bar.suspend(|| output.say(format!("{saved} of {} outputs were saved", items.len())));
+    }
     failure.map_or(Ok(saved), Err)
 }
 
