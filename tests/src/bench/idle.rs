@@ -19,7 +19,7 @@ pub async fn run(seconds: u64) -> anyhow::Result<Value> {
         nodes.push(json!({
             "resident_mib": resident_mib(*pid)?,
             // The rest is pages of the program, which the kernel shares between processes and can drop.
-            "anonymous_mib": status_mib(*pid, "RssAnon:")?,
+            "anonymous_mib": anonymous_mib(*pid)?,
             "core_percent": share * 100.0,
         }));
     }
@@ -38,6 +38,11 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
 /// Resident memory of a process, in MiB.
 pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     status_mib(pid, "VmRSS:")
+}
+
+/// The resident memory of a process that is not mapped files, in MiB.
+pub(super) fn anonymous_mib(pid: u32) -> anyhow::Result<f64> {
+    status_mib(pid, "RssAnon:")
 }
 
 /// The most resident memory that a process has had, in MiB.

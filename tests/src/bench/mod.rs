@@ -17,6 +17,7 @@ pub mod http;
 pub mod idle;
 pub mod inventory;
 pub mod lists;
+pub mod memory;
 pub mod million;
 pub mod open_loop;
 pub mod overload;

@@ -3,8 +3,8 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, array, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, million, overload,
-    place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
+    access, array, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory, million,
+    overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
 };
 use std::process::ExitCode;
 
@@ -31,6 +31,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench change [MIB]                     bytes sent again after an insertion; needs root
        bench transfer-latency [MIB] [RTT_MS]  decisions and lease renewals during a transfer, compared with idle ones
        bench idle [SECONDS]
+       bench memory [PER_SECOND] [MINUTES]    whether memory levels off under a steady flow of tasks
        bench workers [WORKERS] [RUNS] [SECONDS]  memory and CPU use of one node with stand-in workers and lasting runs
        bench swap [TASKS] [PER_SECOND]        swap a plugin's version under running tasks and requests
        bench plugins [COUNT]                  memory of a node with idle plugins
@@ -117,6 +118,7 @@ fn main() -> ExitCode {
             Some("change") => transfers::change(or(1, 1024)).await.map(Some),
             Some("transfer-latency") => transfers::latency(or(1, 2048), or(2, 117)).await.map(Some),
             Some("idle") => idle::run(or(1, 30)).await.map(Some),
+            Some("memory") => memory::run(or(1, 200).max(1) as f64, or(2, 10)).await.map(Some),
             Some("workers") => workers::run(or(1, 1_000).max(1), or(2, 10_000), or(3, 60).max(1)).await.map(Some),
             Some("swap") => plugins::swap(or(1, 200), or(2, 50)).await.map(Some),
             Some("plugins") => plugins::idle(or(1, 5)).await.map(Some),
