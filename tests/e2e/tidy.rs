@@ -83,7 +83,7 @@ const BANNED: &[(&str, &str)] = &[
 const SHORT_LIVED_SPAWNS: &str = "
     artifacts/src/usage.rs:1 billing/src/rows.rs:1 credit/src/routes.rs:1 http/src/server.rs:2 http/src/stream.rs:1
     intake/src/disputes/mod.rs:1 intake/src/service.rs:1 mesh/src/bulk.rs:1 mesh/src/inbound.rs:2 mesh/src/join.rs:1
-    mesh/src/link.rs:1 mesh/src/swarm.rs:1 mesh/src/tunnel.rs:1 orders/src/service.rs:1 runs/src/activity.rs:1 runs/src/custodians.rs:1
+    mesh/src/link.rs:2 mesh/src/ping.rs:1 mesh/src/swarm.rs:1 mesh/src/tunnel.rs:1 orders/src/service.rs:1 runs/src/activity.rs:1 runs/src/custodians.rs:1
     runs/src/events.rs:1 runs/src/executor.rs:7 runs/src/housekeeping.rs:6 runs/src/resupply.rs:1
     scheduling/src/service.rs:1 supply/src/adapters/conformance.rs:1 supply/src/adapters/mod.rs:1
     supply/src/hosts/driver.rs:1
