@@ -3,6 +3,8 @@
 use super::http::Load;
 use super::idle::anonymous_mib;
 use super::place::{empty_task, submit_load};
+use super::resolve::api_endpoint;
+use super::{scrape, series_sum};
 use crate::ring::{Ring, RingOptions};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -43,6 +45,9 @@ pub async fn run(rate: f64, minutes: u64) -> anyhow::Result<Value> {
     let load = Load { connections: 64, time: MINUTE * u32::try_from(minutes)?, rate: Some(rate) };
     let (submitted, nodes) = tokio::try_join!(submit_load(&ring, 0, &document, load), minima(&ring, minutes))?;
     ensure!(!submitted.us.is_empty(), "nothing was accepted: {:?}", submitted.example);
+    let (address, key) = api_endpoint(&ring, 0)?;
+    let open = series_sum(&scrape(address, &key).await?, "causeway_tasks");
+    ensure!(open < 10.0 * rate, "{open} tasks are still open, so the memory is that of a backlog: lower the rate");
 
     let tasks_per_minute = submitted.us.len() as f64 / minutes as f64;
     let nodes = nodes.iter().map(|minima| {
