@@ -145,6 +145,35 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_origin_fetches_newer_results_and_inputs_unasked() {
+    let mut ring = Ring::start(RingOptions::default()).await.unwrap();
+    voters(&ring, 0, 3).await.unwrap();
+    let file = back_up(&ring, 1, &[]);
+    let task = run_task(&ring, 1, "newer", "r2").await;
+    let client = ring.client(1).unwrap();
+    let mut open = shell_task("open", "sleep 60", &["r2"]);
+    open["inputs"] = json!([e2e::ring::input(&client, "in", b"input").await.unwrap()]);
+    let id = submit(&client, &open, "open").await.unwrap()["id"].as_str().unwrap().to_owned();
+    shown(&ring, 1, &format!("/v1/tasks/{id}"), |task| task["inputs_kept"] == "copied").await;
+    // This responds once the custodian has its copy.
+    let artifacts = format!("/v1/tasks/{}/artifacts", task["id"].as_str().unwrap());
+    let custodian = ring.client(0).unwrap();
+    let is_copied = || async { custodian.get(&artifacts, vec![("wait", Some("true".into()))]).await.is_ok() };
+    until(WAIT_TIMEOUT, is_copied).await.unwrap();
+
+    lose(&mut ring, 1);
+    restore(&ring, 1, &file);
+    start(&mut ring, 1).await;
+    let client = ring.client(1).unwrap();
+    let input = json!({ "artifacts": open["inputs"] });
+    for (view, path, content) in [(&task, "out", "newer\n"), (&input, "in", "input")] {
+        let has_it = || async { output(&client, view, path).await.is_ok_and(|bytes| bytes == content.as_bytes()) };
+        assert!(until(WAIT_TIMEOUT, has_it).await.is_ok(), "{path}: {:?}", output(&client, view, path).await);
+    }
+    succeed(&ring, 1, &["task", "cancel", &id, "--yes"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
     let mut ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
     let registered = identifier(0, 100);

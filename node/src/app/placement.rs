@@ -42,7 +42,7 @@ use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
 use node_supply::pools::PoolService;
 use node_supply::{digests, operations};
 use node_tasks::negotiation;
-use node_tasks::negotiation::{Inbox, NegotiationHandle, NegotiationParts, Scorer, disk_watch, roster_age};
+use node_tasks::negotiation::{CopyRepair, Inbox, NegotiationHandle, NegotiationParts, Scorer, disk_watch, roster_age};
 use node_tasks::observer::RunObserver;
 use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
@@ -388,6 +388,9 @@ impl Placement {
             .deleting_copies(move |member, task| delete_copies(&known, &copied, member, task))
             .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
+        let (fetcher, results_ms) = (Arc::new(fetcher), config.artifacts.result_ttl_s.saturating_mul(1000));
+        let repair = CopyRepair::new(*me, Arc::clone(negotiation.read_model()), fetcher.clone(), results_ms);
+        background::spawn("copy_repair", repair.run(stop.clone()));
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),
             members: members.clone(),
@@ -396,8 +399,8 @@ impl Placement {
             signing_key: Arc::clone(&parts.signing_key),
             logs: logs.clone(),
             store: store.clone(),
-            arrivals: Arrivals::new(Arc::new(fetcher)),
-            results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
+            arrivals: Arrivals::new(fetcher),
+            results_ms,
             dictionary: Arc::clone(&parts.dictionary),
             idempotency_ttl_ms: config.http.idempotency_ttl_s.saturating_mul(1000),
             classifications: config.negotiation.classifications.clone(),

@@ -1,10 +1,11 @@
 //! Copies a task's files to its custodians: the inputs while the task is open, the results once it is closed.
 //!
-//! Copying is best effort and never delays a task. Above [`COPIED_BYTES_MAX`], inputs stay at the origin (the submitter
-//! is informed) and results are copied only to the origin; `service/arrivals.rs` fetches them on demand for readers
-//! elsewhere. Inputs count as copied only after the custodians have confirmed the copy.
+//! Copying never delays a task. Above [`COPIED_BYTES_MAX`], inputs stay at the origin (the submitter is informed) and
+//! results are copied only to the origin; `service/arrivals.rs` fetches them on demand for readers elsewhere. Inputs
+//! count as copied only after the custodians have confirmed the copy. `copy_repair.rs` takes over a copy that fails.
 
 use super::ResultFetcher;
+use super::copy_repair::FailedCopies;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
@@ -27,6 +28,7 @@ pub struct Copies {
     me: MemberId,
     fetcher: Arc<dyn ResultFetcher>,
     slots: Arc<Semaphore>,
+    failed: FailedCopies,
 }
 
 /// Returns the inputs listed in the task document, or `None` if their total size is too large or one has no digest.
@@ -49,7 +51,7 @@ pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
 
 /// Returns the results of a closed task that `me` should copy. The origin copies all; other custodians copy none if the
 /// total size is too large.
-fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<FileRef> {
+pub(super) fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<FileRef> {
     let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
     let files = outcome.into_iter().flat_map(|outcome| outcome.logs.iter().chain(&outcome.outputs));
     let bytes = files.clone().fold(0_u64, |sum, file| sum.saturating_add(file.size_bytes));
@@ -59,7 +61,12 @@ fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<FileRef> {
 impl Copies {
     /// Creates a copier for member `me` that transfers files with `fetcher`.
     pub fn new(me: MemberId, fetcher: Arc<dyn ResultFetcher>) -> Self {
-        Self { me, fetcher, slots: Arc::new(Semaphore::new(COPIES_AT_ONCE)) }
+        Self { me, fetcher, slots: Arc::new(Semaphore::new(COPIES_AT_ONCE)), failed: FailedCopies::default() }
+    }
+
+    /// Adds the tasks whose copies fail to `failed`.
+    pub(super) fn reporting_to(self, failed: FailedCopies) -> Self {
+        Self { failed, ..self }
     }
 
     /// Starts the copies that newly durable `records` call for: inputs of a task that this node has become a custodian
@@ -103,7 +110,7 @@ impl Copies {
         if files.is_empty() {
             return;
         }
-        let (fetcher, slots) = (Arc::clone(&self.fetcher), Arc::clone(&self.slots));
+        let (fetcher, slots, failed) = (Arc::clone(&self.fetcher), Arc::clone(&self.slots), self.failed.clone());
         tokio::spawn(async move {
             let Ok(slot) = slots.acquire().await else { return };
             let fetch = || async {
@@ -114,8 +121,8 @@ impl Copies {
                 fetched.is_ok()
             };
             if !insist(fetch).await {
-                tracing::warn!(task_id = %task, member = %from, "failed to copy task files to this custodian; giving up");
-                return;
+                tracing::warn!(task_id = %task, member = %from, "failed to copy task files to this custodian; will retry");
+                return failed.add(task);
             }
             // Release the slot first, so an unresponsive origin does not delay other copies.
             drop(slot);

@@ -12,6 +12,7 @@
 
 mod control;
 pub mod copies;
+mod copy_repair;
 pub mod custody_frames;
 pub mod disk_watch;
 mod driver;
@@ -39,6 +40,7 @@ mod undecided;
 mod urgency;
 mod views;
 
+pub use copy_repair::CopyRepair;
 pub use error::{CancelError, HandleError, SubmitError};
 pub use flaw::plant;
 pub use handle::NegotiationHandle;
@@ -47,6 +49,7 @@ pub use outgoing::PeerSender;
 pub use parts::{NegotiationParts, start, start_prepared, start_with};
 pub use read_model::{TaskEntry, TaskReadModel};
 pub use results::{NoResults, ResultFetcher};
+pub(crate) use results::{fetch_each, sources};
 pub use scorer::Scorer;
 pub use views::{ExpectedStart, NegotiationGauges, PoolState, ProviderRun, QueueState};
 

@@ -3,6 +3,7 @@
 //! Open tasks and the most recently ended ones are cached in memory; others are read from disk. Events of all tasks
 //! form one numbered stream. Numbering starts from the wall clock, so it keeps increasing across restarts.
 
+use super::copy_repair::FailedCopies;
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};
 use crate::deferred::DeferredTasks;
@@ -128,6 +129,7 @@ pub struct TaskReadModel {
     inner: RwLock<Inner>,
     records: TaskRecords,
     deferred: DeferredTasks,
+    failed_copies: FailedCopies,
     watchers: broadcast::Sender<(u64, Arc<TaskEvent>)>,
 }
 
@@ -137,7 +139,8 @@ impl TaskReadModel {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64);
         let inner = Inner { next_index: started, ..Inner::default() };
         let deferred = DeferredTasks::new(records.records().clone());
-        Self { inner: RwLock::new(inner), records, deferred, watchers: broadcast::channel(WATCHERS_LAG_MAX).0 }
+        let watchers = broadcast::channel(WATCHERS_LAG_MAX).0;
+        Self { inner: RwLock::new(inner), records, deferred, failed_copies: FailedCopies::default(), watchers }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
@@ -342,6 +345,10 @@ impl TaskReadModel {
     /// The arrays, and the tasks that wait for others.
     pub(crate) fn deferred(&self) -> &DeferredTasks {
         &self.deferred
+    }
+
+    pub(super) fn failed_copies(&self) -> &FailedCopies {
+        &self.failed_copies
     }
 
     /// Adds events of deferred tasks to the stream of all events.

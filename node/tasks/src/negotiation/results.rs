@@ -1,6 +1,7 @@
 //! Interface for fetching the results of runs to this node.
 
 use async_trait::async_trait;
+use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{Attempt, FileRef};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -38,6 +39,39 @@ pub trait ResultFetcher: Send + Sync {
     async fn confirm_copy(&self, _task: TaskId, _to: MemberId) -> bool {
         false
     }
+}
+
+/// The custodians other than `me`, beginning with the one that wrote the record.
+pub(crate) fn sources(custody: &CustodyRecord, me: MemberId) -> Vec<MemberId> {
+    let mut sources: Vec<MemberId> = custody.seats().filter(|member| *member != me).collect();
+    sources.sort_by_key(|member| *member != custody.written.member);
+    sources
+}
+
+/// Fetches the files one at a time, including those already stored, so that each is pinned as it arrives.
+pub(crate) async fn fetch_each(
+    fetcher: &dyn ResultFetcher,
+    task: TaskId,
+    sources: &[MemberId],
+    files: Vec<FileRef>,
+) -> Result<(), Reason> {
+    let mut sources = sources.to_vec();
+    'files: for file in files {
+        let mut hindered = Ok(());
+        for at in 0..sources.len() {
+            match fetcher.fetch_results(task, sources[at], vec![file.clone()]).await {
+                Ok(_) => {
+                    // Try this source first from here on, so a dead source costs one timeout, not one per file.
+                    sources.swap(0, at);
+                    continue 'files;
+                }
+                Err(reason) if reason.code == ReasonCode::RunLost => {}
+                Err(reason) => hindered = Err(reason),
+            }
+        }
+        hindered?;
+    }
+    Ok(())
 }
 
 /// The outcome of fetching a run's results.

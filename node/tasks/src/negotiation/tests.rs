@@ -27,6 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 mod admission;
+mod copies;
 mod costs;
 mod extensions;
 mod frames;

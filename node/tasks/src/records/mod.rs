@@ -271,6 +271,11 @@ impl TaskRecords {
         Ok(SUMMARIES.rows(&self.records).try_for_each(|row| row.map(|(id, summary)| visit(id, &summary)))?)
     }
 
+    /// The custody records of all stored tasks. Blocking.
+    pub(crate) fn custody_records(&self) -> impl Iterator<Item = Result<CustodyRecord, TaskRecordsError>> {
+        CUSTODY.rows(&self.records).map(|row| Ok(row?.1))
+    }
+
     /// Visits the tasks that this node stores as a custodian for other origins. Blocking.
     pub fn each_kept(&self, mut visit: impl FnMut(TaskId)) -> Result<(), TaskRecordsError> {
         Ok(KEPT.rows(&self.records).keys().try_for_each(|id| id.map(&mut visit))?)

@@ -2,7 +2,7 @@
 //!
 //! A transfer outlives the request that started it, because resuming one requires rereading the bytes already received.
 
-use crate::negotiation::ResultFetcher;
+use crate::negotiation::{ResultFetcher, fetch_each};
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -69,32 +69,6 @@ impl Arrivals {
         let _ = tokio::time::timeout(WAIT_TIMEOUT, outcome.wait_for(Option::is_some)).await;
         outcome.borrow().clone().unwrap_or_else(|| Err(busy()))
     }
-}
-
-/// Fetches the files one at a time, including those already stored, so that each is pinned as it arrives.
-async fn fetch_each(
-    fetcher: &dyn ResultFetcher,
-    task: TaskId,
-    sources: &[MemberId],
-    files: Vec<FileRef>,
-) -> Result<(), Reason> {
-    let mut sources = sources.to_vec();
-    'files: for file in files {
-        let mut hindered = Ok(());
-        for at in 0..sources.len() {
-            match fetcher.fetch_results(task, sources[at], vec![file.clone()]).await {
-                Ok(_) => {
-                    // Try this source first from here on, so a dead source costs one timeout, not one per file.
-                    sources.swap(0, at);
-                    continue 'files;
-                }
-                Err(reason) if reason.code == ReasonCode::RunLost => {}
-                Err(reason) => hindered = Err(reason),
-            }
-        }
-        hindered?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

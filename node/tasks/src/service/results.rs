@@ -2,7 +2,7 @@
 
 use super::error::TaskError;
 use super::{TaskService, now_ms};
-use crate::negotiation::{ResultFetcher, TaskEntry};
+use crate::negotiation::{ResultFetcher, TaskEntry, sources};
 use adapter_contract::contract::LogStream;
 use adapter_files::log::name;
 use async_trait::async_trait;
@@ -75,8 +75,7 @@ impl TaskService {
         if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms || self.parts.store.is_deleted(custody.task) {
             return Ok(());
         }
-        let mut sources: Vec<MemberId> = custody.seats().filter(|member| *member != self.parts.mesh.me()).collect();
-        sources.sort_by_key(|member| *member != custody.written.member);
+        let sources = sources(custody, self.parts.mesh.me());
         self.parts.arrivals.ensure_fetched(custody.task, sources, files).await.map_err(TaskError::Refused)
     }
 
