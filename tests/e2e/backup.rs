@@ -155,6 +155,15 @@ async fn a_restored_origin_fetches_newer_results_and_inputs_unasked() {
     open["inputs"] = json!([e2e::ring::input(&client, "in", b"input").await.unwrap()]);
     let id = submit(&client, &open, "open").await.unwrap()["id"].as_str().unwrap().to_owned();
     shown(&ring, 1, &format!("/v1/tasks/{id}"), |task| task["inputs_kept"] == "copied").await;
+    let workdir = ring.folder().join("workdir");
+    std::fs::create_dir(&workdir).unwrap();
+    std::fs::write(workdir.join("in"), "from the folder").unwrap();
+    let failing =
+        ["run", "--name", "failing", "--in", "r2", "--workdir", text(&workdir), "--", "sh", "-c", "cat in; exit 3"];
+    assert!(run(&ring, 1, &failing).1.contains("from the folder"));
+    until(WAIT_TIMEOUT, || async { run(&ring, 1, &["task", "get", "failing", "-o", "json"]).1.contains("\"copied\"") })
+        .await
+        .unwrap();
     // This responds once the custodian has its copy.
     let artifacts = format!("/v1/tasks/{}/artifacts", task["id"].as_str().unwrap());
     let custodian = ring.client(0).unwrap();
@@ -171,6 +180,8 @@ async fn a_restored_origin_fetches_newer_results_and_inputs_unasked() {
         assert!(until(WAIT_TIMEOUT, has_it).await.is_ok(), "{path}: {:?}", output(&client, view, path).await);
     }
     succeed(&ring, 1, &["task", "cancel", &id, "--yes"]);
+    let retry = || run(&ring, 1, &["task", "retry", "failing", "--wait", "--logs"]);
+    assert!(until(WAIT_TIMEOUT, || async { retry().1.contains("from the folder") }).await.is_ok(), "{:?}", retry());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

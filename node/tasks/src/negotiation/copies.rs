@@ -1,8 +1,8 @@
 //! Copies a task's files to its custodians: the inputs while the task is open, the results once it is closed.
 //!
-//! Copying never delays a task. Above [`COPIED_BYTES_MAX`], inputs stay at the origin (the submitter is informed) and
-//! results are copied only to the origin; `service/arrivals.rs` fetches them on demand for readers elsewhere. Inputs
-//! count as copied only after the custodians have confirmed the copy. `copy_repair.rs` takes over a copy that fails.
+//! Copying never delays a task. Inputs above [`COPIED_BYTES_MAX`] stay at the origin, and the submitter is informed.
+//! Results beyond it are copied only to the origin; `service/arrivals.rs` fetches them on demand for readers elsewhere.
+//! Inputs count as copied only after the custodians have confirmed it. `copy_repair.rs` takes over a copy that fails.
 
 use super::ResultFetcher;
 use super::copy_repair::FailedCopies;
@@ -49,13 +49,18 @@ pub fn inputs_to_copy(record: &TaskRecord) -> Option<Vec<FileRef>> {
     spec.inputs.iter().map(file).chain(spec.job.folders.iter().map(manifest)).collect()
 }
 
-/// Returns the results of a closed task that `me` should copy. The origin copies all; other custodians copy none if the
-/// total size is too large.
+/// Returns the results of a closed task that `me` should copy. The origin copies all. Other custodians copy those that
+/// fit in [`COPIED_BYTES_MAX`]: the logs first, and then the smallest outputs.
 pub(super) fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<FileRef> {
     let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
-    let files = outcome.into_iter().flat_map(|outcome| outcome.logs.iter().chain(&outcome.outputs));
-    let bytes = files.clone().fold(0_u64, |sum, file| sum.saturating_add(file.size_bytes));
-    if custody.origin == me || bytes <= COPIED_BYTES_MAX { files.cloned().collect() } else { Vec::new() }
+    let Some(outcome) = outcome else { return Vec::new() };
+    let mut files = [&outcome.logs[..], &outcome.outputs].concat();
+    if custody.origin != me {
+        files[outcome.logs.len()..].sort_by_key(|file| file.size_bytes);
+        let mut free = COPIED_BYTES_MAX;
+        files.retain(|file| free.checked_sub(file.size_bytes).inspect(|rest| free = *rest).is_some());
+    }
+    files
 }
 
 impl Copies {

@@ -105,16 +105,14 @@ impl CopyRepair {
     async fn repair(&self, task: TaskId) -> Result<(), Failure> {
         let Some(custody) = self.tasks.records().custody(task)? else { return Ok(()) };
         let Needed { files, folders } = self.needed(&custody)?;
-        if files.is_empty() || !self.fetch(&custody, files).await? {
-            return Ok(());
-        }
+        let mut is_complete = !files.is_empty() && self.fetch(&custody, files).await?;
         for folder in folders {
-            let parts = self.fetcher.folder_parts(folder).await.map_err(|reason| reason.to_string())?;
-            if !self.fetch(&custody, parts).await? {
-                return Ok(());
+            if self.fetcher.keeps(task, &folder.digest) {
+                let parts = self.fetcher.folder_parts(folder).await.map_err(|reason| reason.to_string())?;
+                is_complete &= self.fetch(&custody, parts).await?;
             }
         }
-        if !custody.closed && custody.origin != self.me {
+        if is_complete && !custody.closed && custody.origin != self.me {
             self.tasks.note_copy(self.me, task);
             // If this is lost, the origin only shows the inputs as unconfirmed.
             self.fetcher.confirm_copy(task, custody.origin).await;
@@ -140,12 +138,15 @@ impl CopyRepair {
         if !is_custodian || is_expired || custody.seats().all(|member| member == self.me) {
             return Ok(Needed::default());
         }
-        if custody.closed {
-            return Ok(Needed { files: results_to_copy(custody, self.me), folders: Vec::new() });
-        }
-        let inputs = self.tasks.records().task(custody.task)?.and_then(|record| {
-            Some(Needed { files: inputs_to_copy(&record)?, folders: read_document(&record.document).ok()?.job.folders })
+        // The origin needs an ended task's inputs for `task retry`.
+        let needs_inputs = !custody.closed || custody.origin == self.me;
+        let record = if needs_inputs { self.tasks.records().task(custody.task)? } else { None };
+        let inputs = record.and_then(|record| {
+            let files = inputs_to_copy(&record).filter(|files| !files.is_empty())?;
+            Some(Needed { files, folders: read_document(&record.document).ok()?.job.folders })
         });
-        Ok(inputs.unwrap_or_default())
+        let mut needed = inputs.unwrap_or_default();
+        needed.files.extend(results_to_copy(custody, self.me));
+        Ok(needed)
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the copies of a task's files, and of their repair.
 
 use super::*;
-use crate::negotiation::copies::{COPIED_BYTES_MAX, Copies};
+use crate::negotiation::copies::{COPIED_BYTES_MAX, Copies, results_to_copy};
 use consensus_core::custody::{CustodyRecord, EndMark};
 use consensus_core::negotiation::{FileRef, Record, TaskRecord};
 use consensus_core::time::Timestamp;
@@ -106,6 +106,19 @@ async fn a_start_fetches_the_missing_results_that_are_due_and_then_rests() {
         node.stored_an_hour_later().await;
         assert_eq!(*node.peers.calls.lock().unwrap(), calls);
     }
+}
+
+#[test]
+fn a_large_output_does_not_keep_logs_and_small_outputs_from_the_custodians() {
+    let file = |size_bytes| FileRef { path: "file".to_owned(), digest: ContentDigest([0; 32]), size_bytes };
+    let Record::Custody(task) = closed(1, 1, 0) else { unreachable!() };
+    let outputs = [u64::MAX, COPIED_BYTES_MAX - 10, 3, 2].map(file).to_vec();
+    let outcome = Some(RunOutcome { logs: vec![file(10)], outputs, ..RunOutcome::default() });
+    let end = task.end.as_deref().map(|end| Arc::new(EndMark { outcome, ..end.clone() }));
+    let task = CustodyRecord { end, ..(*task).clone() };
+    let sizes = |me| results_to_copy(&task, me).iter().map(|file| file.size_bytes).collect::<Vec<_>>();
+    assert_eq!(sizes(CUSTODIAN), [10, 2, 3]);
+    assert_eq!(sizes(ORIGIN).len(), 5);
 }
 
 #[tokio::test(start_paused = true)]
