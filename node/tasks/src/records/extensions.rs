@@ -1,11 +1,12 @@
 //! The extensions of task and lease rows. They are written with their row but under keys of their own, so that a node
 //! which is rolled back to an older release can still read every row.
 
+use super::removal::delete_of_task;
 use super::{TaskRecords, TaskRecordsError};
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::negotiation::{Attempt, Record, Restored, Row, RowExtensions, TaskEvent};
 use consensus_core::time::Timestamp;
-use consensus_store::RecordBatch;
+use consensus_store::{RecordBatch, Records};
 use cpi::ids::{Fence, TaskId};
 use node_storage::{Table, tables};
 
@@ -37,10 +38,10 @@ impl TaskRecords {
         }
     }
 
-    pub(super) fn delete_extensions(batch: &mut RecordBatch, task: &TaskId) {
+    pub(super) fn delete_extensions(batch: &mut RecordBatch, task: &TaskId, stored: Option<&Records>) {
         TASKS.delete(batch, task);
-        DECISIONS.delete_within(batch, task);
-        EVENTS.delete_within(batch, task);
+        delete_of_task(&DECISIONS, batch, task, stored);
+        delete_of_task(&EVENTS, batch, task, stored);
     }
 
     /// The extensions of a task's custody record.

@@ -165,7 +165,7 @@ impl TaskRecords {
             }
             Record::Unseated(custody) => {
                 TOMBSTONES.put(batch, &custody.task, custody);
-                Self::delete_rows(batch, &custody.task);
+                Self::delete_rows(batch, &custody.task, None);
             }
             Record::Event(event) => EVENTS.put(batch, &(event.task, event.seq), event),
             Record::Decision(decision) => DECISIONS.put(batch, &(decision.task, decision.fence), decision),

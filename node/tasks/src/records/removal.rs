@@ -6,13 +6,29 @@ use super::{Repeated, TaskRecords, TaskRecordsError};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::TaskRecord;
 use consensus_core::time::Timestamp;
-use consensus_store::RecordBatch;
+use consensus_store::{RecordBatch, Records};
 use cpi::ids::{ContentDigest, TaskId};
+use node_storage::{Key, Table};
 
 /// Tombstone lifetime in milliseconds (400 days). A custodian that returns within it still learns that a task ended.
 const GONE_MS: u64 = 400 * 24 * 3_600_000;
 /// Idempotency keys removed in one write.
 const PAGE: usize = 1024;
+
+/// Adds the removal of a task's rows in `table` to `batch`: one by one if `stored` has them all and they are readable, and
+/// otherwise as a range. Ranges must be rare, because tens of thousands of range tombstones stall RocksDB's flushes, and
+/// with them all writes, for minutes.
+pub(super) fn delete_of_task<B: Key, V>(
+    table: &Table<(TaskId, B), V>,
+    batch: &mut RecordBatch,
+    task: &TaskId,
+    stored: Option<&Records>,
+) {
+    match stored.map(|records| table.rows(records).within(task).keys().collect::<Result<Vec<_>, _>>()) {
+        Some(Ok(keys)) => keys.iter().for_each(|key| table.delete(batch, key)),
+        Some(Err(_)) | None => table.delete_within(batch, task),
+    }
+}
 
 impl TaskRecords {
     /// Adds the removal of an ended task's rows to `batch`, leaving a tombstone if the task had other custodians.
@@ -28,7 +44,7 @@ impl TaskRecords {
         if custody.seats().count() > 1 {
             TOMBSTONES.put(batch, &task.task, &custody.tombstone());
         }
-        Self::delete_rows(batch, &task.task);
+        Self::delete_rows(batch, &task.task, Some(&self.records));
         if let Some(key) = &task.idempotency_key {
             let row = idempotency_row(&task.principal, key);
             match self.repeated(&row)?.filter(|repeated| repeated.task == task.task) {
@@ -53,7 +69,8 @@ impl TaskRecords {
         EXPIRING_KEYS.put(batch, &(at, row), &());
     }
 
-    pub(super) fn delete_rows(batch: &mut RecordBatch, id: &TaskId) {
+    /// `stored` is as in [`delete_of_task`].
+    pub(super) fn delete_rows(batch: &mut RecordBatch, id: &TaskId, stored: Option<&Records>) {
         TASKS.delete(batch, id);
         CUSTODY.delete(batch, id);
         SUMMARIES.delete(batch, id);
@@ -64,11 +81,11 @@ impl TaskRecords {
         HISTORY.delete(batch, id);
         super::usage::USAGE.delete(batch, id);
         super::usage::CHIP_POWER.delete(batch, id);
-        EVENTS.delete_within(batch, id);
-        DECISIONS.delete_within(batch, id);
-        STAYS.delete_within(batch, id);
-        ENDED_RUNS.delete_within(batch, id);
-        Self::delete_extensions(batch, id);
+        delete_of_task(&EVENTS, batch, id, stored);
+        delete_of_task(&DECISIONS, batch, id, stored);
+        delete_of_task(&STAYS, batch, id, stored);
+        delete_of_task(&ENDED_RUNS, batch, id, stored);
+        Self::delete_extensions(batch, id, stored);
     }
 
     /// Removes the tombstones of tasks submitted more than 400 days ago. Blocking.

@@ -371,3 +371,33 @@ fn a_search_finds_the_same_after_a_restart_and_after_an_earlier_release_ran() {
     assert_eq!(restarted(), all);
     assert_eq!(stored(), [2, 4, 8]);
 }
+
+/// A range would be one change, however many rows it covers.
+#[test]
+fn an_ended_task_is_removed_row_by_row() {
+    use consensus_core::custody::CustodyRecord;
+    use consensus_core::negotiation::{Actor, EventKind, Record, TaskEvent, TaskRecord};
+    use consensus_core::time::Timestamp;
+    use consensus_store::RecordBatch;
+    let dir = tempfile::tempdir().unwrap();
+    let tasks = TaskRecords::new(Records::open(dir.path()).unwrap());
+    let (Submission { task, document, need, principal, .. }, at) = (submission(1), Timestamp(1));
+    let record = TaskRecord { task, principal, idempotency_key: None, document, need, submitted: at };
+    let custody = CustodyRecord::submitted(task, vec![MemberId(1)], MemberId(1));
+    let removal = || {
+        let mut batch = RecordBatch::default();
+        tasks.remove(&mut batch, (&record, &custody), at).unwrap();
+        batch
+    };
+    let (without_events, other, mut batch) = (removal().len(), submission(2).task, RecordBatch::default());
+    for (task, seq) in [(task, 1), (task, 2), (task, 3), (other, 1)] {
+        let (actor, kind, state) = (Actor::Origin(MemberId(1)), EventKind::Submitted, TaskState::Pending);
+        let (reason, fence, member, target, detail) = (None, None, None, None, String::new());
+        let event = TaskEvent { task, seq, at, actor, kind, state, reason, fence, member, target, detail };
+        TaskRecords::put(&mut batch, &Record::Event(Box::new(event)));
+    }
+    tasks.records().write_blocking(batch).unwrap();
+    assert_eq!(removal().len(), without_events + 3);
+    tasks.records().write_blocking(removal()).unwrap();
+    assert_eq!([task, other].map(|task| tasks.events(task, 0, 10).unwrap().len()), [0, 1]);
+}
