@@ -11,6 +11,7 @@ use node_api::collection::NewSubmission;
 use node_api::pool_definitions::{
     DefinePool, ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolTransition,
 };
+use node_import::values::HourlyPrice;
 use node_import::{ImportTotals, Match, Models, values};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -195,14 +196,14 @@ pub struct Fields {
     #[arg(long, value_name = "CODE", value_parser = values::currency)]
     currency: Option<String>,
     /// Price per core-hour.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    core_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    core_price: Option<HourlyPrice>,
     /// Price per GiB-hour of memory.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    memory_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    memory_price: Option<HourlyPrice>,
     /// Price per chip-hour.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    chip_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    chip_price: Option<HourlyPrice>,
     /// Keep tasks without chips off the pool's servers with chips. --require-chips=false allows them again.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     require_chips: Option<bool>,
@@ -237,13 +238,6 @@ pub struct Fields {
     chips: Option<u64>,
 }
 
-pub(crate) fn price(text: &str) -> Result<u64, String> {
-    match values::price(text, "")? {
-        (micro, None) => Ok(micro),
-        (_, Some(_)) => Err("expected only a number; name the currency with --currency".to_owned()),
-    }
-}
-
 impl Fields {
     fn apply(&self, pool: &mut PoolDefinition) {
         if let Some(backend) = &self.backend {
@@ -257,9 +251,9 @@ impl Fields {
         pool.carbon_g_per_kwh = self.carbon.or(pool.carbon_g_per_kwh);
         let price = &mut pool.price;
         price.currency = self.currency.as_ref().unwrap_or(&price.currency).clone();
-        price.cpu_core_hour_micro = self.core_price.unwrap_or(price.cpu_core_hour_micro);
-        price.memory_gib_hour_micro = self.memory_price.unwrap_or(price.memory_gib_hour_micro);
-        price.chip_hour_micro = self.chip_price.unwrap_or(price.chip_hour_micro);
+        price.cpu_core_hour_micro = self.core_price.map_or(price.cpu_core_hour_micro, HourlyPrice::micro);
+        price.memory_gib_hour_micro = self.memory_price.map_or(price.memory_gib_hour_micro, HourlyPrice::micro);
+        price.chip_hour_micro = self.chip_price.map_or(price.chip_hour_micro, HourlyPrice::micro);
     }
 
     /// Adds the pool or changes `old`, applies its settings, and prints it with the warnings about its prices.
@@ -342,6 +336,7 @@ impl Fields {
         };
         self.check_currency(&definition)?;
         self.apply(&mut definition);
+        crate::prices::check_flags([self.core_price, self.memory_price, self.chip_price], &definition.price.currency)?;
         Ok(DefinePool { definition, revision })
     }
 

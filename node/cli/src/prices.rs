@@ -1,10 +1,27 @@
-//! Warnings about the prices of this region's pools, for the commands that set or check them.
+//! The price flags, and warnings about the prices of this region's pools, for the commands that set or check them.
 
 use crate::output::Output;
 use crate::{CliError, Client};
 use node_api::pools::PoolView;
 use node_api::prices::{PriceProblem, PriceWarning, PricedPool};
 use node_config::NodeConfig;
+use node_import::values::HourlyPrice;
+
+pub(crate) fn parse_flag(text: &str) -> Result<HourlyPrice, String> {
+    HourlyPrice::parse(text, "")
+}
+
+/// Refuses a core, memory or chip price whose sign or code contradicts `currency`, which is empty if it is unknown.
+pub(crate) fn check_flags(prices: [Option<HourlyPrice>; 3], currency: &str) -> Result<(), CliError> {
+    for (flag, price) in ["--core-price", "--memory-price", "--chip-price"].into_iter().zip(prices) {
+        let Some(price) = price else { continue };
+        price.check_currency(currency).map_err(|why| CliError::Usage {
+            message: format!("{flag} {why}"),
+            hint: Some("name the currency with --currency, and give every price in it".to_owned()),
+        })?;
+    }
+    Ok(())
+}
 
 pub(crate) async fn own_pools(client: &Client) -> Result<Vec<PricedPool>, CliError> {
     let query = vec![("own", Some("true".to_owned())), ("limit", Some("1000".to_owned()))];
@@ -62,5 +79,31 @@ pub async fn warn_of_node(client: Option<Client>, config: &NodeConfig, output: &
         output.say(format!(
             "note: pool {name} has no chip price, so any chips that the node detects are offered for nothing"
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sign_or_code_must_fit_the_currency() {
+        let check = |text: &str, currency: &str| check_flags([None, None, Some(parse_flag(text).unwrap())], currency);
+        for (text, currency) in
+            [("2", ""), ("2", "CNY"), ("$2", "HKD"), ("￥2", "CNY"), ("¥2", "JPY"), ("2 EUR", "EUR")]
+        {
+            assert!(check(text, currency).is_ok(), "{text} in {currency}");
+        }
+        for (text, currency) in [("$2", "CNY"), ("2 dollars", "CNY"), ("¥2", "USD"), ("HK$2", "USD"), ("$2", "")] {
+            let message = check(text, currency).unwrap_err().to_string();
+            assert!(message.starts_with("--chip-price is in "), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_mark_that_changes_the_amount_is_refused() {
+        for text in ["(2)", "$(2)", "2-", "-$2", "2%", "2/TB", "2/month"] {
+            assert!(parse_flag(text).is_err(), "{text}");
+        }
     }
 }

@@ -164,7 +164,13 @@ fn points_of(text: &str) -> Result<Vec<SeriesPoint>, String> {
         let (row, mut point) = (row.map_err(|error| error.to_string())?, SeriesPoint::default());
         for (name, cell) in headers.iter().zip(&row).filter(|(name, cell)| *name == "time" || !cell.is_empty()) {
             let invalid = |why: &str| format!("line {line}, {name} {cell:?}: {why}");
-            let price = || crate::pool_definition::price(cell).map(Some).map_err(|_| invalid("expected a price"));
+            let price = || {
+                crate::prices::parse_flag(cell)
+                    .ok()
+                    .filter(|it| it.currency().is_none())
+                    .map(|it| Some(it.micro()))
+                    .ok_or_else(|| invalid("expected a price"))
+            };
             match name {
                 "time" => {
                     let expected = "expected a time with its offset, as in 2027-01-31T09:00+08:00";

@@ -1,6 +1,6 @@
 //! Parsers for numbers, sizes, prices and choices as people type them. An error names the value and what was expected.
 
-use crate::units::{HOUR, Thing, Unit};
+use crate::units::{Currency, HOUR, Thing, Unit};
 use crate::{amounts, prices, quote};
 use cpi::resource::{ComputeClass, Firmness};
 
@@ -95,8 +95,14 @@ fn size(text: &str, unit: &str, base: u128) -> Result<u64, String> {
     amounts::size(text, Unit::scan(unit).0, base).map(|amount| amount.value)
 }
 
-/// Reads a price per hour in millionths, with the currency if `text` or the header's `unit` names one.
+/// Reads a price per hour in millionths, with the currency if `text` or the header's `unit` names one. The signs
+/// `$` and `¥` name none: [`HourlyPrice`] checks them too.
 pub fn price(text: &str, unit: &str) -> Result<(u64, Option<String>), String> {
+    let (micro, unit) = price_with_unit(text, unit)?;
+    Ok((micro, unit.currency.filter(|currency| !currency.is_sign()).map(|currency| currency.0.to_owned())))
+}
+
+fn price_with_unit(text: &str, unit: &str) -> Result<(u64, Unit), String> {
     let wrong = |why: String| format!("{} {why}", quote(text));
     let (digits, own) = prices::split(text)?;
     let unit = own.and(Unit::parse(unit).map_err(wrong)?);
@@ -105,7 +111,53 @@ pub fn price(text: &str, unit: &str) -> Result<(u64, Option<String>), String> {
         return Err(wrong("is not a price per hour of one core, GiB or chip".to_owned()));
     }
     let micro = u64::try_from(prices::micro(&digits, unit)?).map_err(|_| wrong("is too large for a price".into()))?;
-    Ok((micro, unit.currency.filter(|currency| !currency.is_sign()).map(|currency| currency.0.to_owned())))
+    Ok((micro, unit))
+}
+
+/// A price per hour, with the currency or currency sign that it was written with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HourlyPrice {
+    micro: u64,
+    currency: Option<Currency>,
+}
+
+impl HourlyPrice {
+    /// Reads `12.5`, `$12.5` or `12,5 EUR/h`. `unit` is that of the column's header, or empty.
+    pub fn parse(text: &str, unit: &str) -> Result<Self, String> {
+        let (micro, unit) = price_with_unit(text, unit)?;
+        let plain = normalize(text);
+        // Accounting formats write a negative amount as `(5)` or `5-`.
+        if amounts::split_prefix(&plain).0.contains('(') || plain.ends_with(['-', '%']) {
+            return Err(format!("{} is negative or a percentage: expected a price", quote(text)));
+        }
+        if unit.is_total || unit.is_milli || unit.size.is_some_and(|size| !size.starts_with('g')) {
+            return Err(format!("{} is not a price per hour of one core, GiB or chip", quote(text)));
+        }
+        Ok(Self { micro, currency: unit.currency })
+    }
+
+    /// The amount in millionths. Call [`Self::check_currency`] before it is charged.
+    pub fn micro(self) -> u64 {
+        self.micro
+    }
+
+    /// The ISO 4217 code, `$` or `¥`, if the price states one.
+    pub fn currency(self) -> Option<&'static str> {
+        self.currency.map(|currency| currency.0)
+    }
+
+    /// Fails if the price states a currency that cannot be `code`, which is empty if there is none. The message continues
+    /// a sentence that names the price.
+    pub fn check_currency(self, code: &str) -> Result<(), String> {
+        let Some(own) = self.currency else { return Ok(()) };
+        if own.codes().iter().any(|known| known.eq_ignore_ascii_case(code)) {
+            Ok(())
+        } else if code.is_empty() {
+            Err(format!("is in {}, but the pool's currency is not stated", own.0))
+        } else {
+            Err(format!("is in {}, but the pool's currency is {code}: amounts are not exchanged", own.0))
+        }
+    }
 }
 
 /// Reads a currency as its ISO 4217 code.

@@ -86,7 +86,7 @@ pub(super) async fn run(command: AddCommand, context: &Context) -> Result<Exit, 
         AddCommand::Openstack { flags, options } => (PlatformKind::Openstack, options, flags.find(&environment)),
         AddCommand::Vsphere { flags, options } => (PlatformKind::Vsphere, options, flags.find(&environment)),
     };
-    let access = access?;
+    let (prices, access) = (options.prices()?, access?);
     let name = options.name.clone().unwrap_or_else(|| json!(kind).as_str().unwrap_or_default().to_owned());
     context.output.say(format!("connecting to {} {}", access.url, access.description));
     let request = AddAdapter {
@@ -94,7 +94,7 @@ pub(super) async fn run(command: AddCommand, context: &Context) -> Result<Exit, 
         config: config(&name, &access, &options)?,
         defaults: access.defaults.clone(),
         pools: options.pool.clone(),
-        prices: options.prices(),
+        prices,
         gateway: gateway::address(options.listen, options.advertise.as_deref(), || {
             gateway::local_address(&access.url)
         })?,

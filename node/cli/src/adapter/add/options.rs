@@ -2,10 +2,10 @@
 
 use super::access::absolute;
 use crate::exit::CliError;
-use crate::pool_definition::price;
 use adapter_contract::chips::{ALL_POOLS, model_code};
 use clap::Args;
 use node_api::additions::PriceChanges;
+use node_import::values::HourlyPrice;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -42,14 +42,14 @@ pub struct Options {
     #[arg(long, value_name = "CODE", value_parser = node_import::values::currency)]
     pub(super) currency: Option<String>,
     /// Price per core-hour.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    pub(super) core_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    pub(super) core_price: Option<HourlyPrice>,
     /// Price per GiB-hour of memory.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    pub(super) memory_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    pub(super) memory_price: Option<HourlyPrice>,
     /// Price per chip-hour.
-    #[arg(long, value_name = "PRICE", value_parser = price)]
-    pub(super) chip_price: Option<u64>,
+    #[arg(long, value_name = "PRICE", value_parser = crate::prices::parse_flag)]
+    pub(super) chip_price: Option<HourlyPrice>,
     /// Show the pools and the registration, and change nothing.
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -102,13 +102,16 @@ fn set_at(table: &mut Map<String, Value>, path: &[&str], value: Value) {
 }
 
 impl Options {
-    pub(super) fn prices(&self) -> PriceChanges {
-        PriceChanges {
+    /// A price with a sign needs `--currency`, because the pools of an existing adapter may differ in theirs.
+    pub(super) fn prices(&self) -> Result<PriceChanges, CliError> {
+        let currency = self.currency.as_deref().unwrap_or_default();
+        crate::prices::check_flags([self.core_price, self.memory_price, self.chip_price], currency)?;
+        Ok(PriceChanges {
             currency: self.currency.clone(),
-            cpu_core_hour_micro: self.core_price,
-            memory_gib_hour_micro: self.memory_price,
-            chip_hour_micro: self.chip_price,
-        }
+            cpu_core_hour_micro: self.core_price.map(HourlyPrice::micro),
+            memory_gib_hour_micro: self.memory_price.map(HourlyPrice::micro),
+            chip_hour_micro: self.chip_price.map(HourlyPrice::micro),
+        })
     }
 
     /// Applies `--cacert`, `--chip` and `--set`.
