@@ -73,6 +73,10 @@ pub struct SeriesView {
     pub last_known: Option<String>,
     /// The values for the current hour and the next 47. Empty without a series.
     pub hours: Vec<SeriesPoint>,
+    /// In the response to new points: those before this time were not stored. RFC 3339.
+    pub kept_from: Option<String>,
+    /// In the response to new points: those at or after this time were not stored. RFC 3339.
+    pub kept_until: Option<String>,
 }
 
 /// One way to start a task, with the estimates for a run of `max_runtime`.

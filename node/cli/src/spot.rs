@@ -1,20 +1,23 @@
 //! The spot options of `pool add` and `pool change`, and `pool series`.
 
+mod series_file;
+
+pub use series_file::points_of;
+
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column};
 use crate::pool::PoolCommand;
-use crate::{Client, Context, Extra, read_text};
+use crate::{Client, Context, Extra, Reply, read_bytes};
 use clap::{Args, Subcommand};
 use cpi::units::DurationText;
 use node_api::hosts::DrainRequest;
-use node_api::spot::{AddPoints, ChangeSpot, SeriesPoint, SeriesView, SpotView};
+use node_api::spot::{AddPoints, ChangeSpot, SeriesView, SpotView};
 use reqwest::Method;
 use serde_json::json;
+use series_file::SeriesFile;
 
 const SERIES_BYTES_MAX: u64 = 8 << 20;
-/// The columns of a series' file.
-const HEADERS: [&str; 5] = ["time", "carbon", "core_price", "memory_price", "chip_price"];
 const COLUMNS: &[Column] = &[
     column("HOUR", "time", Kind::Text),
     column("CO2 G/KWH", "carbon", Kind::Text),
@@ -122,12 +125,7 @@ pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context)
         return Ok(Exit::Ok);
     }
     let series = match file {
-        Some(file) => {
-            let mut request = AddPoints::default();
-            let text = read_text(&file, SERIES_BYTES_MAX)?;
-            request.points = points_of(&text).map_err(|why| CliError::usage(format!("{file}: {why}")))?;
-            client.post_as::<SeriesView>(&path, &request).await?
-        }
+        Some(file) => add_points(&file, &path, context, &client).await?,
         None => client.get_as::<SeriesView>(&path, Vec::new()).await?,
     };
     if !matches!(output.format, Format::Table | Format::Wide) {
@@ -152,57 +150,21 @@ pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context)
     Ok(Exit::Ok)
 }
 
-fn points_of(text: &str) -> Result<Vec<SeriesPoint>, String> {
-    let text = text.trim_start_matches('\u{feff}');
-    let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
-    let headers = reader.headers().map_err(|error| error.to_string())?.clone();
-    if headers.iter().any(|name| !HEADERS.contains(&name)) || !headers.iter().any(|name| name == "time") {
-        return Err(format!("expected a header line with `time` and any of {}", HEADERS[1..].join(", ")));
+/// Posts a file to the series at `path`, and warns of each row that does not count as it was written.
+async fn add_points(file: &str, path: &str, context: &Context, client: &Client) -> Result<Reply<SeriesView>, CliError> {
+    let invalid = |why: String| CliError::usage(format!("{file}: {why}"));
+    let text = node_import::decode(&read_bytes(file, SERIES_BYTES_MAX)?)
+        .map_err(|_| invalid("is not text: save it as CSV in UTF-8".to_owned()))?;
+    let content = SeriesFile::read(&text).map_err(invalid)?;
+    if content.states_currency() {
+        let current = client.get_as::<SeriesView>(path, Vec::new()).await?;
+        content.check_currency(&current.currency).map_err(invalid)?;
     }
-    let mut points = Vec::new();
-    for (line, row) in (2..).zip(reader.records()) {
-        let (row, mut point) = (row.map_err(|error| error.to_string())?, SeriesPoint::default());
-        for (name, cell) in headers.iter().zip(&row).filter(|(name, cell)| *name == "time" || !cell.is_empty()) {
-            let invalid = |why: &str| format!("line {line}, {name} {cell:?}: {why}");
-            let price = || {
-                crate::prices::parse_flag(cell)
-                    .ok()
-                    .filter(|it| it.currency().is_none())
-                    .map(|it| Some(it.micro()))
-                    .ok_or_else(|| invalid("expected a price"))
-            };
-            match name {
-                "time" => {
-                    let expected = "expected a time with its offset, as in 2027-01-31T09:00+08:00";
-                    point.time = cell.parse::<jiff::Timestamp>().map_err(|_| invalid(expected))?.to_string();
-                }
-                "carbon" => {
-                    let grams = cell.parse::<f64>().ok().filter(|grams| *grams >= 0.0);
-                    point.carbon_g_per_kwh =
-                        Some(grams.ok_or_else(|| invalid("expected grams per kWh"))?.round() as u32);
-                }
-                "core_price" => point.cpu_core_hour_micro = price()?,
-                "memory_price" => point.memory_gib_hour_micro = price()?,
-                _ => point.chip_hour_micro = price()?,
-            }
-        }
-        points.push(point);
+    let mut request = AddPoints::default();
+    request.points = content.points();
+    let series = client.post_as::<SeriesView>(path, &request).await?;
+    for warning in content.warnings(&series) {
+        context.output.say(format!("warning: {file}: {warning}"));
     }
-    Ok(points)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_series_file_has_any_of_the_columns_and_errors_name_their_line() {
-        let points =
-            points_of("time, chip_price,carbon\n2027-01-31T09:00+08:00,12.5,\n2027-01-31T02:00Z,,310.6\n").unwrap();
-        let values: Vec<_> =
-            points.iter().map(|it| (&it.time[11..], it.chip_hour_micro, it.carbon_g_per_kwh)).collect();
-        assert_eq!(values, [("01:00:00Z", Some(12_500_000), None), ("02:00:00Z", None, Some(311))]);
-        assert!(points_of("time,carbon\n2027-01-31 09:00,1\n").unwrap_err().starts_with("line 2, time"));
-        assert!(points_of("time,price\n").is_err());
-    }
+    Ok(series)
 }

@@ -29,6 +29,7 @@ mod xlsx;
 
 pub use models::{Match, Models};
 pub use options::Options;
+pub use text::decode;
 pub use totals::{ImportTotals, ImportedChips};
 
 use cpi::dictionary::Dictionary;
@@ -143,7 +144,7 @@ pub fn read_with(bytes: &[u8], options: &Options, dictionary: &Dictionary) -> Re
 }
 
 /// Quotes a user's text for a message: shortened, and with control characters escaped.
-fn quote(text: &str) -> String {
+pub fn quote(text: &str) -> String {
     let short: String = text.chars().take(60).collect();
     format!("{short:?}{}", if short.len() < text.len() { "…" } else { "" })
 }

@@ -66,7 +66,8 @@ fn fields(
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<String, Problem> {
+/// Decodes UTF-8, UTF-16 with or without a byte order mark, GB18030 or Windows-1252.
+pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
     let zeros = |first: usize| bytes.iter().take(4096).skip(first).step_by(2).filter(|byte| **byte == 0).count();
     let (encodings, body): (Vec<&'static Encoding>, _) = match Encoding::for_bom(bytes) {
         Some((encoding, length)) => (vec![encoding], &bytes[length..]),

@@ -160,6 +160,23 @@ impl HourlyPrice {
     }
 }
 
+/// Whether free text, such as a title, has a currency's sign, code or name.
+pub fn mentions_currency(text: &str) -> bool {
+    Unit::scan(text).0.currency.is_some()
+}
+
+/// Reads a carbon intensity, rounded to whole grams per kWh. `unit` is that of the column's header, or empty.
+pub fn carbon(text: &str, unit: &str) -> Result<u32, String> {
+    let (micro, own) = number(text, |_| false)?;
+    for stated in [own.as_str(), unit] {
+        let plain = stated.to_lowercase().replace(' ', "").replace('₂', "2");
+        if !["", "g", "g/kwh", "gco2/kwh", "gco2e/kwh", "gco2eq/kwh", "kg/mwh"].contains(&plain.as_str()) {
+            return Err(format!("{} has the unit {}: expected g/kWh", quote(text), quote(stated)));
+        }
+    }
+    u32::try_from((micro + MICRO / 2) / MICRO).map_err(|_| format!("{} is too large", quote(text)))
+}
+
 /// Reads a currency as its ISO 4217 code.
 pub fn currency(text: &str) -> Result<String, String> {
     let named = Unit::parse(text).ok().filter(|unit| unit.scale.is_none() && unit.period.is_none());

@@ -6255,6 +6255,8 @@ export interface components {
 		SeriesView: {
 			currency: string;
 			hours: components["schemas"]["SeriesPoint"][];
+			kept_from?: string | null;
+			kept_until?: string | null;
 			known_hours: number;
 			last_known?: string | null;
 		};

@@ -11,6 +11,7 @@ use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 const SPOT: Table<String, SpotTerms> = Table::versioned::<1>(tables::POOL_SPOT_TERMS);
@@ -57,6 +58,10 @@ fn series_of(hours: &[Hour]) -> Series {
     hours.iter().map(|it| (it.hour, signal(it.values))).collect()
 }
 
+fn kept_hours(now: u64) -> RangeInclusive<u64> {
+    now.saturating_sub(HISTORY_HOURS)..=now + AHEAD_HOURS_MAX
+}
+
 /// `known` with the hourly means of `points`, less the hours that are too far from `now`.
 fn merged(known: Vec<Hour>, points: &[SeriesPoint], now: u64) -> Result<Vec<Hour>, FieldError> {
     let mut sums: BTreeMap<(u64, usize), (u128, u128)> = BTreeMap::new();
@@ -75,7 +80,7 @@ fn merged(known: Vec<Hour>, points: &[SeriesPoint], now: u64) -> Result<Vec<Hour
             (*sum, *count) = (*sum + u128::from(value), *count + 1);
         }
     }
-    let kept = now.saturating_sub(HISTORY_HOURS)..=now + AHEAD_HOURS_MAX;
+    let kept = kept_hours(now);
     if !sums.keys().any(|(hour, _)| kept.contains(hour)) {
         return Err(FieldError::new("points", "expected a value for a time from 14 days ago to 62 days from now"));
     }
@@ -125,26 +130,28 @@ impl Plugins {
         Ok(terms)
     }
 
-    /// Adds points to a pool's series or, without any, removes it.
+    /// Adds points to a pool's series or, without any, removes it. Returns the hours in which points were kept.
     pub(crate) async fn set_series(
         &self,
         negotiation: &NegotiationHandle,
         pool: &str,
         points: Option<&[SeriesPoint]>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<RangeInclusive<u64>, ApiError> {
         let _one = self.market.writing.lock().await;
         let known = SERIES.get(&self.market.records, pool).map_err(unstored)?.unwrap_or_default();
-        let hours = points.map(|points| merged(known, points, now_ms() / HOUR_MS));
+        let hour = now_ms() / HOUR_MS;
+        let hours = points.map(|points| merged(known, points, hour));
         let hours = hours.transpose().map_err(ApiError::field)?;
         SERIES.write(&self.market.records, pool, hours.as_ref()).await.map_err(unstored)?;
         let (pool, series) = (pool.to_owned(), series_of(&hours.unwrap_or_default()));
-        Ok(negotiation.update(move |machine, now| machine.set_series(now, &pool, series)).await?)
+        negotiation.update(move |machine, now| machine.set_series(now, &pool, series)).await?;
+        Ok(kept_hours(hour))
     }
 
     /// Removes the spot terms and the series of a retired pool, so that a later one of its name does not inherit them.
     pub async fn forget_market(&self, negotiation: &NegotiationHandle, pool: &str) -> Result<(), ApiError> {
         self.set_spot(negotiation, pool, None).await?;
-        self.set_series(negotiation, pool, None).await
+        self.set_series(negotiation, pool, None).await.map(drop)
     }
 }
 

@@ -66,8 +66,10 @@ pub async fn add_points(
         let refusal = ApiError::new(Code::Conflict, format!("pool {pool} has no currency for these prices"));
         return Err(refusal.hint("Give it a price and a currency, or a tariff, first."));
     }
-    plugins.set_series(&pools.negotiation, &pool, Some(request.points.as_slice())).await?;
-    view(&pools, pool).await.map(Json)
+    let kept = plugins.set_series(&pools.negotiation, &pool, Some(request.points.as_slice())).await?;
+    let mut stored = view(&pools, pool).await?;
+    (stored.kept_from, stored.kept_until) = (Some(hour_text(*kept.start())), Some(hour_text(*kept.end() + 1)));
+    Ok(Json(stored))
 }
 
 /// Removes a pool's series.
@@ -81,14 +83,18 @@ pub async fn remove_series(plugins: Supply, pools: Pools, Path(pool): Path<Strin
     Ok(StatusCode::NO_CONTENT)
 }
 
+fn hour_text(hour: u64) -> String {
+    rfc3339(Timestamp(hour * HOUR_MS))
+}
+
 async fn view(pools: &PoolService, pool: String) -> Result<SeriesView, ApiError> {
-    let (mut view, time) = (SeriesView::default(), |hour: u64| rfc3339(Timestamp(hour * HOUR_MS)));
+    let mut view = SeriesView::default();
     view.currency = pools.own(&pool).await?.currency;
     let (known, coming) = pools.negotiation.inspect(move |machine| machine.series(&pool)).await?;
-    (view.known_hours, view.last_known) = (known.len() as u32, known.keys().next_back().copied().map(time));
+    (view.known_hours, view.last_known) = (known.len() as u32, known.keys().next_back().copied().map(hour_text));
     for (hour, values) in coming {
         let mut point = SeriesPoint::default();
-        (point.time, point.carbon_g_per_kwh) = (time(hour), values.carbon_g_per_kwh);
+        (point.time, point.carbon_g_per_kwh) = (hour_text(hour), values.carbon_g_per_kwh);
         (point.cpu_core_hour_micro, point.memory_gib_hour_micro, point.chip_hour_micro) =
             (values.cpu_core_hour_micro, values.memory_gib_hour_micro, values.chip_hour_micro);
         view.hours.push(point);
