@@ -360,7 +360,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let client = TaskClient::open(context, &id)?;
             let before = client.status().await?;
             if is_ended(&before.state) {
-                output.one(&before.json, STATUS, "id")?;
+                overview::print_plain(output, &before)?;
                 output.say(format!("nothing was cancelled: {}", end_text(&before)));
                 return Ok(Exit::Ok);
             }
@@ -375,7 +375,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
                 let state = if is_ended(&task.state) { task.state.as_str() } else { "is being stopped" };
                 print(&format!("{} {state}\n", crate::terminal::line(&task.name)))?;
             } else {
-                output.refreshed().one(&task.json, STATUS, "id")?;
+                overview::print_plain(&output.refreshed(), &task)?;
             }
         }
         TaskCommand::Ticket { id } => ticket(context, &id).await?,

@@ -129,11 +129,22 @@ async fn attempt_start(client: &TaskClient<'_>, task: &TaskView) -> Option<Times
 /// Prints the status of a task that [`complete`] has seen.
 pub(super) fn print(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> {
     if !is_shown(output) {
-        return output.one(&task.json, STATUS, "id");
+        return print_plain(output, task);
     }
+    let status = status_rows(task.array.is_some());
     let follows = |row: &&Column| !PROTOCOL.contains(&row.title) && LEADING.iter().all(|one| one.title != row.title);
-    let rows: Vec<Column> = LEADING.iter().chain(STATUS.iter().filter(follows)).copied().collect();
+    let rows: Vec<Column> = LEADING.iter().chain(status.iter().filter(follows)).copied().collect();
     output.one(&task.json, &rows, "id")
+}
+
+/// Prints a status without the rows that [`complete`] adds for a terminal.
+pub(super) fn print_plain(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> {
+    output.one(&task.json, &status_rows(task.array.is_some() && output.columns.is_empty()), "id")
+}
+
+/// An array has no runs of its own: its elements have them.
+fn status_rows(is_array: bool) -> Vec<Column> {
+    STATUS.iter().filter(|row| !is_array || row.title != "RUNS").copied().collect()
 }
 
 fn resources_text(purchase: &Value) -> Option<String> {
@@ -318,5 +329,11 @@ mod tests {
         assert!(lost.starts_with("warning: the attempt in dalian ended"), "{lost}");
         let full = event("waiting", "finishing", Some(ReasonCode::DiskFull));
         assert!(activity.apply(&full).is_some() && activity.apply(&full).is_none());
+    }
+
+    #[test]
+    fn an_array_shows_no_count_of_runs() {
+        let has_runs = |is_array: bool| status_rows(is_array).iter().any(|row| row.title == "RUNS");
+        assert!(has_runs(false) && !has_runs(true));
     }
 }

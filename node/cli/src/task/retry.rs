@@ -1,10 +1,10 @@
 //! `task retry` and `--resume`: runs a task again from its checkpoint.
 
+use super::arrays;
 use super::checkpoint::when_arrived;
 use super::failover::TaskClient;
 use super::files::check_target;
 use super::submit::{SubmitOptions, follow_submitted};
-use super::{STATUS, arrays};
 use crate::Context;
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
@@ -108,7 +108,7 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         }
     } else if wait && !logs && folder.is_none() {
         let task = super::wait_for_end(&TaskClient::open(context, &id)?, context.limit(), false).await?;
-        output.refreshed().one(&task.json, STATUS, "id")?;
+        super::overview::print_plain(&output.refreshed(), &task)?;
         return super::verdict(&task);
     }
     follow_submitted(

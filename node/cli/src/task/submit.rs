@@ -5,7 +5,7 @@ use super::env::EnvArgs;
 use super::failover::TaskClient;
 use super::files::{LinkArgs, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
 use super::follow::wait_for_end;
-use super::{COLUMNS, STATUS, show_plan, verdict};
+use super::{COLUMNS, show_plan, verdict};
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
 use crate::output::Format;
@@ -174,7 +174,7 @@ pub(super) async fn follow_submitted(
         _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
         Format::Table if task.array.is_none() && arguments.no_summary => {}
         Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
-        _ => output.one(&task.json, STATUS, "id")?,
+        _ => super::overview::print_plain(&output, &task)?,
     }
     verdict(&task)
 }
