@@ -158,7 +158,7 @@ fn summary_text(usage: &TaskUsageView) -> String {
     let peak = |size: Option<u64>, what: &str| size.map(|size| format!("{what} up to {}", bytes(size)));
     let parts = [
         cpu_milli.map(|milli| format!("{} cores on average", thousandths(milli))),
-        peak(memory_bytes, "memory"),
+        peak(memory_bytes, "sampled memory"),
         peak(disk_bytes, "disk"),
         percent(chip_load_permille).map(|load| format!("chip load {load} on average")),
         peak(chip_memory_bytes, "chip memory"),
@@ -192,10 +192,15 @@ mod tests {
         let (mut usage, mut summary) = (TaskUsageView::default(), UsagePoint::default());
         assert_eq!(summary_text(&usage), "");
         (summary.cpu_milli, summary.chip_load_permille) = (Some(1500), Some(26));
+        summary.memory_bytes = Some(1 << 30);
         (usage.summary, usage.chip_energy_mwh) = (Some(summary), Some(2_500_000));
         (usage.chips_idle, usage.chips_idle_s) = (true, 1830);
-        let expected = "Usage: 1.5 cores on average, chip load 3 % on average, chip energy 2.5 kWh\n\
-            Warning: its chips have been idle for 30m, and are charged\n";
+        let memory = bytes(1 << 30);
+        let expected = format!(
+            "Usage: 1.5 cores on average, sampled memory up to {memory}, \
+            chip load 3 % on average, chip energy 2.5 kWh\n\
+            Warning: its chips have been idle for 30m, and are charged\n"
+        );
         assert_eq!(summary_text(&usage), expected);
     }
 }
