@@ -181,3 +181,25 @@ fn a_region_restored_from_a_backup_continues_after_its_former_generations() {
     assert_eq!(region.record, Some(Record::first(NodeId(1), 6, NodeId(1))));
     assert_eq!((region.nodes[0].state().tenure(), region.nodes[1].state().generation()), ((Origin::First, 1), 6));
 }
+
+#[test]
+fn a_heartbeat_cannot_make_the_generation_overflow() {
+    let mut region = Region::new(false);
+    let heartbeat = Heartbeat { generation: u64::MAX, ..region.nodes[0].heartbeat() };
+    region.is_up[0] = false;
+    region.nodes[1].handle(region.now, Input::Heartbeat(heartbeat));
+    region.run(6_000);
+    region.command(1, Command::Promote { force: true }).unwrap();
+    assert_eq!(region.nodes[1].state().tenure(), (Origin::Promotion, 2));
+}
+
+#[test]
+fn a_record_cannot_make_the_generation_overflow() {
+    let mut region = Region::new(false);
+    let record = Record::first(NodeId(1), u64::MAX, NodeId(1));
+    for input in [Input::Witnessed(record), Input::CaughtUp, Input::Synced] {
+        region.nodes[0].handle(region.now, input);
+    }
+    region.command(0, Command::HandOver).unwrap();
+    assert_eq!(region.nodes[1].state().tenure(), (Origin::HandOver, 2));
+}

@@ -2,6 +2,8 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
+use crate::extension::tags;
+use crate::negotiation::outage::PlannedStop;
 use crate::negotiation::*;
 use cpi::reason::ReasonCode;
 
@@ -125,4 +127,17 @@ fn the_renewal_after_a_reported_freeze_is_recorded_once() {
     let events = net.nodes[0].disk.custody[&run.task].events;
     pass(&mut net, 1);
     assert_eq!(net.nodes[0].disk.custody[&run.task].events, events + 1);
+}
+
+#[test]
+fn the_longest_stop_in_a_tasks_record_does_not_overflow() {
+    let (mut net, provider, run) = running_for(3);
+    net.crash(provider);
+    net.crash(0);
+    let stop = Some((run.fence, PlannedStop { incarnation: 1, for_ms: u64::MAX }));
+    let (rows, row) = (&mut net.nodes[0].disk.rows, Row::Task(run.task));
+    rows.insert(row, rows.get(row).with(tags::PROVIDER_STOP, &stop));
+    net.start(0);
+    pass(&mut net, 15);
+    assert_eq!(net.holder(0, run.task), Some(provider));
 }

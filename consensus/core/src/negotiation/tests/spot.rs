@@ -3,6 +3,7 @@
 use super::net::Net;
 use super::{submission, task_id};
 use crate::catalogue::{PoolDetails, Update};
+use crate::extension::tags;
 use crate::negotiation::*;
 use cpi::ids::MemberId;
 use cpi::reason::ReasonCode;
@@ -281,4 +282,32 @@ fn auto_runs_guaranteed_where_no_spot_is_sold() {
     assert_eq!(market.price(1), 1_600_000);
     let lease = &market.net.nodes[0].disk.leases[&market.run_of(1).unwrap()];
     assert_eq!(read_document(&lease.document).unwrap().job.capacity, None, "an earlier release could run it");
+}
+
+/// The history after a preemption of a task that was resumed with these counts, which a peer may have written.
+fn preempted_after(preemptions: u32, exempt: u32) -> SpotHistory {
+    let (mut market, row) = (Market::new(1, 0), Row::Task(task_id(1)));
+    market.spot(1, 8);
+    market.net.crash(0);
+    let history = SpotHistory { preemptions, exempt, preempted_ms: 1, ..market.history(1) };
+    let rows = &mut market.net.nodes[0].disk.rows;
+    rows.insert(row, rows.get(row).with(tags::SPOT_HISTORY, &history));
+    market.net.start(0);
+    market.announce();
+    market.submit(2, 8, json!({}));
+    market.pass(5);
+    market.obey();
+    market.history(1)
+}
+
+#[test]
+fn the_count_of_preemptions_does_not_overflow() {
+    let history = preempted_after(u32::MAX, 0);
+    assert_eq!((history.preemptions, history.exempt), (u32::MAX, 1));
+}
+
+#[test]
+fn the_count_of_exempt_runs_does_not_overflow() {
+    let history = preempted_after(0, u32::MAX);
+    assert_eq!((history.preemptions, history.exempt), (1, u32::MAX));
 }

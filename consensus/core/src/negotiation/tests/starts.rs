@@ -2,6 +2,7 @@
 
 use super::spot::Market;
 use super::{submission, task, task_id};
+use crate::catalogue::Update;
 use crate::negotiation::*;
 use serde_json::json;
 
@@ -60,4 +61,21 @@ fn a_run_is_charged_at_each_hours_price_and_a_plan_compares_the_starts() {
     let starts = market.net.provider(0).compare_starts(market.net.now(), &document, (&need, &wishes), None).unwrap();
     assert_eq!((starts.best.at.0, starts.best.cost_micro), (HOUR_MS, 100_000));
     assert!(starts.now.is_some_and(|now| now.cost_micro > 390_000 && now.co2e_g < starts.best.co2e_g));
+}
+
+#[test]
+fn the_longest_deadline_does_not_overflow_when_the_wall_clock_steps() {
+    let mut market = market();
+    market.submit(1, 1, json!({ "start": "best", "max_runtime": "30m", "deadline": u64::MAX / 1000 }));
+    assert!(market.running().is_empty());
+    for sequence in 100..103 {
+        market.net.now_ms += HOUR_MS;
+        let listing = market.net.provider(0).listing(sequence, 60_000);
+        market.net.update(0, |machine, mut now| {
+            now.wall.0 += 60_000;
+            machine.handle_catalogue(now, Update::Listed(listing));
+            machine.handle_timeout(now);
+        });
+    }
+    assert!(market.net.provider(0).has_task(task_id(1)));
 }
