@@ -130,7 +130,8 @@ impl Access {
     }
 
     /// Creates an invitation. Returns its code and its view.
-    pub(crate) async fn invite(
+    #[doc(hidden)] // for the fuzz targets
+    pub async fn invite(
         &self,
         caller: &Caller,
         request: NewProjectInvitation,
@@ -170,7 +171,8 @@ impl Access {
         .await
     }
 
-    pub(crate) async fn revoke_invitation(&self, caller: &Caller, id: &str) -> Result<(), ApiError> {
+    #[doc(hidden)] // for the fuzz targets
+    pub async fn revoke_invitation(&self, caller: &Caller, id: &str) -> Result<(), ApiError> {
         self.change(caller, |directory| {
             let invitation = directory.invitations.get(id).ok_or_else(|| missing("invitation", id))?;
             audited::note_project(&invitation.project);
@@ -182,7 +184,8 @@ impl Access {
         .await
     }
 
-    pub(crate) fn inspect_invitation(&self, code: &str) -> Result<ProjectInvitation, ApiError> {
+    #[doc(hidden)] // for the fuzz targets
+    pub fn inspect_invitation(&self, code: &str) -> Result<ProjectInvitation, ApiError> {
         let (id, invitation) = self.read().invitation(code)?;
         Ok(self.invitation_view(&id, &invitation))
     }

@@ -11,6 +11,8 @@
 mod call;
 mod connection;
 mod forward;
+#[doc(hidden)] // for the fuzz targets
+pub mod fuzzing;
 mod gateway;
 mod keys;
 mod link;

@@ -90,7 +90,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 }
 
 /// Reads `Retry-After`, or Hugging Face's `RateLimit: "api";r=0;t=55`.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let date = |name: &str| httpdate::parse_http_date(header(headers, name)?).ok();
     let seconds = header(headers, "retry-after").and_then(|text| text.parse().ok()).map(Duration::from_secs);
     let until = || date("retry-after")?.duration_since(date("date").unwrap_or_else(SystemTime::now)).ok();

@@ -13,7 +13,7 @@ struct Revision {
 }
 
 #[derive(Deserialize)]
-struct Entry {
+pub(crate) struct Entry {
     #[serde(rename = "type")]
     kind: String,
     path: String,
@@ -41,7 +41,7 @@ pub(crate) fn file_url(repository: &Repository<'_>, commit: &str, path: &str) ->
 
 /// The query of the next page in a `Link` header. Its host is ignored: a mirror may name the hub, or a server that must
 /// not get the token.
-fn next_query(link: &str) -> Option<&str> {
+pub(crate) fn next_query(link: &str) -> Option<&str> {
     let next = link.split('<').find(|part| part.contains("rel=\"next\""))?;
     Some(next.split_once('>')?.0.split_once('?')?.1)
 }
@@ -58,6 +58,10 @@ fn file(entry: Entry) -> Result<File, Failure> {
     Ok(File { path: entry.path, size_bytes: entry.size, hash })
 }
 
+pub(crate) fn files_of(page: Vec<Entry>) -> Result<Vec<File>, Failure> {
+    page.into_iter().filter(|entry| entry.kind == "file").map(file).collect()
+}
+
 pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Failure> {
     let revision = repository.source.revision.as_deref().unwrap_or("main");
     let (found, _) = repository.json::<Revision>(api(repository, "revision", revision)).await?;
@@ -66,9 +70,7 @@ pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Fa
     url.set_query(Some("recursive=true&expand=false"));
     for _ in 0..PAGES_MAX {
         let (entries, headers) = repository.json::<Vec<Entry>>(url.clone()).await?;
-        for entry in entries.into_iter().filter(|entry| entry.kind == "file") {
-            files.push(file(entry)?);
-        }
+        files.extend(files_of(entries)?);
         match header(&headers, "link").and_then(next_query) {
             _ if files.len() > FILES_MAX => break,
             Some(query) => url.set_query(Some(query)),

@@ -11,9 +11,9 @@ const LISTED_MAX: usize = 3000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Envelope<T> {
+pub(crate) struct Envelope<T> {
     code: i64,
-    data: Option<T>,
+    pub data: Option<T>,
 }
 
 #[derive(Deserialize)]
@@ -30,13 +30,13 @@ struct Commit {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listing {
-    files: Option<Vec<Entry>>,
+pub(crate) struct Listing {
+    pub files: Option<Vec<Entry>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry {
+pub(crate) struct Entry {
     #[serde(rename = "Type")]
     kind: String,
     path: String,
@@ -79,6 +79,10 @@ pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Fa
     };
     let url = api(repository, "repo/files", &[("Revision", commit.as_str()), ("Recursive", "True")]);
     let entries = data::<Listing>(repository, url).await?.and_then(|listing| listing.files).ok_or_else(unknown)?;
+    Ok(Snapshot { commit, files: files_of(entries)? })
+}
+
+pub(crate) fn files_of(entries: Vec<Entry>) -> Result<Vec<File>, Failure> {
     if entries.len() >= LISTED_MAX {
         return Err(Failure::Invalid(format!(
             "it has {LISTED_MAX} files or more, which the hub does not list in full"
@@ -88,5 +92,5 @@ pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Fa
         let hash = entry.sha256.and_then(|text| hex(&text, 64)).map_or(Hash::Unknown, Hash::Sha256);
         File { path: entry.path, size_bytes: entry.size, hash }
     };
-    Ok(Snapshot { commit, files: entries.into_iter().filter(|entry| entry.kind != "tree").map(file).collect() })
+    Ok(entries.into_iter().filter(|entry| entry.kind != "tree").map(file).collect())
 }

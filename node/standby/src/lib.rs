@@ -30,3 +30,5 @@ mod takeover;
 
 pub use addresses::Addresses;
 pub use service::{Region, Standby};
+#[doc(hidden)] // for the fuzz targets
+pub use stream::fuzzing;

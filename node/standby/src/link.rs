@@ -157,10 +157,7 @@ impl Link {
     }
 
     pub fn receive<T: DeserializeOwned>(&mut self) -> io::Result<(T, Vec<u8>)> {
-        let (header, payload) = (self.length(HEADER_BYTES_MAX)?, self.length(PAYLOAD_BYTES_MAX)?);
-        let (mut header, mut payload) = (vec![0; header], vec![0; payload]);
-        self.tls.read_exact(&mut header).and_then(|()| self.tls.read_exact(&mut payload)).map_err(explain)?;
-        Ok((serde_json::from_slice(&header)?, payload))
+        read_frame(&mut self.tls)
     }
 
     /// Sends a frame without bytes, and returns the header of the next one that arrives.
@@ -174,14 +171,21 @@ impl Link {
         self.send(header, &[])?;
         self.flush()
     }
+}
 
-    fn length(&mut self, max: usize) -> io::Result<usize> {
-        let mut bytes = [0; 4];
-        self.tls.read_exact(&mut bytes).map_err(explain)?;
-        Some(u32::from_be_bytes(bytes) as usize)
-            .filter(|length| *length <= max)
-            .ok_or_else(|| invalid("a frame is too long"))
-    }
+pub(crate) fn read_frame<T: DeserializeOwned>(from: &mut impl Read) -> io::Result<(T, Vec<u8>)> {
+    let (header, payload) = (read_length(from, HEADER_BYTES_MAX)?, read_length(from, PAYLOAD_BYTES_MAX)?);
+    let (mut header, mut payload) = (vec![0; header], vec![0; payload]);
+    from.read_exact(&mut header).and_then(|()| from.read_exact(&mut payload)).map_err(explain)?;
+    Ok((serde_json::from_slice(&header)?, payload))
+}
+
+fn read_length(from: &mut impl Read, max: usize) -> io::Result<usize> {
+    let mut bytes = [0; 4];
+    from.read_exact(&mut bytes).map_err(explain)?;
+    Some(u32::from_be_bytes(bytes) as usize)
+        .filter(|length| *length <= max)
+        .ok_or_else(|| invalid("a frame is too long"))
 }
 
 fn explain(error: io::Error) -> io::Error {

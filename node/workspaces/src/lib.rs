@@ -14,3 +14,5 @@ mod service;
 mod task;
 
 pub use service::Workspaces;
+#[doc(hidden)] // for the fuzz targets
+pub use task::fields_with_home;

@@ -86,7 +86,9 @@ async fn create(
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
 }
 
-fn check(new: &NewWorkspace) -> Result<(), ApiError> {
+/// Checks the fields that the validation of its task does not cover.
+#[doc(hidden)] // for the fuzz targets
+pub fn check(new: &NewWorkspace) -> Result<(), ApiError> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let begins_well = new.name.starts_with(|first: char| first.is_ascii_lowercase());
     if !begins_well || new.name.len() > NAME_BYTES_MAX || !new.name.bytes().all(is_plain) {

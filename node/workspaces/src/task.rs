@@ -35,6 +35,13 @@ pub(crate) fn fields(name: &str, spec: &WorkspaceSpec, without_chips: bool) -> V
     }))
 }
 
+/// The fields of a workspace's task, with its volume.
+pub fn fields_with_home(name: &str, spec: &WorkspaceSpec, without_chips: bool) -> Value {
+    let mut fields = fields(name, spec, without_chips);
+    fields["volumes"] = json!([{ "name": volume_of(name), "path": "home", "home": true }]);
+    fields
+}
+
 /// The validated task, with its volume.
 pub(crate) fn document(
     state: &AppState,
@@ -42,9 +49,7 @@ pub(crate) fn document(
     spec: &WorkspaceSpec,
     without_chips: bool,
 ) -> Result<TaskDocument, ApiError> {
-    let mut fields = fields(name, spec, without_chips);
-    fields["volumes"] = json!([{ "name": volume_of(name), "path": "home", "home": true }]);
-    DocumentBody::json(&fields).parse(state)
+    DocumentBody::json(&fields_with_home(name, spec, without_chips)).parse(state)
 }
 
 fn without_nulls(mut value: Value) -> Value {

@@ -5,11 +5,14 @@
 
 mod archives;
 mod documents;
+mod gateway;
 mod identifiers;
 mod imports;
+mod messages;
 pub mod numbers;
 mod peers;
 mod receipts;
+mod resources;
 mod texts;
 mod tokens;
 mod wire;
@@ -37,7 +40,10 @@ pub const TARGETS: &[Target] = &[
     documents::TASK,
     documents::FILTER,
     peers::TARGET,
+    messages::TARGET,
     texts::TARGET,
+    gateway::TARGET,
+    resources::TARGET,
     imports::TARGET,
     tokens::TARGET,
     receipts::TARGET,

@@ -46,10 +46,10 @@ pub(crate) const TARGET: Target = Target {
     },
 };
 
-const MEMBER: MemberId = MemberId(7);
+pub(crate) const MEMBER: MemberId = MemberId(7);
 const NEGOTIATION_VERSION: u8 = 3;
 const CUSTODY_VERSION: u8 = 2;
-const CATALOGUE_VERSION: u8 = 1;
+pub(crate) const CATALOGUE_VERSION: u8 = 1;
 /// A message of this size fits into either kind of frame.
 const BYTES_MAX: usize = 64 << 10;
 
@@ -146,7 +146,7 @@ fn custody_message(message: Extended<custody::Message>) {
 }
 
 /// The catalogue's wire types are private. Tuples of their fields have the same encoding.
-fn encode(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     codec::encode(CATALOGUE_VERSION, value).expect("plain fields")
 }
 
@@ -154,7 +154,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 const EMPTY: u8 = 0;
 
 /// A `PoolEntry` with its terms, its `PoolStatus`, and no shapes.
-fn catalogue_rows() -> [Vec<u8>; 3] {
+pub(crate) fn catalogue_rows() -> [Vec<u8>; 3] {
     let server = Quantity { cpu_milli: 64_000, memory_bytes: 1 << 39, storage_bytes: 1 << 40, chip_milli: 0 };
     let backend = (true, true, VolumePlace::Server, true, true, 1_u32);
     let head = ("main", ComputeClass::General, Firmness::Held, backend, PriceList::default(), Some(500_u32));

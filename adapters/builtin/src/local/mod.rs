@@ -39,6 +39,8 @@ mod uids;
 mod volumes;
 mod warning;
 
+#[doc(hidden)] // for the fuzz targets
+pub use accelerators::cdi_device_names;
 pub use accelerators::{AcceleratorOptions, ChipReader, ChipReading, DeviceOptions};
 pub use adapter::{LocalAdapter, OpenLocalError};
 pub use backend::LocalBackend;

@@ -14,6 +14,16 @@ macro_rules! tags {
 
         /// The number of each tag, and whether it is critical.
         pub(crate) const KNOWN: &[(u16, bool)] = &[$(($name.number, $name.critical)),*];
+
+        /// The fields that this release can read, each decoded and encoded again.
+        #[doc(hidden)] // for the fuzz targets
+        pub fn reencode(extensions: &Extensions) -> Extensions {
+            let mut readable = Extensions::default();
+            $(if let Some(value) = extensions.get($name) {
+                readable.set($name, &value);
+            })*
+            readable
+        }
     };
 }
 

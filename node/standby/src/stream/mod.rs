@@ -9,6 +9,8 @@
 
 mod changes;
 mod files;
+#[doc(hidden)] // for the fuzz targets
+pub mod fuzzing;
 pub(crate) mod receive;
 pub(crate) mod send;
 #[cfg(test)]

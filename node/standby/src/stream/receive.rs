@@ -130,18 +130,7 @@ impl<'a> Replica<'a> {
     }
 
     fn path(&self, name: &str, is_incoming: bool) -> io::Result<PathBuf> {
-        if !is_mirrored(name) {
-            return Err(invalid(&format!("this release does not mirror {name:?}; upgrade the standby")));
-        }
-        if !is_incoming {
-            return Ok(self.layout.path(name));
-        }
-        // A rename must stay within one file system.
-        if let Some((_, path)) = self.layout.moved.iter().find(|(moved, _)| *moved == name) {
-            return Ok(path.with_added_extension("incoming"));
-        }
-        let id = data_encoding::HEXLOWER.encode(&Sha256::digest(name.as_bytes())[..16]);
-        Ok(self.layout.incoming_for(name).join(id))
+        path_of(self.layout, name, is_incoming)
     }
 
     fn ensure_folder(&mut self, folder: &Path) -> io::Result<()> {
@@ -204,6 +193,22 @@ impl<'a> Replica<'a> {
         self.records = Some(Records::open(&current)?);
         Ok(())
     }
+}
+
+/// Where the standby keeps the file `name`, or its incomplete copy.
+pub(super) fn path_of(layout: &Layout, name: &str, is_incoming: bool) -> io::Result<PathBuf> {
+    if !is_mirrored(name) {
+        return Err(invalid(&format!("this release does not mirror {name:?}; upgrade the standby")));
+    }
+    if !is_incoming {
+        return Ok(layout.path(name));
+    }
+    // A rename must stay within one file system.
+    if let Some((_, path)) = layout.moved.iter().find(|(moved, _)| *moved == name) {
+        return Ok(path.with_added_extension("incoming"));
+    }
+    let id = data_encoding::HEXLOWER.encode(&Sha256::digest(name.as_bytes())[..16]);
+    Ok(layout.incoming_for(name).join(id))
 }
 
 /// Opens a file for writing, even if it is read-only.

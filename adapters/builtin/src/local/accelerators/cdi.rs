@@ -104,6 +104,11 @@ pub(super) fn select(names: &[String], dirs: &[PathBuf]) -> Result<Selection, St
     Ok(selection)
 }
 
+/// The names of the CDI devices that `names` select in the folders `dirs`.
+pub fn cdi_device_names(names: &[String], dirs: &[PathBuf]) -> Result<Vec<String>, String> {
+    Ok(select(names, dirs)?.devices.into_iter().map(|(name, _)| name).collect())
+}
+
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "json" || extension == "yaml"));

@@ -17,6 +17,7 @@ mod readings;
 pub(super) mod tool;
 mod vendor;
 
+pub use cdi::cdi_device_names;
 pub(crate) use grant::Grant;
 pub use options::{AcceleratorOptions, DeviceOptions};
 pub use readings::{ChipReader, ChipReading};
