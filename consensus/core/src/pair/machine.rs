@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 
 /// The interval at which an unsettled request to the registry is repeated.
 const RETRY_MS: u64 = 1_000;
+/// Heartbeats and records of a higher generation are ignored, so that a takeover can always begin a later one.
+const GENERATION_MAX: u64 = 1 << 48;
 
 /// One node of a pair. After each call, perform [`Pair::poll_action`] until it returns `None`, then re-arm
 /// [`Pair::poll_timeout`].
@@ -67,6 +69,8 @@ impl Pair {
     pub fn handle(&mut self, now: Monotonic, input: Input) {
         let mut reply = false;
         match input {
+            Input::Heartbeat(Heartbeat { generation, .. }) | Input::Witnessed(Record { generation, .. })
+                if generation > GENERATION_MAX => {}
             Input::Heartbeat(heartbeat) if self.state.peer == Some(heartbeat.from) => {
                 reply = self.last_heartbeat.is_none() || heartbeat.generation < self.state.generation;
                 self.on_heartbeat(now, heartbeat);
@@ -189,7 +193,7 @@ impl Pair {
             Command::HandOver => {
                 let replica = self.state.replica;
                 let peer = self.state.peer.filter(|_| replica != Replica::Behind).ok_or(CommandError::NotInSync)?;
-                self.begin(self.state.generation + 1, peer, Origin::HandOver);
+                self.begin(self.state.generation.saturating_add(1), peer, Origin::HandOver);
                 // This node has every write, so it can take the region back if its successor never starts.
                 (self.state.replica, self.silent_since) = (replica, now);
             }
@@ -215,7 +219,7 @@ impl Pair {
                 if !force && self.state.replica == Replica::Behind {
                     return Err(CommandError::NotInSync);
                 }
-                self.begin(self.state.generation + 1, self.state.me, Origin::Promotion);
+                self.begin(self.state.generation.saturating_add(1), self.state.me, Origin::Promotion);
             }
             // If the active node is down too, the grant is all that lets this node take over after its restart.
             Command::Leave if self.is_silent(now, self.timing.alone_after_ms) => {}

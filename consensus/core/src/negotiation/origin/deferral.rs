@@ -61,7 +61,8 @@ impl Origin {
             return false;
         };
         let age_ms = now.wall.0.saturating_sub(flexibility.submitted.0);
-        let slack_ms = slack_ms(&task.need, task.time, task.deadline_at.map(|at| at.since_ms(now.mono) + age_ms));
+        let deadline_ms = task.deadline_at.map(|at| at.since_ms(now.mono).saturating_add(age_ms));
+        let slack_ms = slack_ms(&task.need, task.time, deadline_ms);
         let latest = Timestamp(flexibility.submitted.0.saturating_add(slack_ms));
         // The last check is the one in the last hour that the task can start in.
         let (next_hour, left_ms) = (HOUR_MS - now.wall.0 % HOUR_MS, slack_ms.saturating_sub(age_ms));

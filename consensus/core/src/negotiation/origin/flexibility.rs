@@ -168,11 +168,11 @@ impl Task {
         history.preempted_ms = history.preempted_ms.saturating_add(wall_ms);
         // A checkpoint lags the program's own by up to a tenth of the run's age.
         history.saved_ms = history.saved_ms.saturating_add(saved_ms.min(wall_ms) / 10 * 9);
-        (history.preemptions, history.last_preempted) = (history.preemptions + 1, Some(fence));
+        (history.preemptions, history.last_preempted) = (history.preemptions.saturating_add(1), Some(fence));
         if runs_worth(history.preempted_ms) > before {
             self.count_interruption();
         } else {
-            history.exempt += 1;
+            history.exempt = history.exempt.saturating_add(1);
         }
         self.extensions.set(tags::SPOT_HISTORY, &history);
     }

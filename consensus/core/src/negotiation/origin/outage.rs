@@ -31,7 +31,7 @@ impl Origin {
         let waited_ms = now.mono.since_ms(*bound.silent_since.get_or_insert(bound.lease_until));
         // From the binding to the last renewal, since staging would be repeated too.
         let age_ms = now.wall.0.saturating_sub(binding.at.0).saturating_sub(waited_ms + lease_ms);
-        let wait_ms = planned_ms + outage_wait_ms(work_ms(age_ms, bound.saved_ms), wait_ms_max);
+        let wait_ms = planned_ms.saturating_add(outage_wait_ms(work_ms(age_ms, bound.saved_ms), wait_ms_max));
         let left_ms = (task.need.on_partition != OnPartition::Finish).then(|| wait_ms.saturating_sub(waited_ms));
         if left_ms == Some(0) {
             return;
