@@ -95,6 +95,25 @@ pub struct PriceChanges {
     pub chip_hour_micro: Option<u64>,
 }
 
+impl PriceChanges {
+    /// Refuses another currency unless each of the `old` prices is stated again.
+    pub fn check_currency(&self, old: &cpi::resource::PriceList) -> Result<(), String> {
+        let new = self.currency.as_ref().filter(|new| !old.currency.is_empty() && **new != old.currency);
+        let Some(new) = new else { return Ok(()) };
+        let prices = [
+            ("--core-price", old.cpu_core_hour_micro, self.cpu_core_hour_micro),
+            ("--memory-price", old.memory_gib_hour_micro, self.memory_gib_hour_micro),
+            ("--chip-price", old.chip_hour_micro, self.chip_hour_micro),
+        ];
+        let kept: Vec<_> = prices.iter().filter(|(_, old, new)| *old > 0 && new.is_none()).map(|it| it.0).collect();
+        if kept.is_empty() {
+            return Ok(());
+        }
+        let (old, flags) = (&old.currency, kept.join(" and "));
+        Err(format!("the pool's prices are in {old}, and are not converted: give {flags} in {new}"))
+    }
+}
+
 /// Where a runner gateway listens, and how jobs reach it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -7,6 +7,7 @@ use crate::pool_collection::{VALUES, show_submission, value_rows};
 use crate::{Client, Context, Extra, ListArgs, Reply, confirm, read_bytes};
 use clap::{Args, Subcommand};
 use cpi::resource::{ComputeClass, Firmness, Quantity, ServerClass};
+use node_api::additions::PriceChanges;
 use node_api::collection::NewSubmission;
 use node_api::pool_definitions::{
     DefinePool, ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolTransition,
@@ -299,19 +300,13 @@ impl Fields {
 
     /// Refuses another currency for `pool` unless each of its prices is stated again.
     fn check_currency(&self, pool: &PoolDefinition) -> Result<(), CliError> {
-        let (old, new) = (&pool.price, self.currency.as_ref());
-        let Some(new) = new.filter(|new| !old.currency.is_empty() && **new != old.currency) else { return Ok(()) };
-        let prices = [
-            ("--core-price", old.cpu_core_hour_micro, self.core_price),
-            ("--memory-price", old.memory_gib_hour_micro, self.memory_price),
-            ("--chip-price", old.chip_hour_micro, self.chip_price),
-        ];
-        let kept: Vec<_> = prices.iter().filter(|(_, old, new)| *old > 0 && new.is_none()).map(|it| it.0).collect();
-        if kept.is_empty() {
-            return Ok(());
-        }
-        let (old, flags) = (&old.currency, kept.join(" and "));
-        Err(CliError::usage(format!("the pool's prices are in {old}, and are not converted: give {flags} in {new}")))
+        let changes = PriceChanges {
+            currency: self.currency.clone(),
+            cpu_core_hour_micro: self.core_price.map(HourlyPrice::micro),
+            memory_gib_hour_micro: self.memory_price.map(HourlyPrice::micro),
+            chip_hour_micro: self.chip_price.map(HourlyPrice::micro),
+        };
+        changes.check_currency(&pool.price).map_err(CliError::usage)
     }
 
     /// The request that changes the pool `old`, or adds one.

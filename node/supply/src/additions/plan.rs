@@ -125,6 +125,7 @@ fn pool_name(found: &str, adapter: &str, is_taken: impl Fn(&str) -> bool) -> Str
 }
 
 fn priced(price: &PriceList, changes: &PriceChanges) -> Result<PriceList, String> {
+    changes.check_currency(price)?;
     let price = PriceList {
         currency: changes.currency.as_ref().unwrap_or(&price.currency).clone(),
         cpu_core_hour_micro: changes.cpu_core_hour_micro.unwrap_or(price.cpu_core_hour_micro),
@@ -248,5 +249,21 @@ pub(super) fn registration(
     match validate(&node).first() {
         Some(problem) => Err(problem.message.clone()),
         None => Ok((Registration { plugin, pools }, remarks)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_currency_needs_each_price_again() {
+        let old = PriceList { currency: "CNY".to_owned(), chip_hour_micro: 28_000_000, ..PriceList::default() };
+        let change = |currency: &str, chip_hour_micro| {
+            priced(&old, &PriceChanges { currency: Some(currency.to_owned()), chip_hour_micro, ..Default::default() })
+        };
+        assert!(change("USD", None).unwrap_err().contains("give --chip-price in USD"));
+        assert_eq!(change("USD", Some(4)).unwrap().chip_hour_micro, 4);
+        assert_eq!(change("CNY", None).unwrap(), old);
     }
 }
