@@ -222,3 +222,17 @@ async fn the_usage_and_receipts_of_an_array_lead_to_its_elements() {
     ring.nodes[0].kill().unwrap();
     assert!(cli(&ring, 6, &["top", "sweep"]).contains("give its whole id"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_array_shows_why_all_its_elements_wait() {
+    let ring = one_node().await;
+    let client = ring.client(0).unwrap();
+    let array = start(&client, &task("sweep", "sleep 0.2", json!({ "array": "1-1000%1" }))).await;
+    until(WAIT_TIMEOUT, || async { list(&client, Some(&array)).await.len() > 1 }).await.unwrap();
+    assert!(causeway(&ring.nodes[0].data_dir, &["pool", "cordon", "main"]).unwrap().status.success());
+    let shows_reason = || async {
+        let task = get(&client, &array).await;
+        task["state"] == "running" && task["reason"]["code"] == "pool_cordoned"
+    };
+    assert!(until(WAIT_TIMEOUT, shows_reason).await.is_ok(), "{}", get(&client, &array).await);
+}

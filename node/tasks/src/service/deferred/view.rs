@@ -55,13 +55,18 @@ impl TaskService {
         self.deferred().read(id, |task| {
             let (row, state) = (&task.row, task.schedule.state());
             let (owner, region) = (Owner::parse(&row.principal), self.parts.members.region(row.origin));
-            // An array that has not begun waits for the same reason as its first element.
+            // An array that has not begun, or whose open elements all wait, has the reason of the first.
             let of_element = || {
                 let first =
                     task.schedule.live().next().and_then(|at| self.read_model().task(task.element_id(at)).ok()?);
-                first.and_then(|first| first.summary.reason).unwrap_or(Reason::from(ReasonCode::Queued))
+                first.and_then(|first| first.summary.reason)
             };
-            let reason = task.reason().or_else(|| (state == TaskState::Pending).then(of_element));
+            let all_wait = || task.schedule.live().all(|at| task.schedule.element(at).state == TaskState::Pending);
+            let reason = task.reason().or_else(|| match state {
+                TaskState::Pending => of_element().or(Some(Reason::from(ReasonCode::Queued))),
+                TaskState::Running if all_wait() => of_element(),
+                _ => None,
+            });
             let mut reason = reason.as_ref().map(ReasonView::from).or_else(|| task.space_wait.as_ref().map(wait_view));
             if let Some(reason) = reason.as_mut().filter(|reason| reason.code == ReasonCode::WaitingForTasks.code())
                 && !task.after_any.is_empty()
