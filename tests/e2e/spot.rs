@@ -97,3 +97,37 @@ async fn a_series_survives_a_restart_and_another_region_waits_for_its_cheap_hour
     let time = |value: &Value| value.as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
     assert!(timed["state"] == "succeeded" && time(&timed["started_at"]) >= time(&task["start"]), "{timed}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn prices_of_a_series_or_signal_are_never_charged_in_another_currency() {
+    async fn lists(ring: &Ring, currency: &str, core: u64, memory: u64) {
+        let listed = || async {
+            let pool = items(&get(ring, 0, "/v1/pools").await).into_iter().find(|pool| pool["name"] == "paid");
+            let fields = ["currency", "cpu_core_hour_micro", "memory_gib_hour_micro", "carbon_g_per_kwh"];
+            json!(pool.map(|pool| fields.map(|field| pool[field].clone())))
+        };
+        let expected = json!([currency, core * 1_000_000, memory * 1_000_000, 300]);
+        let is_listed = until(WAIT_TIMEOUT, || async { listed().await == expected }).await.is_ok();
+        assert!(is_listed, "{} instead of {expected}", listed().await);
+    }
+    let add = |ring: &Ring, column: &str, value: u32| {
+        let file = ring.folder().join("series.csv");
+        std::fs::write(&file, format!("time,{column}\n{:.0},{value}\n", jiff::Timestamp::now())).unwrap();
+        cli(ring, 0, &format!("pool series paid {}", file.display()));
+    };
+    let mut ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    cli(&ring, 0, "pool add paid --backend local --cores 1 --memory 1G --currency CNY --core-price 36");
+    add(&ring, "memory_price", 7);
+    add(&ring, "carbon", 300);
+    cli(&ring, 0, "pool signal paid --core-hour-micro 28000000");
+    lists(&ring, "CNY", 28, 7).await;
+
+    cli(&ring, 0, "pool change paid --currency USD --core-price 4");
+    lists(&ring, "USD", 4, 0).await;
+    add(&ring, "carbon", 300);
+    ring.kill_and_restart(0).await.unwrap();
+    lists(&ring, "USD", 4, 0).await;
+    add(&ring, "core_price", 3);
+    assert!(cli(&ring, 0, "pool change paid --core-price 5").contains("a series overrides"));
+    lists(&ring, "USD", 3, 0).await;
+}

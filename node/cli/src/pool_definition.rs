@@ -292,7 +292,11 @@ impl Fields {
         self.spot.apply(pool, context, client).await?;
         show(context, defined.or(unchanged).unwrap_or_default(), false)?;
         let has_tariff = crate::prices::warn_of_pool(client, output, pool).await.is_some_and(|pool| pool.has_tariff);
-        if has_tariff && self.core_price.or(self.memory_price).or(self.chip_price).is_some() {
+        let has_prices = self.core_price.or(self.memory_price).or(self.chip_price).is_some();
+        if has_prices && crate::spot::has_price_series(pool, client).await {
+            output.say(format!("note: a series overrides the prices that it has. See `causeway pool series {pool}`"));
+        }
+        if has_tariff && has_prices {
             output.say("note: a tariff overrides these prices; they apply only on days without one. See `causeway tariff list`");
         }
         Ok(Exit::Ok)

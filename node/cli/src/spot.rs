@@ -150,6 +150,13 @@ pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context)
     Ok(Exit::Ok)
 }
 
+/// Whether a series sets any of the pool's prices in the coming hours. False if the caller cannot read it.
+pub(crate) async fn has_price_series(pool: &str, client: &Client) -> bool {
+    let path = format!("/v1/pools/{}/series", encode(pool));
+    let Ok(series) = client.get_as::<SeriesView>(&path, Vec::new()).await else { return false };
+    series.hours.iter().any(|it| it.cpu_core_hour_micro.or(it.memory_gib_hour_micro).or(it.chip_hour_micro).is_some())
+}
+
 /// Posts a file to the series at `path`, and warns of each row that does not count as it was written.
 async fn add_points(file: &str, path: &str, context: &Context, client: &Client) -> Result<Reply<SeriesView>, CliError> {
     let invalid = |why: String| CliError::usage(format!("{file}: {why}"));

@@ -28,6 +28,9 @@ struct Hour {
     hour: u64,
     /// In the order of [`FIELDS`].
     values: [Option<u64>; 4],
+    /// The pool's currency when the prices were given. All hours of a series have the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    currency: Option<String>,
 }
 
 pub(super) struct Market {
@@ -58,12 +61,17 @@ fn series_of(hours: &[Hour]) -> Series {
     hours.iter().map(|it| (it.hour, signal(it.values))).collect()
 }
 
+fn currency_of(hours: &[Hour]) -> Option<String> {
+    hours.iter().find_map(|it| it.currency.clone())
+}
+
 fn kept_hours(now: u64) -> RangeInclusive<u64> {
     now.saturating_sub(HISTORY_HOURS)..=now + AHEAD_HOURS_MAX
 }
 
-/// `known` with the hourly means of `points`, less the hours that are too far from `now`.
-fn merged(known: Vec<Hour>, points: &[SeriesPoint], now: u64) -> Result<Vec<Hour>, FieldError> {
+/// `known` with the hourly means of `points`, less the hours that are too far from `now`. New prices are in
+/// `currency`, and replace all prices in another.
+fn merged(mut known: Vec<Hour>, points: &[SeriesPoint], currency: &str, now: u64) -> Result<Vec<Hour>, FieldError> {
     let mut sums: BTreeMap<(u64, usize), (u128, u128)> = BTreeMap::new();
     for (index, point) in points.iter().enumerate() {
         let ms = point.time.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
@@ -84,11 +92,20 @@ fn merged(known: Vec<Hour>, points: &[SeriesPoint], now: u64) -> Result<Vec<Hour
     if !sums.keys().any(|(hour, _)| kept.contains(hour)) {
         return Err(FieldError::new("points", "expected a value for a time from 14 days ago to 62 days from now"));
     }
+    let has_prices = sums.keys().any(|(_, field)| *field > 0);
+    let currency = if has_prices { Some(currency.to_owned()) } else { currency_of(&known) };
+    for hour in known.iter_mut().filter(|it| it.currency.is_some() && it.currency != currency) {
+        hour.values[1..].fill(None);
+    }
+    known.retain(|it| it.values != [None; 4]);
     let mut hours: BTreeMap<u64, [Option<u64>; 4]> = known.into_iter().map(|it| (it.hour, it.values)).collect();
     for ((hour, field), (sum, count)) in sums {
         hours.entry(hour).or_default()[field] = Some((sum / count) as u64);
     }
-    Ok(hours.range(kept).map(|(hour, values)| Hour { hour: *hour, values: *values }).collect())
+    Ok(hours
+        .range(kept)
+        .map(|(hour, values)| Hour { hour: *hour, values: *values, currency: currency.clone() })
+        .collect())
 }
 
 impl Plugins {
@@ -97,6 +114,7 @@ impl Plugins {
         let all: Vec<(String, Vec<Hour>)> = SERIES.rows(&self.market.records).collect::<Result<_, _>>()?;
         Ok(move |machine: &mut Negotiator| {
             for (pool, hours) in all {
+                machine.set_series_currency(&pool, currency_of(&hours));
                 machine.restore_series(&pool, series_of(&hours));
             }
         })
@@ -130,21 +148,26 @@ impl Plugins {
         Ok(terms)
     }
 
-    /// Adds points to a pool's series or, without any, removes it. Returns the hours in which points were kept.
+    /// Adds points with their currency to a pool's series or, without any, removes it. Returns the hours in which points
+    /// were kept.
     pub(crate) async fn set_series(
         &self,
         negotiation: &NegotiationHandle,
         pool: &str,
-        points: Option<&[SeriesPoint]>,
+        points: Option<(&[SeriesPoint], &str)>,
     ) -> Result<RangeInclusive<u64>, ApiError> {
         let _one = self.market.writing.lock().await;
         let known = SERIES.get(&self.market.records, pool).map_err(unstored)?.unwrap_or_default();
         let hour = now_ms() / HOUR_MS;
-        let hours = points.map(|points| merged(known, points, hour));
+        let hours = points.map(|(points, currency)| merged(known, points, currency, hour));
         let hours = hours.transpose().map_err(ApiError::field)?;
         SERIES.write(&self.market.records, pool, hours.as_ref()).await.map_err(unstored)?;
-        let (pool, series) = (pool.to_owned(), series_of(&hours.unwrap_or_default()));
-        negotiation.update(move |machine, now| machine.set_series(now, &pool, series)).await?;
+        let (pool, hours) = (pool.to_owned(), hours.unwrap_or_default());
+        let updated = negotiation.update(move |machine, now| {
+            machine.set_series_currency(&pool, currency_of(&hours));
+            machine.set_series(now, &pool, series_of(&hours));
+        });
+        updated.await?;
         Ok(kept_hours(hour))
     }
 
@@ -171,15 +194,15 @@ mod tests {
     #[test]
     fn points_are_averaged_by_hour_and_replace_only_their_own_values() {
         let now = 30 * 24;
-        let known = [1, now].map(|hour| Hour { hour, values: [Some(1), None, None, Some(7)] }).to_vec();
+        let known = [1, now].map(|hour| Hour { hour, values: [Some(1), None, None, Some(7)], currency: None }).to_vec();
         let points = [carbon("1970-01-31T08:00+08:00", 100), carbon("1970-01-31T00:30Z", 200)];
         assert_eq!(
-            merged(known, &points, now).unwrap(),
-            [Hour { hour: now, values: [Some(150), None, None, Some(7)] }]
+            merged(known, &points, "CNY", now).unwrap(),
+            [Hour { hour: now, values: [Some(150), None, None, Some(7)], currency: None }]
         );
         for bad in [carbon("1970-01-31 00:00", 1), carbon("1970-01-31T00:00Z", 10_001), carbon("1971-01-01T00:00Z", 1)]
         {
-            assert!(merged(Vec::new(), &[bad], now).is_err());
+            assert!(merged(Vec::new(), &[bad], "CNY", now).is_err());
         }
     }
 }

@@ -62,11 +62,12 @@ pub async fn add_points(
     let (plugins, pools) = (plugins?.0, pools?.0);
     let is_price =
         |it: &SeriesPoint| it.cpu_core_hour_micro.or(it.memory_gib_hour_micro).or(it.chip_hour_micro).is_some();
-    if pools.own(&pool).await?.currency.is_empty() && request.points.iter().any(is_price) {
+    let currency = pools.own(&pool).await?.currency;
+    if currency.is_empty() && request.points.iter().any(is_price) {
         let refusal = ApiError::new(Code::Conflict, format!("pool {pool} has no currency for these prices"));
         return Err(refusal.hint("Give it a price and a currency, or a tariff, first."));
     }
-    let kept = plugins.set_series(&pools.negotiation, &pool, Some(request.points.as_slice())).await?;
+    let kept = plugins.set_series(&pools.negotiation, &pool, Some((&request.points, &currency))).await?;
     let mut stored = view(&pools, pool).await?;
     (stored.kept_from, stored.kept_until) = (Some(hour_text(*kept.start())), Some(hour_text(*kept.end() + 1)));
     Ok(Json(stored))

@@ -372,6 +372,7 @@ impl Provider {
     /// Replaces the pools. Leases and holds keep their allocations if the server still exists, and known pools keep
     /// their cordon state.
     pub fn set_pools(&mut self, mut pools: Vec<OwnPool>) {
+        self.discard_prices_in_old_currencies(&pools);
         self.declared = pools.iter().map(|pool| (pool.spec.name.clone(), pool.spec.price.clone())).collect();
         let carbon = pools.iter().filter_map(|pool| Some((pool.spec.name.clone(), pool.spec.carbon_g_per_kwh?)));
         self.declared_carbon = carbon.collect();

@@ -22,6 +22,8 @@ type Samples = BTreeMap<u64, (u32, u32)>;
 #[derive(Debug, Default)]
 pub(super) struct Outlooks {
     series: BTreeMap<String, Series>,
+    /// The currency of the prices in each pool's series, if it is known.
+    currencies: BTreeMap<String, String>,
     forecasts: BTreeMap<String, Forecast>,
     /// Only the pools in which something changes within the horizon.
     pub listed: BTreeMap<String, Arc<Outlook>>,
@@ -43,6 +45,13 @@ impl Negotiator {
     /// Like [`Self::set_series`], before the first input.
     pub fn restore_series(&mut self, pool: &str, series: Series) {
         self.provider.set_series(pool, series);
+    }
+
+    /// Makes the prices of a pool's series apply only while the pool has `currency`. Call it before setting the series.
+    pub fn set_series_currency(&mut self, pool: &str, currency: Option<String>) {
+        let currencies = &mut self.provider.outlooks.currencies;
+        currencies.remove(pool);
+        currencies.extend(currency.map(|currency| (pool.to_owned(), currency)));
     }
 
     /// A pool's series, and the values that it gives or forecasts for the coming hours.
@@ -117,10 +126,21 @@ impl Provider {
         self.timers.arm(Due::Outlook, self.outlooks.next_sample);
     }
 
+    /// The forecast of a pool's series, without its prices if they are in another currency.
+    fn series_forecast(&self, pool: &str, hour: u64) -> Option<Forecast> {
+        let series = self.outlooks.series.get(pool)?;
+        let fits =
+            |currency: &String| self.capacity.specs().any(|it| it.name == pool && it.price.currency == *currency);
+        if self.outlooks.currencies.get(pool).is_none_or(fits) {
+            return Some(Forecast::of(series, hour));
+        }
+        Some(Forecast::of(&series.iter().map(|(at, values)| (*at, values.without_prices())).collect(), hour))
+    }
+
     fn refresh_outlooks(&mut self, now: Timestamp) {
         let (stale, mut has_series) = (std::mem::take(&mut self.outlooks.stale), false);
         for pool in &stale {
-            let forecast = self.outlooks.series.get(pool).map(|series| Forecast::of(series, now.0 / HOUR_MS));
+            let forecast = self.series_forecast(pool, now.0 / HOUR_MS);
             has_series |= self.outlooks.forecasts.remove(pool).is_some() || forecast.is_some();
             self.outlooks.forecasts.extend(forecast.map(|forecast| (pool.clone(), forecast)));
             let carbon = self.current_signal(pool).carbon_g_per_kwh;

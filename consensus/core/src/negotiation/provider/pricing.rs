@@ -78,7 +78,7 @@ impl Provider {
     /// Replaces a pool's schedule and discards its price signal. Existing leases and offers keep their price.
     pub fn set_schedule(&mut self, now: Now, pool: String, schedule: Option<Arc<dyn PriceSchedule>>) {
         if let Some(signal) = self.signals.get_mut(&pool) {
-            *signal = Signal { carbon_g_per_kwh: signal.carbon_g_per_kwh, ..Signal::default() };
+            *signal = signal.without_prices();
         }
         self.outlooks.stale.insert(pool.clone());
         match schedule {

@@ -1,6 +1,6 @@
 //! Run-time updates of a pool's carbon intensity and prices. They are published with the next capacity digest.
 
-use super::Provider;
+use super::{OwnPool, Provider};
 use cpi::resource::{PoolSpec, PriceList};
 
 /// Overrides of a pool's declared values; `None` leaves a value unchanged.
@@ -27,6 +27,10 @@ impl Signal {
         }
     }
 
+    pub(super) fn without_prices(self) -> Self {
+        Self { carbon_g_per_kwh: self.carbon_g_per_kwh, ..Self::default() }
+    }
+
     pub(super) fn apply(&self, spec: &mut PoolSpec) {
         spec.carbon_g_per_kwh = self.carbon_g_per_kwh.or(spec.carbon_g_per_kwh);
         self.apply_to_price(&mut spec.price);
@@ -41,6 +45,21 @@ impl Signal {
 }
 
 impl Provider {
+    /// Discards the signalled prices of each pool whose currency changes. Call it before `pools` replace the current ones.
+    pub(super) fn discard_prices_in_old_currencies(&mut self, pools: &[OwnPool]) {
+        for OwnPool { spec, .. } in pools {
+            let Some(signal) = self.signals.get_mut(&spec.name) else { continue };
+            let differs = |old: &PriceList| old.currency != spec.price.currency;
+            let listed = self.capacity.specs().find(|old| old.name == spec.name).map(|old| &old.price);
+            // A pool that declares no currency is listed in that of its tariff.
+            if self.declared.get(&spec.name).is_some_and(differs)
+                && listed.is_some_and(|old| !old.currency.is_empty() && differs(old))
+            {
+                *signal = signal.without_prices();
+            }
+        }
+    }
+
     /// Applies new values to a pool. Existing leases and offers keep their price.
     pub fn signal(&mut self, pool: &str, signal: Signal) {
         if let Some(spec) = self.capacity.spec_mut(pool) {
