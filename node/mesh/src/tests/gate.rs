@@ -16,7 +16,17 @@ async fn a_non_member_can_use_only_the_join_protocol() {
         member.mesh.set_roster(vec![entry(1, &member)]);
         let response = join(2, &member, b"may I").await.expect("answered");
         assert_eq!(&response[..], [&transport_key(2)[..], b"may I"].concat(), "its key is proven by the connection");
-        let refused = join(2, &member, b"no").await;
+        // A key has one request at a time, and the first counts until the member sees its stream close. Retry, as a
+        // joining node does.
+        let refused = within(async {
+            loop {
+                match join(2, &member, b"no").await {
+                    Err(AskError::Refused) => tokio::time::sleep(Duration::from_millis(100)).await,
+                    response => return response,
+                }
+            }
+        })
+        .await;
         assert!(matches!(&refused, Err(AskError::Answered(text)) if text == "not invited"), "{refused:?}");
 
         // The non-member puts itself in its own roster and tries streams and gossip.
