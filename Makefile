@@ -11,7 +11,7 @@ CARGO   := cargo
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
-LINTED_SCRIPTS := $(wildcard node/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
+LINTED_SCRIPTS := $(wildcard node/interfaces/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
@@ -108,7 +108,7 @@ test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the la
 	cd portal && npx vite build --logLevel warn && node scripts/pack.js --check
 	cd portal && CAUSEWAY_BIN=$(BIN) npm test
 
-portal: $(PORTAL) ## rebuild node/portal/dist after a change in portal/; commit both
+portal: $(PORTAL) ## rebuild node/interfaces/portal/dist after a change in portal/; commit both
 	cd portal && npm run build
 
 $(PORTAL): portal/package-lock.json

@@ -1,4 +1,4 @@
-// Compresses Vite's output into node/portal/dist, which the node embeds.
+// Compresses Vite's output into node/interfaces/portal/dist, which the node embeds.
 // With --check it changes nothing, and fails unless the committed files have the same content.
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
@@ -6,7 +6,7 @@ import process from 'node:process';
 import { gunzipSync, gzipSync } from 'node:zlib';
 
 const BUILD = 'build';
-const DIST = '../node/portal/dist';
+const DIST = '../node/interfaces/portal/dist';
 
 /** Maps the relative path of each file below `folder` to its content. */
 function read(folder) {
@@ -24,7 +24,7 @@ const changed = [...new Set([...built.keys(), ...committed.keys()])].filter((nam
 
 if (process.argv.includes('--check')) {
   if (changed.length > 0) {
-    console.error(`node/portal/dist does not match portal/src (${changed.length} files differ). Run: make portal`);
+    console.error(`node/interfaces/portal/dist does not match portal/src (${changed.length} files differ). Run: make portal`);
     process.exit(1);
   }
 } else {

@@ -33,8 +33,8 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
 
 /// Library, as it is named in code, and the only paths that may name it.
 const CONFINED: &[(&str, &[&str])] = &[
-    ("libp2p", &["node/mesh/"]),
-    ("libp2p_stream", &["node/mesh/"]),
+    ("libp2p", &["node/base/mesh/"]),
+    ("libp2p_stream", &["node/base/mesh/"]),
     ("openraft", &["consensus/raft/"]),
     ("rocksdb", &["consensus/store/"]),
     ("bincode", &["consensus/core/src/codec.rs", "tests/golden/"]),
@@ -44,17 +44,17 @@ const CONFINED: &[(&str, &[&str])] = &[
     (
         "axum",
         &[
-            "node/http/",
+            "node/base/http/",
             "node/src/http/",
-            "node/api/src/problem.rs",
+            "node/base/api/src/problem.rs",
             "/routes/",
             "/routes.rs",
-            "node/access/src/sso/tests/",
-            "node/cli/src/tests/",
-            "node/tasks/src/negotiation/tests/",
+            "node/federation/access/src/sso/tests/",
+            "node/interfaces/cli/src/tests/",
+            "node/workloads/tasks/src/negotiation/tests/",
         ],
     ),
-    ("clap_complete", &["node/src/cli/", "node/client/"]),
+    ("clap_complete", &["node/src/cli/", "node/interfaces/client/"]),
 ];
 
 /// The folders of pure code.
@@ -81,18 +81,18 @@ const BANNED: &[(&str, &str)] = &[
 /// Files below `node/` with unsupervised spawns, and how many. Each lasts for one request, run or connection, except
 /// the HTTP listener, whose failure `/readyz` could not report.
 const SHORT_LIVED_SPAWNS: &str = "
-    artifacts/src/usage.rs:1 billing/src/rows.rs:1 credit/src/routes.rs:1 http/src/server.rs:2 http/src/stream.rs:1
-    intake/src/disputes/mod.rs:1 intake/src/service.rs:1 mesh/src/bulk.rs:1 mesh/src/inbound.rs:2 mesh/src/join.rs:1
-    mesh/src/link.rs:2 mesh/src/ping.rs:1 mesh/src/swarm.rs:1 mesh/src/tunnel.rs:1 orders/src/service.rs:1 runs/src/activity.rs:1 runs/src/custodians.rs:1
-    runs/src/events.rs:1 runs/src/executor.rs:7 runs/src/housekeeping.rs:6 runs/src/resupply.rs:1
-    scheduling/src/service.rs:1 supply/src/adapters/conformance.rs:1 supply/src/adapters/mod.rs:1
-    supply/src/hosts/driver.rs:1
-    gateway/src/link.rs:1 gateway/src/routes/listener.rs:1 mesh/src/direct.rs:1 supply/src/workers/gang/mod.rs:1
-    supply/src/additions/mod.rs:1 supply/src/operations/driver.rs:2 supply/src/operations/webhook.rs:1
-    supply/src/workers/backend.rs:2 supply/src/workers/monitor.rs:1 tasks/src/checkpoints/custodian.rs:1
-    tasks/src/negotiation/copies.rs:1 tasks/src/negotiation/performing.rs:1 tasks/src/quotas/mod.rs:1
-    tasks/src/routes/retry.rs:1 tasks/src/service/arrivals.rs:1 tasks/src/service/deferred/driver.rs:1
-    tasks/src/service/mod.rs:1 tasks/src/service/storage.rs:1";
+    data/artifacts/src/usage.rs:1 money/billing/src/rows.rs:1 money/credit/src/routes.rs:1 base/http/src/server.rs:2 base/http/src/stream.rs:1
+    capacity/intake/src/disputes/mod.rs:1 capacity/intake/src/service.rs:1 base/mesh/src/bulk.rs:1 base/mesh/src/inbound.rs:2 base/mesh/src/join.rs:1
+    base/mesh/src/link.rs:2 base/mesh/src/ping.rs:1 base/mesh/src/swarm.rs:1 base/mesh/src/tunnel.rs:1 capacity/orders/src/service.rs:1 workloads/runs/src/activity.rs:1 workloads/runs/src/custodians.rs:1
+    workloads/runs/src/events.rs:1 workloads/runs/src/executor.rs:7 workloads/runs/src/housekeeping.rs:6 workloads/runs/src/resupply.rs:1
+    workloads/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
+    capacity/supply/src/hosts/driver.rs:1
+    workloads/gateway/src/link.rs:1 workloads/gateway/src/routes/listener.rs:1 base/mesh/src/direct.rs:1 capacity/supply/src/workers/gang/mod.rs:1
+    capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2 capacity/supply/src/operations/webhook.rs:1
+    capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:1
+    workloads/tasks/src/negotiation/copies.rs:1 workloads/tasks/src/negotiation/performing.rs:1 workloads/tasks/src/quotas/mod.rs:1
+    workloads/tasks/src/routes/retry.rs:1 workloads/tasks/src/service/arrivals.rs:1 workloads/tasks/src/service/deferred/driver.rs:1
+    workloads/tasks/src/service/mod.rs:1 workloads/tasks/src/service/storage.rs:1";
 
 /// A longer file has more than one job.
 const LINES_MAX: usize = 700;
@@ -284,7 +284,7 @@ fn pure_code_uses_no_clock_io_or_global_randomness() {
 fn only_the_legacy_module_parses_a_detail() {
     let is_protocol = |source: &&Source| {
         ["cpi/", "consensus/", "node/"].iter().any(|folder| source.path.starts_with(folder))
-            && !["node/cli/", "/legacy"].iter().any(|exempt| source.path.contains(exempt))
+            && !["node/interfaces/cli/", "/legacy"].iter().any(|exempt| source.path.contains(exempt))
             && !source.is_test()
     };
     let parses = |source: &&Source| {
@@ -321,7 +321,7 @@ fn background_tasks_are_supervised_and_routes_declare_permissions() {
     let allowed: BTreeMap<_, _> = SHORT_LIVED_SPAWNS.split_whitespace().filter_map(|one| one.split_once(':')).collect();
     let mut problems = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
-        let in_daemon = |path: &&str| !path.starts_with("cli/") && !path.starts_with("lab/");
+        let in_daemon = |path: &&str| !path.starts_with("interfaces/cli/") && !path.starts_with("interfaces/lab/");
         let Some(path) = source.path.strip_prefix("node/").filter(in_daemon) else { continue };
         let code = source.code();
         let spawns = ["tokio::spawn(", "task::spawn(", "tasks.spawn(", "clone().spawn(", "runtime.spawn("];
@@ -329,7 +329,7 @@ fn background_tasks_are_supervised_and_routes_declare_permissions() {
         if code.lines().filter(is_bare).count() > allowed.get(path).map_or(0, |count| count.parse().unwrap()) {
             problems.push(format!("{path}: spawn through node_telemetry::background, or see SHORT_LIVED_SPAWNS"));
         }
-        if code.contains(".routes(") && path != "http/src/authorize.rs" {
+        if code.contains(".routes(") && path != "base/http/src/authorize.rs" {
             problems.push(format!("{path}: register routes with node_http::routes!"));
         }
     }
@@ -376,7 +376,7 @@ fn code_after_a_test_item_is_checked() {
 #[test]
 fn features_access_records_only_through_typed_tables() {
     let is_feature = |source: &&Source| {
-        source.path.starts_with("node/") && !source.path.starts_with("node/storage/") && !source.is_test()
+        source.path.starts_with("node/") && !source.path.starts_with("node/base/storage/") && !source.is_test()
     };
     let mut problems = Vec::new();
     for source in sources().iter().filter(is_feature) {

@@ -28,11 +28,11 @@ fn main() -> io::Result<()> {
 
     let mut pages = PAGES.map(str::to_owned).to_vec();
     for path in PAGES.iter().chain(&["docs"]) {
-        println!("cargo::rerun-if-changed=../../{path}");
+        println!("cargo::rerun-if-changed=../../../{path}");
     }
-    collect(Path::new("../../docs"), "docs", &mut pages)?;
+    collect(Path::new("../../../docs"), "docs", &mut pages)?;
     pages.retain(|path| [".md", ".png", ".toml"].iter().any(|suffix| path.ends_with(suffix)));
-    write_table("manual.rs", pages.iter().map(|path| (path.as_str(), format!("/../../{path}"))).collect())
+    write_table("manual.rs", pages.iter().map(|path| (path.as_str(), format!("/../../../{path}"))).collect())
 }
 
 /// Writes a sorted table. A row is a name, and the path of its file from this crate's folder.

@@ -99,7 +99,7 @@ fn it_never_listens_beyond_loopback_without_tls() {
 fn the_reference_file_equals_what_config_print_writes() {
     let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
     let printed = print(&defaults, Detail::Documented);
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../configs/node.toml");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../configs/node.toml");
     if std::env::var_os("CAUSEWAY_GOLDEN_WRITE").is_some() {
         std::fs::write(path, &printed).expect("writes the reference");
     }
@@ -113,7 +113,7 @@ fn the_reference_file_equals_what_config_print_writes() {
 #[test]
 fn effective_values_match_the_reference_without_comments() {
     let defaults = ConfigLoader::load_from(&ConfigInput::default()).expect("the defaults are valid");
-    let reference = include_str!("../../../configs/node.toml");
+    let reference = include_str!("../../../../configs/node.toml");
     let mut expected = String::new();
     for line in reference.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if line.starts_with('[') && !expected.is_empty() {
@@ -283,7 +283,7 @@ fn plugins_are_checked_and_pools_may_name_them() {
 
 #[test]
 fn a_mistyped_identifier_of_a_pool_is_refused() {
-    let lab = include_str!("../../../configs/lab/dalian.toml");
+    let lab = include_str!("../../../../configs/lab/dalian.toml");
     load(lab, &[], &[]).expect("the lab's identifiers are valid");
     let found = problems(&lab.replacen("-NVH800S80_1024", "-NVH800S80_1025", 1), &[], &[]);
     assert_eq!(found.len(), 1);

@@ -150,7 +150,8 @@ mod tests {
     use cpi::task::Durability;
 
     fn shipped() -> RingSpec {
-        RingSpec::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/lab/ring.toml")).expect("it is right")
+        RingSpec::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../configs/lab/ring.toml"))
+            .expect("it is right")
     }
 
     #[test]

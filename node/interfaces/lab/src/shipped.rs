@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub const RING: &str = "configs/lab/ring.toml";
 
 macro_rules! files {
-    ($($name:literal)*) => { &[$(($name, include_str!(concat!("../../../configs/lab/", $name)))),*] };
+    ($($name:literal)*) => { &[$(($name, include_str!(concat!("../../../../configs/lab/", $name)))),*] };
 }
 
 const FILES: &[(&str, &str)] = files!(

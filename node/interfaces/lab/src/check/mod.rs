@@ -1,4 +1,4 @@
-//! Independent checks of the demo job's results. They share no code with the programs in `node/demo`, only a written
+//! Independent checks of the demo job's results. They share no code with the programs in `node/interfaces/demo`, only a written
 //! definition, which each checker's header repeats.
 //!
 //! Every check is also run on a corrupted copy of the result ([`Verdict::trips`]), to prove that it can fail.

@@ -1,4 +1,4 @@
-/** Translations of the built-in instructions and checklists (node/orders). What an operator wrote is shown as written. */
+/** Translations of the built-in instructions and checklists (node/capacity/orders). What an operator wrote is shown as written. */
 
 import { labels } from '@/i18n';
 

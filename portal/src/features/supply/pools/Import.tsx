@@ -16,7 +16,7 @@ import { FilePicker } from '@/ui/FilePicker';
 import { required } from '@/ui/forms';
 import { Page, Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
-import template from '../../../../../node/import/template.csv?raw';
+import template from '../../../../../node/capacity/import/template.csv?raw';
 import { words } from '../shared';
 import { Changes, Notes } from './Changes';
 import { RuleFields, UnknownColumns } from './ImportRules';
