@@ -15,10 +15,10 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/cli/src/task/import/shell/*.sh) ada
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
-	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/host/*.sh) \
-	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/helm/run.sh \
+	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
+	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/chat tests/helm
+LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/counterparts/chat tests/packages/helm
 # A stage uses all cores, not a share of make's job slots.
 TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
 PORTAL  := portal/node_modules/.package-lock.json
@@ -80,7 +80,7 @@ image: ## an OCI image for the Helm chart, in dist/, without a daemon (options: 
 
 test-helm: $(if $(PROGRAMS),,build) ## install the Helm chart against a real API server, and run its pods with podman (needs root and conda)
 	@scripts/setup.sh helm
-	@tests/helm/run.sh
+	@tests/packages/helm/run.sh
 
 ring: setup ## five regions on this machine, three tasks placed across them, and one on a work order (DELAY=0, KEEP=0, DATA=dir)
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
@@ -123,10 +123,10 @@ check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	$(CARGO) fmt --all --check
 	shellcheck $(LINTED_SCRIPTS)
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
-	modules=$$($(NPM))/node_modules && cd tests/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
+	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff format --check --no-cache $(LINTED_PYTHON) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples \
-		&& $$tools/mypy --strict --cache-dir=/dev/null scripts/api/check.py tests/helm
+		&& $$tools/mypy --strict --cache-dir=/dev/null scripts/api/check.py tests/packages/helm
 	cd portal && npm run typecheck && npm run lint
 	$(TIMED) "clippy" $(CARGO) clippy --workspace --all-targets -- -D warnings
 	@$(TIMED) "rustdoc and the API check" $(MAKE) --no-print-directory api-check
@@ -201,9 +201,9 @@ upgrade-test: build ## a rolling upgrade from the last release under load (OLD_C
 		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::
 
 .PHONY: test-host
-test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; slow; options: tests/host/run.sh)
+test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; slow; options: tests/packages/host/run.sh)
 	@scripts/setup.sh host
-	@$(if $(DEB)$(PROGRAMS),,$(MAKE) --no-print-directory setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/host/run.sh
+	@$(if $(DEB)$(PROGRAMS),,$(MAKE) --no-print-directory setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/packages/host/run.sh
 
 .PHONY: idle-traffic
 idle-traffic: build ## measure the idle traffic of 30 regions (POOLS=20 each; OLD=path/to/causeway runs one of them; needs root)

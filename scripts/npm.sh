@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Installs the locked npm packages of tests/oidc, unless they are there already, and prints their folder.
+# Installs the locked npm packages of tests/counterparts/oidc, unless they are there already, and prints their folder.
 #
 #   scripts/npm.sh DIR   install below DIR, which should be outside the clone
 set -euo pipefail
 parent=$(realpath -m "${1:?name a folder to install into}")
-cd "$(dirname "$0")/../tests/oidc"
+cd "$(dirname "$0")/../tests/counterparts/oidc"
 
 installed=$parent/npm-$(sha256sum package-lock.json | cut -c1-16)
 mkdir -p "$parent"

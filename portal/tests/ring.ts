@@ -53,13 +53,13 @@ async function freePorts(count) {
   return ports;
 }
 
-/** Starts the OpenID provider of `tests/oidc` for the node at `publicUrl`, and returns that node's settings. */
+/** Starts the OpenID provider of `tests/counterparts/oidc` for the node at `publicUrl`, and returns that node's settings. */
 async function startProvider(folder, publicUrl) {
   const packages = execFileSync('../scripts/npm.sh', [join(process.env.CAUSEWAY_BIN, '../tmp')], { encoding: 'utf8' });
   const [accounts, secret] = [join(folder, 'accounts.json'), join(folder, 'oidc.secret')];
   writeFileSync(accounts, JSON.stringify({ u1: { preferred_username: 'Li.Wei@example.org', groups: ['/ml'] } }));
   writeFileSync(secret, PASSWORD, { mode: 0o600 });
-  const script = readFileSync('../tests/oidc/provider.js', 'utf8');
+  const script = readFileSync('../tests/counterparts/oidc/provider.js', 'utf8');
   // It ends when this process closes its input.
   const provider = spawn(process.execPath, ['--input-type=module', '--eval', script], {
     cwd: packages.trim(),

@@ -33,7 +33,7 @@ fn no_overcommit_can_fail() {
     fails("no_overcommit", Bug::LoseLeases, &["all_nodes_restart_together", "rolling_restart", "node_dies_runs_live"]);
 }
 
-/// `tests/e2e/flaws.rs` finds the same bug with the same invariant on real nodes.
+/// `tests/e2e/durability/flaws.rs` finds the same bug with the same invariant on real nodes.
 #[test]
 fn a_bug_injected_into_the_negotiation_is_detected() {
     let scenario = catalogue::find("overload").expect("it is in the catalogue");

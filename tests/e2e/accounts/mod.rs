@@ -1,10 +1,16 @@
 //! Users, projects, roles, tokens and sessions on real nodes.
 
+mod audit;
 mod commands;
+mod guests;
 mod invitations;
 mod matrix;
+pub(crate) mod ownership;
+mod quotas;
 mod schemathesis;
 mod sessions;
+mod signin;
+mod tickets;
 
 use node::cli::Client;
 use serde_json::json;

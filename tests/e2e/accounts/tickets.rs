@@ -1,7 +1,7 @@
 //! Tickets on real nodes: what they open, how they are withdrawn, and the CLI's failover when the origin is down.
 
-use crate::custody::{freeze, release};
-use crate::ownership::{User, WAITS, client_with, download, ends, refusal, text};
+use crate::accounts::ownership::{User, WAITS, client_with, download, ends, refusal, text};
+use crate::durability::custody::{freeze, release};
 use data_encoding::BASE64URL_NOPAD;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, items, output, shell_task, submit, until};
 use ed25519_dalek::Signer as _;
@@ -32,7 +32,7 @@ fn waiting_task(name: &str) -> Value {
 /// Waits until both custodians show the task in `state`.
 async fn custodians_show(ring: &Ring, id: &str, state: &str) {
     for at in [1, 2] {
-        crate::governance::shows(ring, at, &format!("/v1/tasks/{id}"), "/state", json!(state)).await;
+        crate::federation::governance::shows(ring, at, &format!("/v1/tasks/{id}"), "/state", json!(state)).await;
     }
 }
 

@@ -4,6 +4,7 @@ mod formats;
 mod interface;
 mod public_paths;
 mod stored_data;
+pub(crate) mod upgrade;
 
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! A rolling upgrade from an earlier release to this build, under load. Run it with `make upgrade-test`.
 
-use crate::governance::{get, replicated, run, shows};
+use crate::federation::governance::{get, replicated, run, shows};
 use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::registry::{arrives, status, voters};
 use e2e::ring::{

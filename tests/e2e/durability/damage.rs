@@ -30,7 +30,7 @@ async fn damaged_rows_are_kept_and_reported_and_never_grant_access() {
     ring.ready(0).await.unwrap();
 
     until(WAIT_TIMEOUT, || std::future::ready(is_reported("CREDIT_QUEUE"))).await.unwrap();
-    crate::alerts::await_alert(&ring, 0, "row_damaged", "CREDIT_QUEUE").await;
+    crate::observability::alerts::await_alert(&ring, 0, "row_damaged", "CREDIT_QUEUE").await;
     let listed = run(&["secret", "list"]);
     assert!(listed.contains("of table PROJECT_SECRETS is invalid"), "{listed}");
     assert!(is_reported("PROJECT_SECRETS"));

@@ -191,7 +191,7 @@ async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
             || String::from_utf8_lossy(&list()).lines().any(|row| row.starts_with("r1") && row.contains("disk_full"));
         until(WAIT_TIMEOUT, || std::future::ready(is_shown())).await.expect("`pool list` shows the full disk");
     }
-    crate::alerts::await_alert(&ring, 1, "disk_full", &running).await;
+    crate::observability::alerts::await_alert(&ring, 1, "disk_full", &running).await;
     let waiting = start("waiting", "printf later > out").await;
     let path = format!("/v1/tasks/{waiting}");
     let waits = || async {

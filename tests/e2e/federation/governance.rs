@@ -1,6 +1,6 @@
 //! Who decides in a federation: holders of enterprise codes, majorities, revoked invitations and locations.
 
-use crate::joining::newcomer;
+use crate::federation::joining::newcomer;
 use e2e::registry::{status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, items, until};
 use node::lab::process::NodeProcess;

@@ -1,6 +1,6 @@
 //! Key rotation on running nodes.
 
-use crate::governance::{get, replicated, run, shows};
+use crate::federation::governance::{get, replicated, run, shows};
 use e2e::ports::Port;
 use e2e::registry::{arrives, commit, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};

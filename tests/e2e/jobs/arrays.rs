@@ -1,13 +1,13 @@
 //! Arrays, dependencies, and the short ids and names of tasks, on real nodes.
 
-use crate::ownership::{User, refusal, text};
+use crate::accounts::ownership::{User, refusal, text};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, until};
 use node::cli::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// A task without outputs, unless `fields` has some.
-pub(super) fn task(name: &str, script: &str, fields: Value) -> Value {
+pub(crate) fn task(name: &str, script: &str, fields: Value) -> Value {
     let mut document = shell_task(name, script, &[]);
     document["outputs"] = json!([]);
     document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -15,11 +15,11 @@ pub(super) fn task(name: &str, script: &str, fields: Value) -> Value {
 }
 
 /// Submits a document with its name as the idempotency key, and returns the task's id.
-pub(super) async fn start(client: &Client, document: &Value) -> String {
+pub(crate) async fn start(client: &Client, document: &Value) -> String {
     text(&submit(client, document, &text(&document["name"])).await.unwrap()["id"])
 }
 
-pub(super) async fn get(client: &Client, task: &str) -> Value {
+pub(crate) async fn get(client: &Client, task: &str) -> Value {
     client.get(&format!("/v1/tasks/{task}"), vec![]).await.unwrap()
 }
 

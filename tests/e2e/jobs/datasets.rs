@@ -80,7 +80,7 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     assert_eq!(start(&client, &later).await, waiting, "a repeated submission");
     refused(&ring, "data delete words@1 -y", "has not ended");
 
-    crate::budgets::wait_for(&client, &format!("/v1/tasks/{sleeper}"), |task| task["state"] == "running").await;
+    crate::money::budgets::wait_for(&client, &format!("/v1/tasks/{sleeper}"), |task| task["state"] == "running").await;
     let provider = ring.client(1).unwrap();
     let shrink = Extra { body: Some(json!({ "size_bytes": 1 })), ..Extra::default() };
     provider.call(reqwest::Method::PUT, "/v1/dataset-cache", shrink).await.unwrap();

@@ -164,7 +164,7 @@ async fn faulty_chips_are_taken_out_and_a_failing_tool_stops_no_run() {
     let work = run_with(&ring, &id, &dir, "on-GPU-3").await;
     assert_shows(&ring, &format!("task events {id}"), &["chip GPU-1 of worker a is quarantined", "no longer lists it"]);
 
-    crate::alerts::await_alert(&ring, 0, "chip_failed", &id).await;
+    crate::observability::alerts::await_alert(&ring, 0, "chip_failed", &id).await;
 
     // The quarantines and the worker's class outlast its restart, even if the tool does not work then.
     std::fs::write(dir.join("mismatch"), "").unwrap();

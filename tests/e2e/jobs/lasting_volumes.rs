@@ -2,7 +2,7 @@
 
 use super::machines::{Machine, expect, invite, one_node};
 use super::models::{assert_says, run};
-use crate::tariffs::{cli, file, prints};
+use crate::money::tariffs::{cli, file, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit, until};
 use serde_json::{Value, json};
 

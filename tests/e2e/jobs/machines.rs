@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 /// A worker's process. Dropping it also ends its runs.
-pub(super) struct Machine {
-    pub(super) folder: PathBuf,
+pub(crate) struct Machine {
+    pub(crate) folder: PathBuf,
     process: Child,
 }
 
@@ -22,51 +22,51 @@ impl Drop for Machine {
 }
 
 impl Machine {
-    pub(super) fn join(ring: &Ring, name: &str, token: &str) -> Self {
+    pub(crate) fn join(ring: &Ring, name: &str, token: &str) -> Self {
         let process = join(ring, name, token).stderr(Stdio::null()).spawn().unwrap();
         Self { folder: ring.folder().join(name), process }
     }
 
-    pub(super) fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 
-    pub(super) fn start(&mut self, ring: &Ring) {
+    pub(crate) fn start(&mut self, ring: &Ring) {
         self.process = cli(ring, "worker run --dir").arg(&self.folder).stderr(Stdio::null()).spawn().unwrap();
     }
 
     /// Takes over a process that runs a worker in `folder`.
-    pub(super) fn of(process: Child, folder: PathBuf) -> Self {
+    pub(crate) fn of(process: Child, folder: PathBuf) -> Self {
         Self { folder, process }
     }
 
     /// The working folders of its runs.
-    pub(super) fn runs(&self) -> Vec<PathBuf> {
+    pub(crate) fn runs(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.folder.join("runs")).unwrap().flatten();
         entries.map(|entry| entry.path().join("work")).filter(|work| work.join("started").exists()).collect()
     }
 }
 
-pub(super) fn cli(ring: &Ring, line: &str) -> Command {
+pub(crate) fn cli(ring: &Ring, line: &str) -> Command {
     let mut command = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
     command.current_dir(ring.folder());
     command
 }
 
-pub(super) fn ok(ring: &Ring, line: &str) -> String {
+pub(crate) fn ok(ring: &Ring, line: &str) -> String {
     let done = cli(ring, line).output().unwrap();
     assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8(done.stdout).unwrap()
 }
 
-pub(super) fn refusal(mut command: Command) -> String {
+pub(crate) fn refusal(mut command: Command) -> String {
     let done = command.output().unwrap();
     assert!(!done.status.success(), "{command:?}");
     String::from_utf8(done.stderr).unwrap()
 }
 
-pub(super) fn invite(ring: &Ring) -> String {
+pub(crate) fn invite(ring: &Ring) -> String {
     ok(ring, "worker invite").trim_end().strip_prefix("causeway worker join ").unwrap().to_owned()
 }
 
@@ -76,7 +76,7 @@ fn join(ring: &Ring, name: &str, token: &str) -> Command {
 }
 
 /// Waits until the workers have these states, each given as `NAME:STATE:RUNS`, and the pool counts `servers`.
-pub(super) async fn expect(ring: &Ring, states: &str, servers: u64) {
+pub(crate) async fn expect(ring: &Ring, states: &str, servers: u64) {
     let client = ring.client(0).unwrap();
     let current = async || {
         let workers = items(&client.get("/v1/workers", vec![]).await.ok()?);
@@ -108,13 +108,13 @@ async fn release(machine: &Machine) {
     std::fs::write(waiting().unwrap().join("go"), "").unwrap();
 }
 
-pub(super) async fn succeeded(ring: &Ring, id: &str) -> Value {
+pub(crate) async fn succeeded(ring: &Ring, id: &str) -> Value {
     let task = ended(&ring.client(0).unwrap(), id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded", "{task}");
     task
 }
 
-pub(super) async fn one_node() -> (Ring, Port) {
+pub(crate) async fn one_node() -> (Ring, Port) {
     let port = Port::take().unwrap();
     let extra = format!("[adapters.remote]\nlisten = \"127.0.0.1:{}\"", port.number);
     // The ring waits for a pool. This one stays empty.

@@ -1,7 +1,7 @@
 //! Jobs as people write them: files, secrets, checkpoints, arrays, logs, containers and accelerators.
 
 mod accelerators;
-mod arrays;
+pub(crate) mod arrays;
 mod checkpoints;
 mod command;
 mod containers;
@@ -16,7 +16,7 @@ mod hosts;
 mod hub;
 mod lasting_volumes;
 mod logs;
-mod machines;
+pub(crate) mod machines;
 mod models;
 mod object_storage;
 mod python;
@@ -25,7 +25,6 @@ mod retries;
 mod secrets;
 mod serving;
 mod sizing;
-mod standby;
 mod storage;
 mod transfers;
 mod usage;

@@ -1,7 +1,7 @@
 //! Models as inputs, from a mock of both hubs. `make models` takes a real one.
 
 use super::hub::{COMMITS, Fault, Hub, TOKEN, WEIGHT_BYTES, WEIGHTS, content, sha256};
-use crate::tariffs::prints;
+use crate::money::tariffs::prints;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit, until};
 use serde_json::{Value, json};
 use std::io::Write as _;

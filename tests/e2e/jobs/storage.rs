@@ -1,7 +1,7 @@
 //! A full artifact store, and deleting results.
 
 use super::arrays::{get, start, task};
-use crate::ownership::text;
+use crate::accounts::ownership::text;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, output, until};
 use serde_json::json;
 

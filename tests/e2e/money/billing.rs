@@ -1,7 +1,7 @@
 //! Billing with real nodes: buyer and provider hold the same signed amounts, whatever is restarted.
 
-use crate::governance::shows;
-use crate::upgrade::{is_first_release, old_program};
+use crate::compatibility::upgrade::{is_first_release, old_program};
+use crate::federation::governance::shows;
 use consensus::store::{RecordBatch, Records};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, items, shell_task, submit, until};
 use node::cli::Client;
@@ -95,7 +95,7 @@ async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_re
         client.readiness().await.is_ok_and(|it| it["ready"] == false && it.to_string().contains("failed: billing;"))
     };
     until(WAIT_TIMEOUT, has_failed).await.unwrap();
-    crate::alerts::await_alert(&ring, 1, "background_task_failed", "billing").await;
+    crate::observability::alerts::await_alert(&ring, 1, "background_task_failed", "billing").await;
     let doctor = causeway(&ring.nodes[1].data_dir, &["doctor"]).unwrap();
     assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("failed: billing;"));
 

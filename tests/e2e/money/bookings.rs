@@ -1,8 +1,8 @@
 //! Bookings between real nodes: one sale per server across crashes, runs on a booking, and its bill.
 
-use crate::backup;
-use crate::budgets::{document, start, wait_for};
-use crate::tariffs::{cli, prints};
+use crate::durability::backup;
+use crate::money::budgets::{document, start, wait_for};
+use crate::money::tariffs::{cli, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, until};
 use serde_json::{Value, json};
 

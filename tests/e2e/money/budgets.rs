@@ -1,6 +1,6 @@
 //! Budgets of projects and tasks, enforced by real nodes.
 
-use crate::tariffs::{cli, file, prints};
+use crate::money::tariffs::{cli, file, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
 use node::cli::Client;
 use serde_json::{Value, json};
@@ -144,7 +144,7 @@ async fn a_run_that_ended_while_the_origin_was_down_stops_no_other() {
     ring.nodes[0].kill().unwrap();
     // Long enough for the short run to use the budget up, had it gone on.
     tokio::time::sleep(std::time::Duration::from_secs(9)).await;
-    crate::backup::start(&mut ring, 0).await;
+    crate::durability::backup::start(&mut ring, 0).await;
     let client = ring.client(0).unwrap();
     assert_eq!(ended(&client, &tasks[1], WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     wait_for(&client, "/v1/budgets", |page| page["items"][0]["state"] == "ok").await;

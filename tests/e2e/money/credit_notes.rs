@@ -1,6 +1,6 @@
 //! Credit notes with real nodes: a buyer's dispute, and a provider's credit for an incident.
 
-use crate::billing::{agreed, balance, cli, cli_json, receipt_where, start};
+use crate::money::billing::{agreed, balance, cli, cli_json, receipt_where, start};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, until};
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ async fn a_charge_is_reduced_only_by_what_its_provider_approves() {
     ring.nodes[1].start().unwrap();
     ring.ready(1).await.unwrap();
     note(&ring, 1, &first, "requested").await;
-    crate::alerts::await_alert(&ring, 1, "credit_note_requested", &first).await;
+    crate::observability::alerts::await_alert(&ring, 1, "credit_note_requested", &first).await;
     cli(&ring, 1, &["credit-note", "reject", &first, "--note", "it ran at full speed"]);
     cli(&ring, 0, &["credit-note", "withdraw", &first]);
     assert_eq!(note(&ring, 0, &first, "rejected").await["reply"], "it ran at full speed");
@@ -75,7 +75,7 @@ async fn a_charge_is_reduced_only_by_what_its_provider_approves() {
     corrected(&ring, &short, short_total).await;
     client.post(&format!("/v1/tasks/{long}/cancel"), json!({})).await.unwrap();
     let wall_ms = ended(&client, &long, WAIT_TIMEOUT).await.unwrap()["usage"]["wall_ms"].as_u64().unwrap();
-    let full = (crate::billing::PRICE_HOUR_MICRO * wall_ms).div_ceil(3_600_000) as i64;
+    let full = (crate::money::billing::PRICE_HOUR_MICRO * wall_ms).div_ceil(3_600_000) as i64;
     corrected(&ring, &long, full - full / 2).await;
     assert_eq!(note(&ring, 0, &second, "issued").await["amount_micro"], 100);
     let total = short_total + full - full / 2;

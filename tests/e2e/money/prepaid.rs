@@ -1,8 +1,8 @@
 //! Prepaid balances and vouchers of a buyer region and of a project, enforced by real nodes.
 
-use crate::backup;
-use crate::budgets::{document, raise_price, start, stopped_by, wait_for};
-use crate::tariffs::{cli, prints};
+use crate::durability::backup;
+use crate::money::budgets::{document, raise_price, start, stopped_by, wait_for};
+use crate::money::tariffs::{cli, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Measures and reports with real nodes: both parties compute the same figures, and reports equal the ledger.
 
-use crate::governance::shows;
+use crate::federation::governance::shows;
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, enterprise, items, shell_task, submit, until,
 };

@@ -1,7 +1,7 @@
 //! Rate limits, the password throttle and alerts on a real node. Clients connect from different loopback addresses, and
 //! 127.0.0.1 is a trusted proxy.
 
-use crate::operations::receiver;
+use crate::platforms::operations::receiver;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, items, until};
 use node::drivers::operations::sign;
 use reqwest::{Method, RequestBuilder, Response};

@@ -1,7 +1,7 @@
 //! Three regions on real platforms: `causeway adapter add` shares Slurm in one and Kubernetes in another.
 //! Ignored by default; `scripts/backends/ring.sh` runs it and passes the location of both.
 
-use crate::tariffs::prints;
+use crate::money::tariffs::prints;
 use cpi::ids::ContentDigest;
 use e2e::ports::Port;
 use e2e::ring::{

@@ -38,7 +38,7 @@ impl Relay {
 
     pub(super) fn start(&mut self) {
         let mut python = Command::new("/usr/bin/python3");
-        python.args(["-W", "ignore", "-c", include_str!("../../smtp/relay.py")]).arg(self.folder.path());
+        python.args(["-W", "ignore", "-c", include_str!("../../counterparts/smtp/relay.py")]).arg(self.folder.path());
         python.args([&self.port.number.to_string(), self.security]).stdout(Stdio::piped());
         let output = self.process.insert(python.spawn().unwrap()).stdout.take().unwrap();
         assert!(

@@ -16,7 +16,10 @@ struct Robots {
 impl Robots {
     fn start() -> Self {
         let (folder, mut python) = (tempfile::tempdir().unwrap(), Command::new("/usr/bin/python3"));
-        python.args(["-c", include_str!("../../chat/robots.py")]).arg(folder.path()).stdout(Stdio::piped());
+        python
+            .args(["-c", include_str!("../../counterparts/chat/robots.py")])
+            .arg(folder.path())
+            .stdout(Stdio::piped());
         let mut process = python.spawn().unwrap();
         let port = std::io::BufReader::new(process.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         Self { folder, port, process }

@@ -2,7 +2,7 @@
 
 use super::mail::Relay;
 use super::{Cli, large_task, ring, shows};
-use crate::operations::receiver;
+use crate::platforms::operations::receiver;
 use e2e::ring::{Ring, WAIT_TIMEOUT, command, files_below, holds, items, until};
 use jiff::ToSpan as _;
 use serde_json::{Value, json};

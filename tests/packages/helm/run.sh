@@ -5,7 +5,7 @@
 #   KEEP=1            keep the logs and volumes of a trial that passes
 set -euo pipefail
 PROGRAMS=$(realpath -e "${PROGRAMS:-${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}/debug}")
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 [ "$(id -u)" -eq 0 ] || { echo "test-helm: needs root, for podman and the volumes' owners" >&2; exit 1; }
 tools=$(scripts/helm.sh)
 work=$(mktemp -d --tmpdir causeway-helm.XXXXXX)
@@ -32,4 +32,4 @@ podman load --quiet --input "$archive"
 rm "$archive"
 scripts/backends/kubernetes.sh install
 scripts/backends/kubernetes.sh up
-PYTHONDONTWRITEBYTECODE=1 python3 tests/helm/trial.py "$work"
+PYTHONDONTWRITEBYTECODE=1 python3 tests/packages/helm/trial.py "$work"

@@ -11,7 +11,7 @@
 #   PORT=21522              the loopback port for the guest's SSH
 set -euo pipefail
 for name in DEB RPM PROGRAMS OLD; do [ -z "${!name:-}" ] || export "$name=$(realpath -e "${!name}")"; done
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 : "${CARGO_TARGET_DIR:=${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}" "${OLD_COMMIT:=db17c1c}"
 : "${GUEST:=$CARGO_TARGET_DIR/host}"
 export GUEST
@@ -19,7 +19,7 @@ if [ -n "${DEB:-}" ] && [ -z "${RPM:-}" ]; then : "${SCENARIOS:=service upgrade}
 image=$(realpath -m "${CAUSEWAY_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway}/guest-${SUITE:-bookworm}")
 share=$GUEST/share
 results=$GUEST/results
-guest=tests/host/guest.sh
+guest=tests/packages/host/guest.sh
 echo "scenarios: $SCENARIOS" >&2
 
 # The old release's package, with its own unit, scripts and conffile, and only its main program.
@@ -48,7 +48,7 @@ phase() {
 rm -rf "$share"
 mkdir -p "$share"
 : > "$results"
-[ -d "$image" ] || tests/host/image.sh "$image"
+[ -d "$image" ] || tests/packages/host/image.sh "$image"
 if [ -z "${DEB:-}" ]; then
   packages=$(PROFILE=dev FORMATS="deb rpm" DIST=$GUEST/dist scripts/package.sh)
   { read -r DEB; read -r RPM; } <<< "$packages"
@@ -56,8 +56,8 @@ fi
 cp "$DEB" "$share/causeway.deb"
 [[ $SCENARIOS != *rpm* ]] || cp "${RPM:?the scenario rpm needs RPM=FILE}" "$share/causeway.rpm"
 [[ $SCENARIOS != *upgrade* ]] || package_old
-cp tests/host/checks.sh "$share"
-cc -shared -fPIC -O -o "$share/landlock-abi1.so" tests/host/landlock-abi1.c
+cp tests/packages/host/checks.sh "$share"
+cc -shared -fPIC -O -o "$share/landlock-abi1.so" tests/packages/host/landlock-abi1.c
 
 trap '$guest cut' EXIT
 for scenario in $SCENARIOS; do

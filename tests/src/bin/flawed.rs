@@ -1,4 +1,4 @@
-//! `causeway` with a bug injected into its negotiation, so that it forgets its leases. Used by `tests/e2e/flaws.rs`.
+//! `causeway` with a bug injected into its negotiation, so that it forgets its leases. Used by `tests/e2e/durability/flaws.rs`.
 
 use consensus::negotiation::Flaw;
 use std::process::ExitCode;

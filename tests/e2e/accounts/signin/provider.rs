@@ -33,7 +33,9 @@ impl Provider {
     pub fn accepting_only(auth_method: &str, client_secret: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new("node");
-        command.args(["--input-type=module", "--eval", include_str!("../../oidc/provider.js")]).current_dir(packages());
+        command
+            .args(["--input-type=module", "--eval", include_str!("../../../counterparts/oidc/provider.js")])
+            .current_dir(packages());
         command.env("ACCOUNTS", folder.path().join("accounts.json")).env("CLIENT_SECRET", client_secret);
         command.env("REDIRECT_URI", format!("{PUBLIC_URL}/v1/sso/callback")).env("AUTH_METHOD", auth_method);
         let log = folder.path().join("provider.log");

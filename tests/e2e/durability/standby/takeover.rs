@@ -1,8 +1,8 @@
 //! Changes of the active node, and what continues across them.
 
-use super::super::arrays::{start, task};
-use super::super::machines::{Machine, expect, invite};
 use super::{Pair, regions};
+use crate::jobs::arrays::{start, task};
+use crate::jobs::machines::{Machine, expect, invite};
 use e2e::ring::{RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, until};
 use e2e::standby::Api;
 use reqwest::Method;
@@ -45,7 +45,7 @@ async fn everything_continues_after_the_active_node_and_its_disk_are_lost() {
 
     let folder = pair.ring.folder().join("service");
     std::fs::create_dir(&folder).unwrap();
-    std::fs::write(folder.join("engine.py"), include_str!("../serving/engine.py")).unwrap();
+    std::fs::write(folder.join("engine.py"), include_str!("../../jobs/serving/engine.py")).unwrap();
     std::fs::write(folder.join("smol.yaml"), SERVICE).unwrap();
     let up = ["service", "up", "smol.yaml", "--env", "VERSION=one", "--wait", "--timeout", "60s"];
     let up = command(&pair.ring.nodes[0].data_dir, &up).unwrap().current_dir(&folder).output().unwrap();

@@ -1,7 +1,7 @@
 //! The pair's place in the registry: its address, its Raft id and its transport key.
 
 use super::{Pair, regions};
-use crate::backup::{back_up, restore};
+use crate::durability::backup::{back_up, restore};
 use e2e::registry::{arrives, commit, voters};
 use e2e::ring::identifier;
 

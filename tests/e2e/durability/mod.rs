@@ -1,0 +1,11 @@
+//! Crashes, lost disks and outages, and the recovery from each.
+
+pub(crate) mod backup;
+mod chaos;
+pub(crate) mod custody;
+mod damage;
+mod disk;
+mod flaws;
+mod outages;
+mod recovery;
+mod standby;

@@ -1,0 +1,12 @@
+//! Founding and joining a federation, its registry, and placement across it.
+
+pub(crate) mod governance;
+pub(crate) mod joining;
+mod pending;
+mod pool_identifiers;
+mod registry;
+mod relaying;
+mod releases;
+mod ring;
+mod rotation;
+mod setup;

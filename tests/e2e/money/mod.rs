@@ -1,0 +1,13 @@
+//! Prices, budgets, receipts and settlement.
+
+pub(crate) mod billing;
+mod bookings;
+pub(crate) mod budgets;
+mod charging;
+mod credit_notes;
+mod machine_billing;
+mod prepaid;
+mod reports;
+mod settlement;
+mod spot;
+pub(crate) mod tariffs;
