@@ -7,7 +7,7 @@
 
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/causeway/target
-CARGO   := cargo
+CARGO   := $(CURDIR)/scripts/cargo.py
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
@@ -120,7 +120,7 @@ unit: setup ## the unit tests of one crate: CRATE=node-cli, optionally TEST=part
 
 check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
 	@scripts/setup.sh lint
-	$(CARGO) fmt --all --check
+	cargo fmt --all --check
 	shellcheck $(LINTED_SCRIPTS)
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
@@ -138,9 +138,9 @@ api-check: setup ## rustdoc's lints, and that every public Rust item of the last
 fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 	cd portal && npm run format
 	$$(scripts/python.sh)/ruff format --no-cache $(LINTED_PYTHON)
-	$(CARGO) fmt --all
+	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
-	$(CARGO) fmt --all
+	cargo fmt --all
 
 bench: release ## the default benchmarks of BENCHMARKS.md (about 40 minutes)
 	scripts/bench.sh
